@@ -1,4 +1,4 @@
-"""Some seeds, run once for all tests of this folder."""
+"""A batch of seeds that runs once and is shared by the simulation tests."""
 
 import os
 from unittest import mock
@@ -13,7 +13,7 @@ SEEDS = 60
 
 @pytest.fixture(scope="session")
 def summary():
-    """What came of them, in two processes whose sets have the order that a replay gives them."""
+    """Run the seeds in two processes, with the same hash seed that a replay uses."""
     total = Summary()
     with mock.patch.dict(os.environ, PYTHONHASHSEED="0"):
         for part in run_many(Plan(), seeds=SEEDS, jobs=2):

@@ -1,18 +1,18 @@
-"""Who may move a task from which state to which: SwarmKit's published model, and where we go on.
+"""The task state transitions that each component may perform.
 
-MODEL holds the facts of the table in design/tla/Tasks.tla of moby/swarmkit. An agent reports only
-the newest state, so that a manager may see several of its steps as one: any chain of them counts.
-BEYOND holds the moves that the model leaves out, each with the reason why it happens.
+MODEL lists the transitions in design/tla/Tasks.tla of moby/swarmkit. An agent reports only its
+latest state, so any chain of agent transitions may appear as a single one. EXTENSIONS lists the
+transitions that the model omits, each with a justification.
 """
 
 from typing import Final
 
 from swarmd import api
 
-NONE: Final = "none"  # there is no such task
+NONE: Final = "none"  # the task does not exist
 Transition = tuple[str, str, str]
 
-_ON_ITS_NODE: Final = ("assigned", "accepted", "preparing", "ready", "starting")
+_STARTUP_STATES: Final = ("assigned", "accepted", "preparing", "ready", "starting")
 
 AGENT: Final = frozenset(
     {
@@ -24,8 +24,8 @@ AGENT: Final = frozenset(
         ("running", "complete"),
         ("running", "failed"),
         ("running", "shutdown"),
-        *((state, "rejected") for state in _ON_ITS_NODE),
-        *((state, "orphaned") for state in (*_ON_ITS_NODE, "running")),
+        *((state, "rejected") for state in _STARTUP_STATES),
+        *((state, "orphaned") for state in (*_STARTUP_STATES, "running")),
     }
 )
 MODEL: Final[frozenset[Transition]] = frozenset(
@@ -42,45 +42,45 @@ MODEL: Final[frozenset[Transition]] = frozenset(
     }
 )
 
-_STOPPED: Final = "the model stops running tasks only; an agent stops one before it runs too"
-_ENDED: Final = "a start that fails is a failure, as in SwarmKit's agent; the model rejects it"
-_UNFIT: Final = "the constraint enforcer, which the model leaves out, rejects what no longer fits"
+_STOPPED: Final = "the model only stops running tasks, but an agent also stops starting ones"
+_START_FAILED: Final = "a failed start leads to FAILED, as in SwarmKit's agent, not REJECTED"
+_ENFORCED: Final = "the model omits the constraint enforcer, which rejects ineligible tasks"
 _REMOVED: Final = "removing a node orphans its tasks at once; in the model a node only goes down"
-_NOTHING_TO_GIVE: Final = "a task without ports and networks needs no visit of the allocator"
-_FORGOTTEN: Final = "orchestrators forget the ended tasks of slots and nodes that are no more"
+_NO_ALLOCATION: Final = "a task without ports and networks bypasses the allocator"
+_DELETED: Final = "orchestrators delete the stopped tasks of removed slots and nodes"
 
 EXTENSIONS: Final[dict[Transition, str]] = {
-    ("orchestrator", "new", "pending"): _NOTHING_TO_GIVE,
-    **{("agent", state, "shutdown"): _STOPPED for state in _ON_ITS_NODE},
-    ("agent", "starting", "failed"): _ENDED,
-    ("scheduler", "pending", "shutdown"): "one that nobody wants any more never gets a node",
+    ("orchestrator", "new", "pending"): _NO_ALLOCATION,
+    **{("agent", state, "shutdown"): _STOPPED for state in _STARTUP_STATES},
+    ("agent", "starting", "failed"): _START_FAILED,
+    ("scheduler", "pending", "shutdown"): "a task that should stop is never assigned",
     **{
-        ("enforcer", state, "rejected"): _UNFIT
-        for state in ("new", "pending", *_ON_ITS_NODE, "running")
+        ("enforcer", state, "rejected"): _ENFORCED
+        for state in ("new", "pending", *_STARTUP_STATES, "running")
     },
     **{
         ("user", state, "orphaned"): _REMOVED
-        for state in ("new", "pending", *_ON_ITS_NODE, "running")
+        for state in ("new", "pending", *_STARTUP_STATES, "running")
     },
     **{
-        ("orchestrator", state, NONE): _FORGOTTEN
+        ("orchestrator", state, NONE): _DELETED
         for state in ("new", "pending", "complete", "failed", "rejected", "shutdown", "orphaned")
     },
-    ("orchestrator", "running", NONE): "a node that was removed takes its tasks with it",
+    ("orchestrator", "running", NONE): "the tasks of a removed node are deleted",
 }
 
 UNREACHABLE: Final[dict[Transition, str]] = {
     **{
-        ("agent", state, "orphaned"): "a node is down for a day before its tasks are orphans"
-        for state in (*_ON_ITS_NODE, "running")
+        ("agent", state, "orphaned"): "tasks are orphaned only after a node is down for a day"
+        for state in (*_STARTUP_STATES, "running")
     },
-    ("agent", "starting", "rejected"): _ENDED,
+    ("agent", "starting", "rejected"): _START_FAILED,
     **{
-        ("agent", state, "rejected"): "our agent finds out while it prepares"
+        ("agent", state, "rejected"): "swarmd's agent only rejects tasks while preparing"
         for state in ("assigned", "accepted", "ready")
     },
 }
-"""Moves of the model that no scenario can show, and why."""
+"""Transitions in the model that no scenario can produce, with the reason."""
 
 _ACTORS: Final = {
     "Orchestrator": "orchestrator",
@@ -94,18 +94,18 @@ _ACTORS: Final = {
 
 
 def name_transition(actor: str, before: int, after: int) -> Transition:
-    """As the simulation counts it, in the words of the tables."""
+    """Convert a transition recorded by the simulation to the names used in these tables."""
     return _ACTORS.get(actor, actor), _name(before), _name(after)
 
 
-def transitive_closure(moves: frozenset[tuple[str, str]]) -> set[tuple[str, str]]:
-    """Those, and whatever several of them come to."""
-    found = set(moves)
+def transitive_closure(transitions: frozenset[tuple[str, str]]) -> set[tuple[str, str]]:
+    """Return the transitions and every chain of them."""
+    closure = set(transitions)
     while True:
-        longer = {(a, d) for a, b in found for c, d in found if b == c} - found
+        longer = {(a, d) for a, b in closure for c, d in closure if b == c} - closure
         if not longer:
-            return found
-        found |= longer
+            return closure
+        closure |= longer
 
 
 def _name(state: int) -> str:

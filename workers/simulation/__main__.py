@@ -1,4 +1,4 @@
-"""python -m workers.simulation: what `swarmd chaos` runs."""
+"""The entry point for `swarmd chaos`: python -m workers.simulation."""
 
 import os
 import sys
@@ -14,8 +14,8 @@ from workers.simulation.runner import Summary, run_many
 from workers.simulation.scenario import Plan, Scenario, replay_command
 
 _MODULE: Final = "workers.simulation"
-_USUAL: Final = Plan()
-_SEEDS: Final = 1000
+_DEFAULTS: Final = Plan()
+_DEFAULT_SEEDS: Final = 1000
 
 
 class _Help(click.Command):
@@ -37,7 +37,7 @@ class _Duration(click.ParamType[float]):
         except ValueError:
             seconds = -1.0
         if seconds <= 0:
-            self.fail(f"{value} is no duration: write 90s, or 2m30s")
+            self.fail(f"invalid duration {value}: use a positive value such as 90s or 2m30s")
         return float(seconds)
 
 
@@ -50,26 +50,47 @@ class _Faults(click.ParamType["tuple[str, ...]"]):
         names = tuple(name for name in str(value).split(",") if name and name != "none")
         unknown = [name for name in names if name not in KINDS]
         if unknown:
-            self.fail(f"no fault is called {unknown[0]}: there are {', '.join(KINDS)}, and none")
+            self.fail(f"unknown fault {unknown[0]}: choose from {', '.join(KINDS)} or none")
         return names
 
 
 @click.command(cls=_Help, context_settings={"help_option_names": ["-h", "--help"]})
-@click.option("--seed", type=int, help="Run this seed alone; its number decides all there is.")
-@click.option("--seeds", type=click.IntRange(1), help=f"Run so many seeds.  [default: {_SEEDS}]")
-@click.option("--first", type=int, default=0, show_default=True, help="The first of many seeds.")
+@click.option("--seed", type=int, help="Run a single seed.")
+@click.option(
+    "--seeds", type=click.IntRange(1), help=f"Number of seeds to run.  [default: {_DEFAULT_SEEDS}]"
+)
+@click.option("--first", type=int, default=0, show_default=True, help="First seed to run.")
 @click.option("--for", "real", type=_Duration(), help="Run seeds for this long, in real time.")
-@click.option("--jobs", type=click.IntRange(1), help="Processes.  [default: one for each core]")
+@click.option(
+    "--jobs", type=click.IntRange(1), help="Number of parallel processes.  [default: CPU count]"
+)
 @click.option(
     "--duration",
     type=_Duration(),
-    default=_USUAL.seconds,
-    help="Virtual time during which things fail, before peace.  [default: 60s]",
+    default=_DEFAULTS.seconds,
+    help="Simulated time during which faults are injected.  [default: 60s]",
 )
-@click.option("--nodes", type=click.IntRange(1, 50), default=_USUAL.nodes, show_default=True)
-@click.option("--services", type=click.IntRange(1, 50), default=_USUAL.services, show_default=True)
-@click.option("--faults", type=_Faults(), default=_USUAL.faults, help="Which, by name.  [all]")
-@click.option("--trace", is_flag=True, help="Print every event; takes --seed.")
+@click.option(
+    "--nodes",
+    type=click.IntRange(1, 50),
+    default=_DEFAULTS.nodes,
+    show_default=True,
+    help="Number of simulated nodes.",
+)
+@click.option(
+    "--services",
+    type=click.IntRange(1, 50),
+    default=_DEFAULTS.services,
+    show_default=True,
+    help="Maximum number of services.",
+)
+@click.option(
+    "--faults",
+    type=_Faults(),
+    default=_DEFAULTS.faults,
+    help="Comma-separated faults to inject, or none.  [default: all]",
+)
+@click.option("--trace", is_flag=True, help="Print every event. Requires --seed.")
 def main(
     *,
     seed: int | None,
@@ -83,22 +104,22 @@ def main(
     faults: tuple[str, ...],
     trace: bool,
 ) -> None:
-    """Simulate a cluster under faults, many times, and check what must always hold.
+    """Simulate a cluster under faults and check its invariants.
 
-    Manager and agents are the real ones; clock, network, disks and tasks are made up from a seed,
-    which always gives the same run. The exit status is 1 where an invariant broke, and the command
-    is shown that replays it.
+    The simulation runs the real manager and agent code with a simulated clock, network, disks and
+    tasks. A seed always produces the same run. If an invariant is violated, the command prints the
+    violation and how to replay it, and exits with status 1.
     """
     if trace and seed is None:
-        raise click.UsageError("--trace shows one run: say which with --seed.")
+        raise click.UsageError("--trace requires --seed.")
     if seed is not None and (seeds is not None or real is not None):
-        raise click.UsageError("--seed runs one seed: leave --seeds and --for out.")
+        raise click.UsageError("--seed cannot be combined with --seeds or --for.")
     plan = Plan(seconds=duration, nodes=nodes, services=services, faults=faults)
-    began, total = time.monotonic(), Summary()
+    started, total = time.monotonic(), Summary()
     if seed is not None and trace:
         outcome = Scenario(seed, plan, click.echo).run()
         sys.exit(0 if outcome.violation is None else 1)
-    count = 1 if seed is not None else seeds or (None if real is not None else _SEEDS)
+    count = 1 if seed is not None else seeds or (None if real is not None else _DEFAULT_SEEDS)
     for part in run_many(
         plan,
         first=first if seed is None else seed,
@@ -107,15 +128,15 @@ def main(
         jobs=1 if count == 1 else jobs or os.cpu_count() or 1,
     ):
         for number, violation in part.violations:
-            click.echo(f"seed {number} breaks {violation}")
+            click.echo(f"seed {number} violates {violation}")
             click.echo(f"  replay: {replay_command(number, plan)}")
         total.add(part)
-    total.real_seconds = time.monotonic() - began
-    click.echo(_told(total))
+    total.real_seconds = time.monotonic() - started
+    click.echo(_format_summary(total))
     sys.exit(1 if total.violations else 0)
 
 
-def _told(total: Summary) -> str:
+def _format_summary(total: Summary) -> str:
     real = max(total.real_seconds, 0.001)
     return (
         f"{total.seeds} seeds in {real:.1f} s, {len(total.violations)} with violations: "
@@ -126,11 +147,11 @@ def _told(total: Summary) -> str:
 
 
 def run() -> None:
-    """Begin anew where the hashes of strings are chance, and with them the order of sets."""
+    """Run the command, re-executing with a fixed hash seed so that set order is reproducible."""
     if os.environ.get("PYTHONHASHSEED") != "0":
         environment = os.environ | {"PYTHONHASHSEED": "0"}
         command = [sys.executable, "-m", _MODULE, *sys.argv[1:]]
-        os.execve(sys.executable, command, environment)  # noqa: S606  ourselves, with our arguments
+        os.execve(sys.executable, command, environment)  # noqa: S606  re-executes this program
     main(prog_name="swarmd chaos")
 
 

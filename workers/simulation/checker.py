@@ -1,4 +1,4 @@
-"""Watches every commit and every process, and says what is wrong: the first time ends the run."""
+"""Checks every commit and process event. The first violation ends the run."""
 
 import asyncio
 from collections import Counter
@@ -18,17 +18,17 @@ from workers.simulation.invariants import Violations, describe_task
 from workers.simulation.model import READY, ClusterModel, addresses
 
 NO_TASK: Final = -1
-_AGENTS_WORD: Final = frozenset(
+_EXIT_STATES: Final = frozenset(
     {api.TaskState.COMPLETE, api.TaskState.SHUTDOWN, api.TaskState.FAILED}
 )
-_NOT_GIVEN: Final = "not assigned to this node: "  # the agent's words for what a task lacks
+_MISSING_DEPENDENCY: Final = "not assigned to this node: "  # from the agent's error message
 _KINDS: Final = (api.Task, api.Service, api.Node, api.Network, Breaker, Pin)
 Transition = tuple[str, int, int]
 
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """Which invariant broke, how, and after how many simulated seconds."""
+    """A violated invariant, with a description and the simulated time."""
 
     invariant: str
     message: str
@@ -39,22 +39,22 @@ class Violation:
 
 
 class Checker:
-    """The observer of managers, and the witness of hosts."""
+    """The observer of managers and hosts that verifies the invariants."""
 
     def __init__(self, disk: Disk, trace: Callable[[str], None]) -> None:
         self.cluster = ClusterModel()
         self.transitions: Counter[Transition] = Counter()
-        """How often which actor moved a task from one state to another; -1: there is no task."""
+        """Task state transitions, counted by (actor, old state, new state). See NO_TASK."""
         self.violated: asyncio.Future[Violation] = asyncio.get_running_loop().create_future()
         self.commits = 0
         self.holds = 0
-        """How often a breaker opened."""
+        """The number of times that a circuit breaker opened."""
         self._disk = disk
         self._trace = trace
         self._actors: dict[tuple[str, int], str] = {}
         self._written: dict[str, api.Task] = {}
         self._starts: dict[str, None] = {}
-        self._given: dict[str, None] = {}
+        self._allocated: dict[str, None] = {}
         self._started: set[str] = set()
         self._running: dict[str, str] = {}
         self._local_attempts: dict[str, int] = {}  # has every task that its agent restarted
@@ -64,44 +64,42 @@ class Checker:
     def now(self) -> float:
         return asyncio.get_running_loop().time()
 
-    def report_violation(self, invariant: str, sentence: str) -> None:
-        self._trace(f"VIOLATION {invariant}: {sentence}")
+    def report_violation(self, invariant: str, message: str) -> None:
+        self._trace(f"VIOLATION {invariant}: {message}")
         if not self.violated.done():
-            self.violated.set_result(Violation(invariant, sentence, self.now))
+            self.violated.set_result(Violation(invariant, message, self.now))
 
-    # --- the observer of managers
+    # --- manager events
 
     def on_load(self, store: Store) -> None:
-        """Compare what is durable with what was seen; only the last commit can be news."""
+        """Compare a new manager's store with the model. Only the last commit may differ."""
         self._actors.clear()
         self.cluster.runs.disturb(self.now)
         view = store.view()
         durable: dict[tuple[str, str], Any] = {
-            (type(one).DESCRIPTOR.name.lower(), one.id): one
+            (type(obj).DESCRIPTOR.name.lower(), obj.id): obj
             for table in (view.nodes, view.services, view.tasks, view.networks, view.breakers)
-            for one in table.find()
+            for obj in table.find()
         }
-        picture = self.cluster
-        picture.pins = {pin.id: pin for pin in view.pins.find()}
-        known = (picture.nodes, picture.services, picture.tasks, picture.networks, picture.breakers)
-        for one in [one for kind in known for one in kind.values()]:
-            self._compare(one, durable)
-        for one in durable.values():
-            self._take(Created(one), "unknown")
-        self._check_written(seen=False)
+        cluster = self.cluster
+        cluster.pins = {pin.id: pin for pin in view.pins.find()}
+        known = (cluster.nodes, cluster.services, cluster.tasks, cluster.networks, cluster.breakers)
+        for obj in [obj for kind in known for obj in kind.values()]:
+            self._compare(obj, durable)
+        for obj in durable.values():
+            self._apply(Created(obj), "unknown")
+        self._check_written(observed=False)
 
-    def _compare(self, one: Any, durable: dict[tuple[str, str], Any]) -> None:
-        key = type(one).DESCRIPTOR.name.lower(), one.id
-        found = durable.pop(key, None)
-        lost = found is None or found.meta.version.index < one.meta.version.index
+    def _compare(self, obj: Any, durable: dict[tuple[str, str], Any]) -> None:
+        key = type(obj).DESCRIPTOR.name.lower(), obj.id
+        stored = durable.pop(key, None)
+        lost = stored is None or stored.meta.version.index < obj.meta.version.index
         if lost and key not in self._disk.last_written:
-            self.report_violation(
-                "durable", f"{key[0]} {one.id} was committed, and is not there any more"
-            )
-        if found is None:
-            self._take(Deleted(one), "unknown")
-        elif found.meta.version.index != one.meta.version.index:
-            self._take(Updated(found, one), "unknown")
+            self.report_violation("durable", f"{key[0]} {obj.id} was committed but has been lost")
+        if stored is None:
+            self._apply(Deleted(obj), "unknown")
+        elif stored.meta.version.index != obj.meta.version.index:
+            self._apply(Updated(stored, obj), "unknown")
 
     def on_change(self, actor: str, events: Sequence[Any]) -> None:
         for event in events:
@@ -112,115 +110,117 @@ class Checker:
     async def follow(self, store: Store) -> None:
         async with store.watch(*map(Select, _KINDS)) as watcher:
             async for events in watcher:
-                self._look(events)
+                self._handle_events(events)
 
-    def _look(self, events: Iterable[Event]) -> None:
+    def _handle_events(self, events: Iterable[Event]) -> None:
         for event in events:
             if isinstance(event, Committed):
                 self.commits += 1
                 self._check_written()
                 continue
-            one = event.object
-            version = NO_TASK if isinstance(event, Deleted) else one.meta.version.index
-            self._take(event, self._actors.pop((one.id, version), "unknown"))
+            obj = event.object
+            version = NO_TASK if isinstance(event, Deleted) else obj.meta.version.index
+            self._apply(event, self._actors.pop((obj.id, version), "unknown"))
 
-    # --- one change
+    # --- checks per change
 
-    def _take(self, event: Any, actor: str) -> None:
-        one = event.object
-        before = one if isinstance(event, Deleted) else getattr(event, "old", None)
-        after = None if isinstance(event, Deleted) else one
+    def _apply(self, event: Any, actor: str) -> None:
+        obj = event.object
+        before = obj if isinstance(event, Deleted) else getattr(event, "old", None)
+        after = None if isinstance(event, Deleted) else obj
         self.cluster.update_addresses(before, after)
-        self._given.update(dict.fromkeys(addresses(after)))
+        self._allocated.update(dict.fromkeys(addresses(after)))
         if isinstance(event, Updated):
-            self._say(invariants.check_version(one, event.old))
-        if isinstance(one, api.Task):
-            self._take_task(event, one, actor)
-        elif isinstance(one, api.Service):
-            self._take_service(event, one, actor)
-        elif isinstance(one, Breaker):
-            self._take_breaker(event, one, actor)
-        elif isinstance(one, Pin):
-            self.cluster.pins[one.id] = one
+            self._report_all(invariants.check_version(obj, event.old))
+        if isinstance(obj, api.Task):
+            self._apply_task(event, obj, actor)
+        elif isinstance(obj, api.Service):
+            self._apply_service(event, obj, actor)
+        elif isinstance(obj, Breaker):
+            self._apply_breaker(event, obj, actor)
+        elif isinstance(obj, Pin):
+            self.cluster.pins[obj.id] = obj
             if after is None:
-                del self.cluster.pins[one.id]
-        elif isinstance(one, api.Network):
-            self.cluster.networks.pop(one.id, None)
+                del self.cluster.pins[obj.id]
+        elif isinstance(obj, api.Network):
+            self.cluster.networks.pop(obj.id, None)
             if after is not None:
-                self._say(invariants.check_network(self.cluster, one))
-                self.cluster.networks[one.id] = one
+                self._report_all(invariants.check_network(self.cluster, obj))
+                self.cluster.networks[obj.id] = obj
         elif isinstance(event, Deleted):
-            self._trace(f"{actor}: node {one.id[:6]} is removed")
-            self.cluster.nodes.pop(one.id, None)
+            self._trace(f"{actor}: node {obj.id[:6]} is removed")
+            self.cluster.nodes.pop(obj.id, None)
         else:
-            self.cluster.nodes[one.id] = one
+            self.cluster.nodes[obj.id] = obj
 
-    def _take_service(self, event: Any, service: api.Service, actor: str) -> None:
+    def _apply_service(self, event: Any, service: api.Service, actor: str) -> None:
         if isinstance(event, Deleted):
             self.cluster.services.pop(service.id, None)
             return
-        self._say(self.cluster.runs.observe(service, getattr(event, "old", None), self.now))
+        self._report_all(self.cluster.runs.observe(service, getattr(event, "old", None), self.now))
         if isinstance(event, Updated):
-            self._say(invariants.check_service_change(actor, service, event.old))
+            self._report_all(invariants.check_service_change(actor, service, event.old))
             if event.old.update_status != service.update_status:
-                said = service.update_status.message or "no update"
-                self._trace(f"{actor}: {service.spec.annotations.name}: {said}")
+                message = service.update_status.message or "no update"
+                self._trace(f"{actor}: {service.spec.annotations.name}: {message}")
         self.cluster.put_service(service)
 
-    def _take_breaker(self, event: Any, breaker: Breaker, actor: str) -> None:
+    def _apply_breaker(self, event: Any, breaker: Breaker, actor: str) -> None:
         if isinstance(event, Deleted):
             self.cluster.breakers.pop(breaker.id, None)
             return
-        said = breakers.describe(breaker, times.seconds(breaker.meta.updated_at))
-        self._trace(f"{actor}: {breaker.id[:6]}: {said or f'let go: {breaker.reason}'}")
+        message = breakers.describe(breaker, times.seconds(breaker.meta.updated_at))
+        self._trace(f"{actor}: {breaker.id[:6]}: {message or f'breaker closed: {breaker.reason}'}")
         before = self.cluster.breakers.get(breaker.id)
         self.holds += breakers.is_open(breaker) and not breakers.is_open(before)
         self.cluster.breakers[breaker.id] = breaker
 
-    def _take_task(self, event: Any, task: api.Task, actor: str) -> None:
-        picture, old = self.cluster, getattr(event, "old", None)
+    def _apply_task(self, event: Any, task: api.Task, actor: str) -> None:
+        cluster, old = self.cluster, getattr(event, "old", None)
         before = NO_TASK if isinstance(event, Created) else (old or task).status.state
         after = NO_TASK if isinstance(event, Deleted) else task.status.state
         if before != after:
             self.transitions[actor, before, after] += 1
         if before != after or old is None or old.desired_state != task.desired_state:
-            gone = " is forgotten" if isinstance(event, Deleted) else ""
-            self._trace(f"{actor}: {describe_task(task)}{gone} {task.status.err}".rstrip())
+            suffix = " is deleted" if isinstance(event, Deleted) else ""
+            self._trace(f"{actor}: {describe_task(task)}{suffix} {task.status.err}".rstrip())
         if isinstance(event, Deleted):
-            self._see_end(task, "forgotten")
-            self._see_result_forgotten(task)
-            picture.drop_task(task)
+            self._check_exited(task, "deleted")
+            self._check_job_result_kept(task)
+            cluster.drop_task(task)
             self._written.pop(task.id, None)
             return
         if old is not None:
-            self._say(invariants.check_task_change(picture, task, old))
+            self._report_all(invariants.check_task_change(cluster, task, old))
         elif isinstance(event, Created):
-            self._say(invariants.check_first_batch(picture, task, self.now))
-        if _NOT_GIVEN in task.status.err:
+            self._report_all(invariants.check_first_batch(cluster, task, self.now))
+        if _MISSING_DEPENDENCY in task.status.err:
             self.report_violation("given", f"{describe_task(task)}: {task.status.err}")
-        if actor == "Dispatcher" and task.status.state in _AGENTS_WORD and before != after:
-            self._see_end(task, "reported as ended")
+        if actor == "Dispatcher" and task.status.state in _EXIT_STATES and before != after:
+            self._check_exited(task, "reported as exited")
         waited = old is not None and old.desired_state == READY
-        picture.put_task(task, self.now)
+        cluster.put_task(task, self.now)
         self._written[task.id] = task
         if task.desired_state in (api.TaskState.RUNNING, api.TaskState.COMPLETE) and (
             old is None or waited
         ):
             self._starts[task.id] = None
             if actor != "unknown":
-                self._say(invariants.check_dependencies(picture, task))
+                self._report_all(invariants.check_dependencies(cluster, task))
 
-    def _see_end(self, task: api.Task, how: str) -> None:
+    def _check_exited(self, task: api.Task, action: str) -> None:
         if task.status.state == api.TaskState.COMPLETE and task.id in self._interrupted:
             self.report_violation(
                 "shutdown", f"{describe_task(task)} was stopped by a node shutdown"
             )
         if task.id in self._local_attempts:
             return  # the report may be about an earlier run
-        if task.id in self._running and task.status.state in (*_AGENTS_WORD, 0, 64):
-            self.report_violation("ended", f"{describe_task(task)} is {how}, and its process runs")
+        if task.id in self._running and task.status.state in (*_EXIT_STATES, 0, 64):
+            self.report_violation(
+                "ended", f"{describe_task(task)} is {action} while its process is running"
+            )
 
-    def _see_result_forgotten(self, task: api.Task) -> None:
+    def _check_job_result_kept(self, task: api.Task) -> None:
         service = self.cluster.services.get(task.service_id)
         if service is None or task.status.state != api.TaskState.COMPLETE:
             return
@@ -230,32 +230,38 @@ class Checker:
             return
         if task.job_iteration.index == service.job_status.job_iteration.index:
             self.report_violation(
-                "job", f"{describe_task(task)} is forgotten, and with it that its slot is done"
+                "job", f"{describe_task(task)} was deleted, losing its slot's completion"
             )
 
-    # --- one commit
+    # --- checks per commit
 
-    def _check_written(self, *, seen: bool = True) -> None:
-        """With `seen` False several commits may be one here: what was held then is not known."""
+    def _check_written(self, *, observed: bool = True) -> None:
+        """Check the objects that the last commit wrote.
+
+        If `observed` is False, the changes may span several commits, so the circuit breaker state
+        at the time of each start is unknown.
+        """
         written, self._written = self._written, {}
-        given, self._given = self._given, {}
-        self._say(invariants.check_addresses(self.cluster, given))
+        allocated, self._allocated = self._allocated, {}
+        self._report_all(invariants.check_addresses(self.cluster, allocated))
         starts, self._starts = self._starts, {}
         for task in written.values():
-            self._say(invariants.check_commit(self.cluster, task))
+            self._report_all(invariants.check_commit(self.cluster, task))
         for task_id in starts:
             task_or_none = self.cluster.tasks.get(task_id)
             if task_or_none is not None:
                 since = self.cluster.created_at[task_id]
-                self._say(invariants.check_start(self.cluster, task_or_none, self.now, since))
-                if seen:
-                    self._say(invariants.check_held_start(self.cluster, task_or_none))
+                self._report_all(
+                    invariants.check_start(self.cluster, task_or_none, self.now, since)
+                )
+                if observed:
+                    self._report_all(invariants.check_held_start(self.cluster, task_or_none))
 
-    def _say(self, wrongs: Violations) -> None:
-        for invariant, sentence in wrongs:
-            self.report_violation(invariant, sentence)
+    def _report_all(self, violations: Violations) -> None:
+        for invariant, message in violations:
+            self.report_violation(invariant, message)
 
-    # --- the witness of hosts
+    # --- host events
 
     def process_started(self, node_id: str, task_id: str) -> None:
         self._trace(f"host {node_id[:6]}: process of {task_id[:6]} starts")
@@ -297,5 +303,5 @@ class Checker:
                 )
 
     def process_ended(self, node_id: str, task_id: str) -> None:
-        self._trace(f"host {node_id[:6]}: process of {task_id[:6]} ends")
+        self._trace(f"host {node_id[:6]}: process of {task_id[:6]} exits")
         self._running.pop(task_id, None)

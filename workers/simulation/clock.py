@@ -1,4 +1,4 @@
-"""The clock of one host: it follows the loop's time, and its wall time can be wrong."""
+"""A simulated host clock that follows the event loop's time."""
 
 import asyncio
 from typing import Final
@@ -6,14 +6,14 @@ from typing import Final
 START: Final = 1_700_000_000.0
 START_TIMES: Final = (
     START,
-    1_711_846_770.0,  # half a minute before summer time begins in Europe
-    1_729_990_770.0,  # … and before it ends
+    1_711_846_770.0,  # 30 s before daylight saving time starts in Europe
+    1_729_990_770.0,  # 30 s before it ends
 )
-"""When a scenario may begin."""
+"""The wall-clock times at which a scenario can start."""
 
 
 class SimulatedClock:
-    """A `Clock` over the running loop; `step` is how far its wall time is off, in seconds."""
+    """A `Clock` based on the running loop, with its wall time shifted by `offset` seconds."""
 
     def __init__(self, offset: float = 0.0) -> None:
         self.offset = offset

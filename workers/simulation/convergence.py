@@ -1,7 +1,6 @@
-"""Is the cluster what its specs ask for? (pure) If not, what is missing, in words.
+"""Checks that the cluster has converged to its specs.
 
-A slot may stand empty where nothing more can be done: no node has room for its task, or its
-restart policy gave it up.
+A slot may be empty if no node has capacity for its task or its restart policy is exhausted.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -10,7 +9,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import defaults, dependencies, runs
 from workers.manager.placement.dirty import is_dirty
-from workers.simulation import model as of
+from workers.simulation import model
 from workers.simulation.invariants import describe_task
 from workers.simulation.model import ClusterModel
 
@@ -23,147 +22,169 @@ _Condition = api.RestartPolicy.RestartCondition
 
 
 def find_differences(
-    picture: ClusterModel, running: Mapping[str, Collection[str]]
+    cluster: ClusterModel, running: Mapping[str, Collection[str]]
 ) -> Iterator[str]:
-    """What is not as it should be; `running` has the processes of each host that is up."""
-    for node in picture.nodes.values():
+    """Yield each difference from the desired state. `running` lists the processes by host."""
+    for node in cluster.nodes.values():
         if node.id in running and node.status.state != api.NodeStatus.State.READY:
-            yield f"node {node.id[:6]} runs, and is not ready"
-        needed = {on.network.id for task in picture.tasks_on(node.id) for on in task.networks}
-        if any(on.network.id not in needed for on in node.attachments):
-            yield f"node {node.id[:6]} keeps an address on a network of no task"
-    for service in picture.services.values():
-        for sentence in _service(picture, service):
-            yield f"{service.spec.annotations.name}: {sentence}"
-    for task in picture.tasks.values():
-        yield from _unwanted(picture, task)
-    yield from _processes(picture, running)
+            yield f"node {node.id[:6]} is running but not ready"
+        needed = {
+            attachment.network.id
+            for task in cluster.tasks_on(node.id)
+            for attachment in task.networks
+        }
+        if any(attachment.network.id not in needed for attachment in node.attachments):
+            yield f"node {node.id[:6]} keeps an address on an unused network"
+    for service in cluster.services.values():
+        for message in _check_service(cluster, service):
+            yield f"{service.spec.annotations.name}: {message}"
+    for task in cluster.tasks.values():
+        yield from _check_cleanup(cluster, task)
+    yield from _check_processes(cluster, running)
 
 
-def _service(picture: ClusterModel, service: api.Service) -> Iterator[str]:
-    mine = [task for task in picture.tasks.values() if task.service_id == service.id]
+def _check_service(cluster: ClusterModel, service: api.Service) -> Iterator[str]:
+    service_tasks = [task for task in cluster.tasks.values() if task.service_id == service.id]
     if runs.has_schedule(service):
-        yield from _between_runs(service, mine)
+        yield from _check_idle_job(service, service_tasks)
         return
-    live = [task for task in mine if of.is_desired(task) and task.status.state <= of.RUNNING]
-    stuck = [task for task in live if _is_stuck(picture, task)]
+    live = [
+        task
+        for task in service_tasks
+        if model.is_desired(task) and task.status.state <= model.RUNNING
+    ]
+    blocked = [task for task in live if _is_blocked(cluster, task)]
     mode = service.spec.WhichOneof("mode")
     for task in live:
-        if task.status.state != of.RUNNING and task not in stuck:
-            yield f"{describe_task(task)} is on its way"
-        elif mode in ("replicated_job", "global_job") and task not in stuck:
-            yield f"{describe_task(task)} is not done"
+        if task.status.state != model.RUNNING and task not in blocked:
+            yield f"{describe_task(task)} has not started"
+        elif mode in ("replicated_job", "global_job") and task not in blocked:
+            yield f"{describe_task(task)} has not completed"
     match mode:
         case "replicated":
-            yield from _replicated(picture, service, mine, live)
+            yield from _check_replicated(cluster, service, service_tasks, live)
         case "global":
-            yield from _global(picture, service, mine)
+            yield from _check_global(cluster, service, service_tasks)
         case "replicated_job":
-            yield from _job(picture, service, mine)
+            yield from _check_job(cluster, service, service_tasks)
         case _:
             pass
-    yield from _update(picture, service, live, stuck)
+    yield from _check_update(cluster, service, live, blocked)
 
 
-def _between_runs(service: api.Service, mine: list[api.Task]) -> Iterator[str]:
-    """One that is at work may be so at any time; `of_runs` has what is to be said of it."""
-    for task in mine if runs.is_idle(service) else ():
+def _check_idle_job(service: api.Service, service_tasks: list[api.Task]) -> Iterator[str]:
+    """Check that an idle scheduled job has no live tasks. See also `check_scheduled_jobs`."""
+    for task in service_tasks if runs.is_idle(service) else ():
         if (
-            of.is_desired(task)
-            and task.status.state <= of.RUNNING
+            model.is_desired(task)
+            and task.status.state <= model.RUNNING
             and not runs.is_failure_hook(task)
         ):
-            yield f"{describe_task(task)} is of a run that is over"
+            yield f"{describe_task(task)} belongs to a finished run"
 
 
 def check_scheduled_jobs(
-    picture: ClusterModel, clock: float, since: float, now: float
+    cluster: ClusterModel, clock: float, since: float, now: float
 ) -> Iterator[str]:
-    """What jobs with a schedule have still to do, where all is well since that time of the clock.
+    """Yield the outstanding work of scheduled jobs, given that faults stopped at `since`.
 
-    What was at work then has ended, and what runs all the time did so once more.
+    Runs that were active at that time must have ended, and frequent jobs must have run again.
     """
-    for job in filter(runs.has_schedule, picture.services.values()):
+    for job in filter(runs.has_schedule, cluster.services.values()):
         name = job.spec.annotations.name
-        mine = [task for task in picture.tasks.values() if task.service_id == job.id]
-        if _unmet(picture, job) or any(_is_stuck(picture, task) for task in mine):
+        service_tasks = [task for task in cluster.tasks.values() if task.service_id == job.id]
+        if _has_unmet_dependency(cluster, job) or any(
+            _is_blocked(cluster, task) for task in service_tasks
+        ):
             continue
         if runs.is_running(job) and runs.started_at(job) <= since:
-            yield f"{name}: its run goes on: {job.update_status.message}"
-        elif picture.runs.is_overdue(job, clock, now):
+            yield f"{name}: the run has not finished: {job.update_status.message}"
+        elif cluster.runs.is_overdue(job, clock, now):
             yield f"{name}: a run is overdue"
-        elif runs.started_at(job) <= since and picture.runs.is_frequent(job, since):
-            yield f"{name}: it has not run since all is well"
+        elif runs.started_at(job) <= since and cluster.runs.is_frequent(job, since):
+            yield f"{name}: no run since the faults stopped"
 
 
-def _replicated(
-    picture: ClusterModel, service: api.Service, mine: list[api.Task], live: list[api.Task]
+def _check_replicated(
+    cluster: ClusterModel, service: api.Service, service_tasks: list[api.Task], live: list[api.Task]
 ) -> Iterator[str]:
-    if _unmet(picture, service):
-        return  # what is lost while it waits is replaced once it may start
-    wanted = service.spec.replicated.replicas
+    if _has_unmet_dependency(cluster, service):
+        return  # lost tasks are replaced once the dependencies are met
+    replicas = service.spec.replicated.replicas
     filled = {task.slot for task in live}
-    given_up = {task.slot for task in mine if task.slot not in filled and _gives_up(service, task)}
-    few = len(filled) + len(given_up) < wanted
-    # A slot that was given up may be forgotten, where little history is kept.
-    if len(filled) > wanted or (few and not _may_give_up(service.spec.task)):
-        yield f"{len(filled)} slots are filled, {len(given_up)} given up, of {wanted}"
-    if len(live) > len(filled) and not _waits_with_two(picture, service, live):
+    abandoned = {
+        task.slot
+        for task in service_tasks
+        if task.slot not in filled and _may_be_final(service, task)
+    }
+    too_few = len(filled) + len(abandoned) < replicas
+    # An abandoned slot may have been reaped if little history is kept.
+    if len(filled) > replicas or (too_few and not _limits_restarts(service.spec.task)):
+        yield f"{len(filled)} slots are filled, {len(abandoned)} abandoned, expected {replicas}"
+    if len(live) > len(filled) and not _may_overlap(cluster, service, live):
         yield "a slot has two tasks"
 
 
-def _waits_with_two(picture: ClusterModel, service: api.Service, live: list[api.Task]) -> bool:
-    """An update that starts or prepares first keeps the old ones, while it waits for room."""
-    stuck = any(_is_stuck(picture, task) for task in live)
-    return stuck and (service.id in picture.overlaps or any(map(picture.is_standby, live)))
+def _may_overlap(cluster: ClusterModel, service: api.Service, live: list[api.Task]) -> bool:
+    """Return whether an update is keeping old tasks while their replacements are blocked."""
+    blocked = any(_is_blocked(cluster, task) for task in live)
+    return blocked and (service.id in cluster.overlaps or any(map(cluster.is_standby, live)))
 
 
-def _global(picture: ClusterModel, service: api.Service, mine: list[api.Task]) -> Iterator[str]:
+def _check_global(
+    cluster: ClusterModel, service: api.Service, service_tasks: list[api.Task]
+) -> Iterator[str]:
     constraints = service.spec.task.placement.constraints
-    may_be_over = _may_give_up(service.spec.task)  # and forgotten, where little history is kept
-    for node in picture.nodes.values():
-        there = [task for task in mine if task.node_id == node.id]
-        live = [task for task in there if of.is_desired(task) and task.status.state <= of.RUNNING]
-        fits = of.meets_constraints(node, constraints)
-        if len(live) > 1 and not _waits_with_two(picture, service, mine):
+    limits_restarts = _limits_restarts(service.spec.task)  # the last task may have been reaped
+    for node in cluster.nodes.values():
+        node_tasks = [task for task in service_tasks if task.node_id == node.id]
+        live = [
+            task
+            for task in node_tasks
+            if model.is_desired(task) and task.status.state <= model.RUNNING
+        ]
+        fits = model.meets_constraints(node, constraints)
+        if len(live) > 1 and not _may_overlap(cluster, service, service_tasks):
             yield f"node {node.id[:6]} has two tasks"
-        if live and not (fits and of.keeps_tasks(node)):
-            yield f"node {node.id[:6]} has a task that it may not have"
-        given_up = may_be_over or any(_gives_up(service, task) for task in there)
-        if not live and not given_up and fits and of.takes_tasks(node):
+        if live and not (fits and model.keeps_tasks(node)):
+            yield f"node {node.id[:6]} has a task but is not eligible"
+        abandoned = limits_restarts or any(_may_be_final(service, task) for task in node_tasks)
+        if not live and not abandoned and fits and model.takes_tasks(node):
             yield f"node {node.id[:6]} has no task"
 
 
-def _job(picture: ClusterModel, service: api.Service, mine: list[api.Task]) -> Iterator[str]:
-    iteration, asked = service.job_status.job_iteration.index, service.spec.replicated_job
-    current = [task for task in mine if task.job_iteration.index == iteration]
-    done = {task.slot for task in current if task.status.state == of.COMPLETE}
-    given_up = {task.slot for task in current if _gives_up(service, task)} - done
-    waiting = {task.slot for task in current if _is_stuck(picture, task)}
-    held = asked.max_concurrent <= len(waiting)
-    seen_to = len(done) + len(given_up) + len(waiting)
-    if seen_to < asked.total_completions and not held:
-        yield f"{len(done)} completions, {len(given_up)} given up, of {asked.total_completions}"
+def _check_job(
+    cluster: ClusterModel, service: api.Service, service_tasks: list[api.Task]
+) -> Iterator[str]:
+    iteration, spec = service.job_status.job_iteration.index, service.spec.replicated_job
+    current = [task for task in service_tasks if task.job_iteration.index == iteration]
+    completed = {task.slot for task in current if task.status.state == model.COMPLETE}
+    abandoned = {task.slot for task in current if _may_be_final(service, task)} - completed
+    waiting = {task.slot for task in current if _is_blocked(cluster, task)}
+    is_saturated = spec.max_concurrent <= len(waiting)
+    accounted = len(completed) + len(abandoned) + len(waiting)
+    if accounted < spec.total_completions and not is_saturated:
+        yield f"{len(completed)}/{spec.total_completions} completed, {len(abandoned)} abandoned"
 
 
-def _update(
-    picture: ClusterModel, service: api.Service, live: list[api.Task], stuck: list[api.Task]
+def _check_update(
+    cluster: ClusterModel, service: api.Service, live: list[api.Task], blocked: list[api.Task]
 ) -> Iterator[str]:
     if service.spec.WhichOneof("mode") not in ("replicated", "global"):
         return
     state = service.update_status.state if service.HasField("update_status") else None
-    if state in _PAUSED or _follows_another(picture, service):
+    if state in _PAUSED or _waits_for_dependency(cluster, service):
         return
-    if state in _BUSY and not stuck:
-        yield f"its update is under way still: {service.update_status.message}"
-    if stuck:
-        return  # the others of its update wait for this one
-    if _may_give_up(service.spec.task) and _continues_after_failure(service):
+    if state in _BUSY and not blocked:
+        yield f"the update is still in progress: {service.update_status.message}"
+    if blocked:
+        return  # a blocked task delays the rest of the update
+    if _limits_restarts(service.spec.task) and _continues_after_failure(service):
         return  # if a new task fails for good before the old one is stopped, the old one stays
     for task in live:
-        node = picture.nodes.get(task.node_id)
+        node = cluster.nodes.get(task.node_id)
         if is_dirty(service, task, node) and not _keeps_old(service, node):
-            yield f"{describe_task(task)} is of an earlier spec"
+            yield f"{describe_task(task)} has an outdated spec"
 
 
 def _continues_after_failure(service: api.Service) -> bool:
@@ -171,100 +192,119 @@ def _continues_after_failure(service: api.Service) -> bool:
 
 
 def _keeps_old(service: api.Service, node: api.Node | None) -> bool:
-    """A paused node keeps what it has of a service with one task on each."""
+    """Return whether the node is paused and therefore keeps its outdated global task."""
     paused = node is not None and node.spec.availability == api.NodeSpec.Availability.PAUSE
     return paused and service.spec.WhichOneof("mode") == "global"
 
 
-def _gives_up(service: api.Service, task: api.Task) -> bool:
-    """It ended, and its policy has an end."""
-    if task.status.state <= of.RUNNING or task.desired_state == _REMOVE:
+def _may_be_final(service: api.Service, task: api.Task) -> bool:
+    """Return whether the task has exited and its policy may allow no further restart."""
+    if task.status.state <= model.RUNNING or task.desired_state == _REMOVE:
         return False
-    return _has_end(service.spec.task, task) or _has_end(task.spec, task)
+    return _policy_can_stop(service.spec.task, task) or _policy_can_stop(task.spec, task)
 
 
-def _may_give_up(spec: api.TaskSpec) -> bool:
+def _limits_restarts(spec: api.TaskSpec) -> bool:
     return defaults.restart_condition(spec) != _Condition.ANY or bool(spec.restart.max_attempts)
 
 
-def _has_end(spec: api.TaskSpec, task: api.Task) -> bool:
+def _policy_can_stop(spec: api.TaskSpec, task: api.Task) -> bool:
     condition = defaults.restart_condition(spec)
     if condition == _Condition.NONE or spec.restart.max_attempts:
         return True
-    return condition == _Condition.ON_FAILURE and task.status.state == of.COMPLETE
+    return condition == _Condition.ON_FAILURE and task.status.state == model.COMPLETE
 
 
-def _unmet(picture: ClusterModel, service: api.Service) -> bool:
-    wanted = dependencies.read(service.spec).items()
-    return any(not dependencies.is_met(how, *picture.find_service(name)) for name, how in wanted)
+def _has_unmet_dependency(cluster: ClusterModel, service: api.Service) -> bool:
+    required = dependencies.read(service.spec).items()
+    return any(
+        not dependencies.is_met(condition, *cluster.find_service(name))
+        for name, condition in required
+    )
 
 
-def _follows_another(picture: ClusterModel, service: api.Service) -> bool:
-    """Its update waits for that of a service that it depends on, which may not come to an end."""
+def _waits_for_dependency(cluster: ClusterModel, service: api.Service) -> bool:
+    """Return whether the update waits for a dependency, whose own update may never finish."""
     for name in dependencies.read(service.spec):
-        other, found = picture.find_service(name)
+        other, other_tasks = cluster.find_service(name)
         if other is None or other.spec.WhichOneof("mode") not in ("replicated", "global"):
             continue
         state = other.update_status.state if other.HasField("update_status") else None
-        dirty = (is_dirty(other, one, picture.nodes.get(one.node_id)) for one in found)
-        wanted = map(of.is_desired, found)
-        if state in _BUSY or any(map(all, zip(dirty, wanted, strict=True))):
+        dirty = (is_dirty(other, task, cluster.nodes.get(task.node_id)) for task in other_tasks)
+        desired = map(model.is_desired, other_tasks)
+        if state in _BUSY or any(map(all, zip(dirty, desired, strict=True))):
             return True
-    return _unmet(picture, service)
+    return _has_unmet_dependency(cluster, service)
 
 
-def _is_stuck(picture: ClusterModel, task: api.Task) -> bool:
-    """It waits rightly: for a node that could take it, an address, or another service."""
-    if not of.is_desired(task) or task.status.state > of.RUNNING:
+def _is_blocked(cluster: ClusterModel, task: api.Task) -> bool:
+    """Return whether the task legitimately waits for a node, an address or a dependency."""
+    if not model.is_desired(task) or task.status.state > model.RUNNING:
         return False
-    service = picture.services.get(task.service_id)
-    if task.desired_state == of.READY and service is not None and _unmet(picture, service):
+    service = cluster.services.get(task.service_id)
+    if (
+        task.desired_state == model.READY
+        and service is not None
+        and _has_unmet_dependency(cluster, service)
+    ):
         return True
     if task.status.state == api.TaskState.NEW:
-        # The last one is kept for a node.
-        return any(picture.free_addresses(one.target) <= 1 for one in task.spec.networks)
-    if task.status.state != _PENDING or not of.is_desired(task):
+        # The last address is reserved for a node.
+        return any(cluster.free_addresses(config.target) <= 1 for config in task.spec.networks)
+    if task.status.state != _PENDING or not model.is_desired(task):
         return False
-    nodes = picture.nodes.values()
-    if node_id := task.node_id or picture.pinned_node(task):
+    nodes = cluster.nodes.values()
+    if node_id := task.node_id or cluster.pinned_node(task):
         nodes = [node for node in nodes if node.id == node_id]  # type: ignore[assignment]
-    return not any(_fits(picture, node, task) for node in nodes)
+    return not any(_fits(cluster, node, task) for node in nodes)
 
 
-def _fits(picture: ClusterModel, node: api.Node, task: api.Task) -> bool:
-    others = picture.competitors(node.id, task)
-    if not of.takes_tasks(node) or not of.meets_constraints(node, task.spec.placement.constraints):
+def _fits(cluster: ClusterModel, node: api.Node, task: api.Task) -> bool:
+    others = cluster.competitors(node.id, task)
+    if not model.takes_tasks(node) or not model.meets_constraints(
+        node, task.spec.placement.constraints
+    ):
         return False
-    ports = of.host_ports(task)
-    if any(ports & of.host_ports(other) for other in others):
+    ports = model.host_ports(task)
+    if any(ports & model.host_ports(other) for other in others):
         return False
-    there = {one.network.id for one in node.attachments}
-    needed = [one.network.id for one in task.networks if one.network.id not in there]
-    if any(picture.free_addresses(one) < 1 for one in needed):
+    attached = {attachment.network.id for attachment in node.attachments}
+    needed = [
+        attachment.network.id
+        for attachment in task.networks
+        if attachment.network.id not in attached
+    ]
+    if any(cluster.free_addresses(network_id) < 1 for network_id in needed):
         return False
-    most = task.spec.placement.max_replicas
-    alike = [one for one in others if one.service_id == task.service_id and of.is_desired(one)]
-    if most and len(alike) >= most:
+    limit = task.spec.placement.max_replicas
+    replicas = [
+        other for other in others if other.service_id == task.service_id and model.is_desired(other)
+    ]
+    if limit and len(replicas) >= limit:
         return False
-    return not of.insufficient_resource(node, others, task)
+    return not model.insufficient_resource(node, others, task)
 
 
-def _unwanted(picture: ClusterModel, task: api.Task) -> Iterator[str]:
-    if of.is_desired(task):
-        if task.status.state > of.RUNNING and task.service_id not in picture.services:
+def _check_cleanup(cluster: ClusterModel, task: api.Task) -> Iterator[str]:
+    if model.is_desired(task):
+        if task.status.state > model.RUNNING and task.service_id not in cluster.services:
             yield f"{describe_task(task)} has no service"
         return
-    if of.ASSIGNED <= task.status.state <= of.RUNNING and not picture.is_lost(task.node_id):
-        yield f"{describe_task(task)} stops still"
-    ended = task.status.state >= of.COMPLETE or task.status.state < of.ASSIGNED
+    if model.ASSIGNED <= task.status.state <= model.RUNNING and not cluster.is_lost(task.node_id):
+        yield f"{describe_task(task)} is still stopping"
+    ended = task.status.state >= model.COMPLETE or task.status.state < model.ASSIGNED
     if task.desired_state == _REMOVE and ended:
-        yield f"{describe_task(task)} is not forgotten yet"
+        yield f"{describe_task(task)} has not been deleted"
 
 
-def _processes(picture: ClusterModel, running: Mapping[str, Collection[str]]) -> Iterator[str]:
+def _check_processes(
+    cluster: ClusterModel, running: Mapping[str, Collection[str]]
+) -> Iterator[str]:
     for node_id, processes in running.items():
-        known = {task.id for task in picture.tasks_on(node_id) if task.status.state == of.RUNNING}
-        for task_id in [one for one in processes if one not in known]:
-            yield f"task {task_id[:6]} runs on {node_id[:6]}, and nobody knows"
+        known = {
+            task.id for task in cluster.tasks_on(node_id) if task.status.state == model.RUNNING
+        }
+        for task_id in [key for key in processes if key not in known]:
+            yield f"task {task_id[:6]} runs on {node_id[:6]} but is not recorded as running"
         for task_id in known.difference(processes):
             yield f"task {task_id[:6]} does not run on {node_id[:6]}"

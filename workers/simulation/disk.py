@@ -1,7 +1,7 @@
-"""What survives a crash: the manager's store, and each agent's memory of its tasks.
+"""Simulated persistent storage for the manager's store and the agents' task databases.
 
-A manager can die at any commit, and then in one of two ways: before the commit is durable, or after
-it is and before anyone was told. `Disk.crash_at` names the commit and the way.
+A manager can crash during any commit, either before the commit is durable or after it is durable
+but before it is acknowledged. `Disk.crash_in` and `Disk.crash_is_durable` select the point.
 """
 
 import asyncio
@@ -28,27 +28,27 @@ Key = tuple[str, str]
 
 @dataclass(slots=True)
 class Disk:
-    """The manager's disk, and what is to go wrong with it."""
+    """The manager's disk and its injected faults."""
 
     rng: Random
     rows: dict[Key, Row] = field(default_factory=dict)
     version: int = 0
     last_written: frozenset[Key] = frozenset()
-    """The objects of the newest commit: all that a crash may have left unsaid."""
+    """The objects in the latest commit, which a crash may have left unacknowledged."""
     commits: int = 0
     crash_in: int = 0
-    """So many commits from now the manager dies; 0: it does not."""
+    """The number of commits until the manager crashes, or 0 for no crash."""
     crash_is_durable: bool = False
     full: bool = False
     slow: bool = False
 
     def commit_latency(self) -> float:
-        most = _SLOW_COMMIT_SECONDS if self.slow else _COMMIT_SECONDS
-        return self.rng.uniform(0, most)
+        limit = _SLOW_COMMIT_SECONDS if self.slow else _COMMIT_SECONDS
+        return self.rng.uniform(0, limit)
 
 
 class SimulatedBackend(MemoryBackend):
-    """A store's door to the disk, for one life of the manager; once shut, it writes no more."""
+    """The store backend of one manager process. It rejects writes after a crash."""
 
     location = "the simulated disk"
 
@@ -63,7 +63,7 @@ class SimulatedBackend(MemoryBackend):
     async def commit(self, version: int, rows: Sequence[Row]) -> None:
         disk = self._disk
         await asyncio.sleep(disk.commit_latency())
-        self._raise_if_shut()
+        self._raise_if_crashed()
         if disk.full:
             raise ResourceExhaustedError("the disk is full: free some space")
         crashes = self._crashes_now()
@@ -71,7 +71,7 @@ class SimulatedBackend(MemoryBackend):
             self._write(version, rows)
         if crashes:
             self._crash()
-        self._raise_if_shut()
+        self._raise_if_crashed()
 
     def _crashes_now(self) -> bool:
         if self._disk.crash_in:
@@ -90,53 +90,53 @@ class SimulatedBackend(MemoryBackend):
         disk.last_written = frozenset((row.kind, row.id) for row in rows)
         disk.commits += 1
 
-    def _raise_if_shut(self) -> None:
+    def _raise_if_crashed(self) -> None:
         if self.crashed:
-            raise UnavailableError("this manager is dead")
+            raise UnavailableError("the manager has crashed")
 
 
 @dataclass(slots=True)
 class AgentDisk:
-    """An agent's disk: its tasks, as the file of a real one keeps them."""
+    """The persistent contents of an agent's task database."""
 
     tasks: dict[str, Write] = field(default_factory=dict)
 
     def write(self, batch: Mapping[str, Write]) -> None:
         for task_id, change in batch.items():
-            known = self.tasks.get(task_id)
+            stored = self.tasks.get(task_id)
             if change.delete:
                 self.tasks.pop(task_id, None)
-            elif known is not None or change.task is not None:
-                self.tasks[task_id] = _joined(known or Write(status=b"", assigned=True), change)
+            elif stored is not None or change.task is not None:
+                self.tasks[task_id] = _merge(stored or Write(status=b"", assigned=True), change)
 
     def records(self) -> list[Record]:
-        return [_record(write) for write in self.tasks.values()]
+        return [_to_record(write) for write in self.tasks.values()]
 
 
 class SimulatedTaskDb(TaskDb):
-    """The agent's own memory over a simulated disk: what was not written at a crash is lost."""
+    """The real task database on a simulated disk. A crash loses pending writes."""
 
-    def __init__(self, memory: AgentDisk, clock: SimulatedClock, random: Random) -> None:
-        super().__init__(_NO_FILE, clock, random)
-        self._memory = memory
+    def __init__(self, disk: AgentDisk, clock: SimulatedClock, rng: Random) -> None:
+        super().__init__(_NO_FILE, clock, rng)
+        self._disk = disk
         self._sleep = clock.sleep
-        self._chance = random
+        self._latency_rng = rng
 
     async def __aenter__(self) -> Self:
-        self.records = self._memory.records()
+        self.records = self._disk.records()
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None
     ) -> None:
-        """A crash writes nothing."""
+        """Exit without flushing, as a crash would."""
 
-    async def _write_until_it_works(self, batch: dict[str, Write]) -> None:
-        await self._sleep(self._chance.uniform(0, _AGENT_WRITE_SECONDS))
-        self._memory.write(batch)
+    async def _write_with_retries(self, batch: dict[str, Write]) -> None:
+        await self._sleep(self._latency_rng.uniform(0, _AGENT_WRITE_SECONDS))
+        self._disk.write(batch)
 
 
-def _joined(older: Write, newer: Write) -> Write:
+def _merge(older: Write, newer: Write) -> Write:
     return Write(
         newer.task if newer.task is not None else older.task,
         newer.status if newer.status is not None else older.status,
@@ -144,7 +144,7 @@ def _joined(older: Write, newer: Write) -> Write:
     )
 
 
-def _record(write: Write) -> Record:
+def _to_record(write: Write) -> Record:
     task = api.Task.FromString(write.task or b"")
     task.status.CopyFrom(api.TaskStatus.FromString(write.status or b""))
     return Record(task, bool(write.assigned))

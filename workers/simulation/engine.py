@@ -1,7 +1,7 @@
-"""The processes of one host: they do what a seed says, and outlive the agent, not the host.
+"""A simulated executor, whose processes survive an agent restart but not a power loss.
 
-What a task does is drawn when it is prepared: it runs for ever, ends well or badly after a while,
-is refused, hangs while it is prepared or started, fails at first, or needs its whole grace to stop.
+Each task gets a random behaviour when it is prepared. It may run indefinitely, exit, be rejected,
+hang while preparing or starting, fail temporarily, or use its whole grace period to stop.
 """
 
 import asyncio
@@ -25,37 +25,37 @@ from workers.agent.executors.errors import (
 GRACE_SECONDS: Final = 10.0
 _JOB_SECONDS: Final = (0.2, 4.0)
 _FAILING_SECONDS: Final = (0.0, 20.0)
-_ALIKE: Final = 3
-"""The exit code of every task of a service that is broken."""
+_BROKEN_EXIT_CODE: Final = 3
+"""The exit code of every task of a broken service."""
 _ADDRESS: Final = "supervisor:///simulated"
 
 
 class HostObserver(Protocol):
-    """Observes what really happens on the hosts."""
+    """A receiver for process events on the simulated hosts."""
 
     def process_started(self, node_id: str, task_id: str) -> None: ...
     def process_ended(self, node_id: str, task_id: str) -> None: ...
     def process_reset(self, task: api.Task, process: "Process | None") -> None: ...
     def process_interrupted(self, task_id: str) -> None: ...
-    def report_violation(self, invariant: str, sentence: str) -> None: ...
+    def report_violation(self, invariant: str, message: str) -> None: ...
 
 
 @dataclass(slots=True)
 class Behaviour:
-    """What one task does."""
+    """The scripted behaviour of one task."""
 
     runs_for: float | None = None
     exits_with: int = 0
-    refused: bool = False
+    rejected: bool = False
     hangs_preparing: bool = False
     hangs_starting: bool = False
-    fails_first: int = 0
+    temporary_failures: int = 0
     stops_slowly: bool = False
 
 
 @dataclass(slots=True)
 class Process:
-    """What the host knows of a task."""
+    """The state of a task's process on its host."""
 
     task: api.Task
     behaviour: Behaviour
@@ -73,63 +73,63 @@ class Process:
 
 
 class Workload:
-    """How tasks behave for now: `trouble` is the chance that one does not simply work."""
+    """The source of task behaviours. A task misbehaves with `fault_probability`."""
 
-    def __init__(self, random: Random) -> None:
-        self._random = random
+    def __init__(self, rng: Random) -> None:
+        self._rng = rng
         self.fault_probability = 0.0
         self.broken: set[str] = set()
-        """The services of which every task ends alike, soon after its start."""
+        """The IDs of services whose tasks all fail the same way shortly after starting."""
         self.healed = asyncio.Event()
 
     def choose_behaviour(self, task: api.Task) -> Behaviour:
-        random = self._random
+        rng = self._rng
         if task.service_id in self.broken:
-            return Behaviour(runs_for=random.uniform(0, 1), exits_with=_ALIKE)
-        done = random.uniform(*_JOB_SECONDS) if task.HasField("job_iteration") else None
-        if random.random() >= self.fault_probability:
-            return Behaviour(runs_for=done)
-        soon = random.uniform(*_FAILING_SECONDS)
-        return random.choice(
+            return Behaviour(runs_for=rng.uniform(0, 1), exits_with=_BROKEN_EXIT_CODE)
+        duration = rng.uniform(*_JOB_SECONDS) if task.HasField("job_iteration") else None
+        if rng.random() >= self.fault_probability:
+            return Behaviour(runs_for=duration)
+        time_to_failure = rng.uniform(*_FAILING_SECONDS)
+        return rng.choice(
             (
-                Behaviour(runs_for=soon, exits_with=1),
+                Behaviour(runs_for=time_to_failure, exits_with=1),
                 Behaviour(runs_for=0.0, exits_with=2),
-                Behaviour(runs_for=soon),
-                Behaviour(refused=True),
-                Behaviour(runs_for=done, hangs_preparing=True),
-                Behaviour(runs_for=done, hangs_starting=True),
-                Behaviour(runs_for=done, fails_first=2),
-                Behaviour(runs_for=done, stops_slowly=True),
-                Behaviour(runs_for=soon, exits_with=1, stops_slowly=True),
+                Behaviour(runs_for=time_to_failure),
+                Behaviour(rejected=True),
+                Behaviour(runs_for=duration, hangs_preparing=True),
+                Behaviour(runs_for=duration, hangs_starting=True),
+                Behaviour(runs_for=duration, temporary_failures=2),
+                Behaviour(runs_for=duration, stops_slowly=True),
+                Behaviour(runs_for=time_to_failure, exits_with=1, stops_slowly=True),
             )
         )
 
 
 class Engine:
-    """An `Executor`: the host's one engine."""
+    """The `Executor` of one simulated host."""
 
-    def __init__(self, node_id: str, mood: Workload, witness: HostObserver) -> None:
+    def __init__(self, node_id: str, workload: Workload, observer: HostObserver) -> None:
         self.address = _ADDRESS
         self.node_id = node_id
-        self.workload = mood
+        self.workload = workload
         self.processes: dict[str, Process] = {}
-        self._witness = witness
+        self._observer = observer
 
     @property
     def running(self) -> list[str]:
-        """The tasks whose process runs now."""
+        """The IDs of the tasks whose processes are running."""
         return [task_id for task_id, process in self.processes.items() if process.is_running]
 
     def lose_power(self) -> None:
-        """Every process is gone at once, and the host knows it when it is back."""
+        """Kill all processes and mark them as lost."""
         for task_id, process in self.processes.items():
             process.lost = True
             self.end(task_id, 137)
 
-    def prepare(self, task: api.Task, given: Dependencies) -> Process:
-        for sentence in _lacks(task.spec.container, given):
-            self._witness.report_violation(
-                "given", f"task {task.id} is prepared without {sentence}"
+    def prepare(self, task: api.Task, dependencies: Dependencies) -> Process:
+        for missing in _find_missing(task.spec.container, dependencies):
+            self._observer.report_violation(
+                "given", f"task {task.id} is prepared without {missing}"
             )
         process = self.processes[task.id] = Process(task, self.workload.choose_behaviour(task))
         return process
@@ -137,7 +137,7 @@ class Engine:
     def start(self, task_id: str) -> None:
         process = self.processes[task_id]
         process.started = True
-        self._witness.process_started(self.node_id, task_id)
+        self._observer.process_started(self.node_id, task_id)
         behaviour = process.behaviour
         if behaviour.runs_for is not None:
             loop = asyncio.get_running_loop()
@@ -147,22 +147,22 @@ class Engine:
         process = self.processes.get(task_id)
         if process is None or process.exit_code is not None:
             return
-        ran = process.is_running
+        was_running = process.is_running
         process.exit_code = code
         process.ended_at = asyncio.get_running_loop().time()
         process.ended.set()
-        if ran:
-            self._witness.process_ended(self.node_id, task_id)
+        if was_running:
+            self._observer.process_ended(self.node_id, task_id)
 
     def reset(self, task: api.Task) -> None:
-        self._witness.process_reset(task, self.processes.pop(task.id, None))
+        self._observer.process_reset(task, self.processes.pop(task.id, None))
 
     def end_run(self, process: Process, code: int) -> None:
         """End this run of a task, but not a later one."""
         if self.processes.get(process.task.id) is process:
             self.end(process.task.id, code)
 
-    # --- what the agent asks
+    # --- Executor interface
 
     async def run(self) -> None:
         await asyncio.Event().wait()
@@ -176,15 +176,15 @@ class Engine:
             description.engine.plugins.add(type=kind, name=name)
 
     async def configure(self, node: api.Node) -> None:
-        """Nothing here depends on it."""
+        """Ignore node updates."""
 
     def accepts(self, task: api.Task) -> bool:
         return task.spec.HasField("container")
 
     def adopt(self, task_ids: Iterable[str]) -> None:
-        """What the agent does not remember is nobody's: it is removed."""
+        """Remove the processes of tasks that the agent does not know."""
         known = set(task_ids)
-        for task_id in [one for one in self.processes if one not in known]:
+        for task_id in [key for key in self.processes if key not in known]:
             self.end(task_id, 137)
             del self.processes[task_id]
 
@@ -198,19 +198,19 @@ class Engine:
 
 
 class TaskController:
-    """One task of the engine."""
+    """The controller for one simulated task."""
 
-    def __init__(self, engine: Engine, task: api.Task, given: Dependencies) -> None:
+    def __init__(self, engine: Engine, task: api.Task, dependencies: Dependencies) -> None:
         self._engine = engine
         self._task = task
-        self._given = given
+        self._dependencies = dependencies
 
     @property
     def _process(self) -> Process:
-        found = self._engine.processes.get(self._task.id)
-        if found is None:
+        process = self._engine.processes.get(self._task.id)
+        if process is None:
             raise GoneError(tasks.engine_lost_message(self._task.id))
-        return found
+        return process
 
     async def update(self, task: api.Task) -> None:
         self._task = task
@@ -218,24 +218,24 @@ class TaskController:
     async def prepare(self) -> None:
         process = self._engine.processes.get(self._task.id)
         if process is None:
-            process = self._engine.prepare(self._task, self._given)
-        if process.behaviour.refused:
+            process = self._engine.prepare(self._task, self._dependencies)
+        if process.behaviour.rejected:
             raise RejectedError("no such image")
-        if process.behaviour.fails_first > 0:
-            process.behaviour.fails_first -= 1
-            raise TemporaryError("not now")
+        if process.behaviour.temporary_failures > 0:
+            process.behaviour.temporary_failures -= 1
+            raise TemporaryError("temporary failure")
         if process.behaviour.hangs_preparing:
             await self._engine.workload.healed.wait()
 
     async def start(self) -> None:
         process = self._process
         if process.started:
-            raise AlreadyStartedError(f"task {self._task.id} was started before")
+            raise AlreadyStartedError(f"task {self._task.id} has already been started")
         if process.lost:
             raise GoneError(tasks.engine_lost_message(self._task.id))
         self._engine.start(self._task.id)
         if process.behaviour.hangs_starting:
-            await _either(self._engine.workload.healed.wait, process.ended.wait)
+            await _wait_any(self._engine.workload.healed.wait, process.ended.wait)
 
     async def wait(self) -> None:
         process = self._process
@@ -265,7 +265,7 @@ class TaskController:
         self._engine.processes.pop(self._task.id, None)
 
     async def close(self) -> None:
-        """The process goes on."""
+        """Leave the process running."""
 
     async def container_status(self) -> api.ContainerStatus:
         process = self._engine.processes.get(self._task.id)
@@ -273,25 +273,25 @@ class TaskController:
         return api.ContainerStatus(container_id=self._task.id, exit_code=code or 0)
 
     async def logs(self, options: api.LogSubscriptionOptions) -> AsyncIterator[api.LogMessage]:  # noqa: ARG002
-        nothing: tuple[api.LogMessage, ...] = ()
-        for line in nothing:
+        lines: tuple[api.LogMessage, ...] = ()
+        for line in lines:
             yield line
 
 
-def _lacks(container: api.ContainerSpec, given: Dependencies) -> Iterator[str]:
-    """What of its secrets and configs is not there, or is not what the user put there."""
+def _find_missing(container: api.ContainerSpec, dependencies: Dependencies) -> Iterator[str]:
+    """Yield each secret or config that is missing or has the wrong data."""
     for secret in container.secrets:
-        found = given.secrets.get(secret.secret_id)
-        if found is None or found.spec.data != secret.secret_name.encode():
+        stored_secret = dependencies.secrets.get(secret.secret_id)
+        if stored_secret is None or stored_secret.spec.data != secret.secret_name.encode():
             yield f"secret {secret.secret_name}"
     for config in container.configs:
-        kept = given.configs.get(config.config_id)
-        if kept is None or kept.spec.data != config.config_name.encode():
+        stored_config = dependencies.configs.get(config.config_id)
+        if stored_config is None or stored_config.spec.data != config.config_name.encode():
             yield f"config {config.config_name}"
 
 
-async def _either(*waits: Callable[[], Coroutine[Any, Any, object]]) -> None:
-    """Return when one of them did."""
+async def _wait_any(*waits: Callable[[], Coroutine[Any, Any, object]]) -> None:
+    """Wait until the first of the coroutines finishes."""
     futures = [asyncio.ensure_future(wait()) for wait in waits]
     try:
         await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)

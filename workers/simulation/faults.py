@@ -1,6 +1,7 @@
-"""What goes wrong, by name: each fault begins, lasts for a while, and is undone.
+"""Fault injection.
 
-What is left of it at the end of the faulty time, `heal` undoes.
+Most faults last for a random time and then undo themselves. `Faults.heal` clears the remaining
+failures at the end of the fault phase.
 """
 
 import asyncio
@@ -24,7 +25,7 @@ _Availability = api.NodeSpec.Availability
 
 
 class Faults:
-    """The hands of fate, with everything that they can reach."""
+    """The parts of the simulation that a fault can act on."""
 
     def __init__(
         self,
@@ -32,30 +33,30 @@ class Faults:
         hosts: dict[str, Host],
         manager: SimulatedManager,
         disk: Disk,
-        weather: NetworkConditions,
-        mood: Workload,
+        conditions: NetworkConditions,
+        workload: Workload,
         user: User,
-        random: Random,
+        rng: Random,
         trace: Callable[[str], None],
     ) -> None:
         self.hosts = hosts
         self.manager = manager
         self.disk = disk
-        self.conditions = weather
-        self.workload = mood
+        self.conditions = conditions
+        self.workload = workload
         self.user = user
-        self.rng = random
+        self.rng = rng
         self.trace = trace
 
     def choose_host(self) -> Host:
         return self.rng.choice(list(self.hosts.values()))
 
     async def sleep_randomly(self) -> None:
-        """A moment, or long enough for the manager to notice."""
+        """Sleep either briefly or long enough for the manager to detect a failure."""
         await asyncio.sleep(self.rng.uniform(*self.rng.choice((_SHORT, _LONG))))
 
     async def heal(self) -> None:
-        """Everything works from here on, and nodes take tasks, most of them."""
+        """Clear disk, network and task faults, and start the manager and all hosts."""
         self.disk.crash_in, self.disk.full, self.disk.slow = 0, False, False
         self.conditions.loss_rate = self.conditions.duplicate_rate = 0.0
         self.conditions.max_delay = NetworkConditions().max_delay
@@ -113,14 +114,14 @@ async def partition(faults: Faults) -> None:
 
 async def one_way(faults: Faults) -> None:
     host, up = faults.choose_host(), faults.rng.random() < 0.5  # noqa: PLR2004
-    faults.trace(f"fault: {host.name} is {'not heard' if up else 'deaf'}")
+    faults.trace(f"fault: {host.name} cannot {'send' if up else 'receive'}")
     host.link.cut(up=up, down=not up)
     await faults.sleep_randomly()
     host.link.cut(up=False, down=False)
 
 
 async def bad_network(faults: Faults) -> None:
-    faults.trace("fault: the network loses, repeats and delays")
+    faults.trace("fault: the network drops, duplicates and delays messages")
     faults.conditions.loss_rate, faults.conditions.duplicate_rate = 0.1, 0.2
     faults.conditions.max_delay = 2.0
     await faults.sleep_randomly()
@@ -129,14 +130,14 @@ async def bad_network(faults: Faults) -> None:
 
 
 async def manager_crash(faults: Faults) -> None:
-    """At one of the next commits; where none comes, between two."""
-    disk, life = faults.disk, faults.manager.starts
+    """Crash the manager during one of the next commits, or after a delay if it is idle."""
+    disk, starts = faults.disk, faults.manager.starts
     disk.crash_is_durable = faults.rng.random() < 0.5  # noqa: PLR2004
     disk.crash_in = faults.rng.randint(1, 8)
-    faults.trace(f"fault: the manager is to die in {disk.crash_in} commits")
+    faults.trace(f"fault: the manager will crash in {disk.crash_in} commits")
     await asyncio.sleep(faults.rng.uniform(*_SHORT))
     disk.crash_in = 0
-    if faults.manager.starts == life:
+    if faults.manager.starts == starts:
         faults.manager.crash()
         await asyncio.sleep(faults.rng.choice((0.0, 0.5, 5.0, 40.0)))
         faults.manager.start()
@@ -150,12 +151,12 @@ async def clock_step(faults: Faults) -> None:
 
 
 async def wrong_clock(faults: Faults) -> None:
-    """The manager's, by an hour or by half a day, until somebody sets it right."""
+    """Temporarily shift the manager's clock by 1 or 13 hours."""
     clock, hours = faults.manager.clock, faults.rng.choice((-13, -1, 1, 13))
     faults.trace(f"fault: the manager's clock is {hours} h off")
     clock.offset += hours * 3600
     await faults.sleep_randomly()
-    faults.trace("the manager's clock is set right")
+    faults.trace("the manager's clock is corrected")
     clock.offset -= hours * 3600
 
 
@@ -167,11 +168,11 @@ async def task_failures(faults: Faults) -> None:
 
 
 async def broken_service(faults: Faults) -> None:
-    """Long enough for the breaker to hold it, most often."""
+    """Make all new tasks of a service fail, usually long enough to open its circuit breaker."""
     service = await faults.user.choose_service()
     if service is None:
         return
-    faults.trace(f"fault: every task of {service.spec.annotations.name} ends alike")
+    faults.trace(f"fault: every task of {service.spec.annotations.name} fails the same way")
     faults.workload.broken.add(service.id)
     await asyncio.sleep(faults.rng.uniform(*_VERY_LONG))
     faults.workload.broken.discard(service.id)
@@ -179,21 +180,21 @@ async def broken_service(faults: Faults) -> None:
 
 async def labels(faults: Faults) -> None:
     host = faults.choose_host()
-    faults.trace(f"fault: {host.name} gets other labels")
+    faults.trace(f"fault: {host.name} is relabelled")
     await faults.user.relabel(host.node_id)
 
 
 async def drain(faults: Faults) -> None:
-    host, random = faults.choose_host(), faults.rng
-    how = random.choice((_Availability.DRAIN, _Availability.PAUSE))
-    faults.trace(f"fault: {host.name} is to {_Availability.Name(how).lower()}")
-    await faults.user.set_availability(host.node_id, how)
+    host, rng = faults.choose_host(), faults.rng
+    availability = rng.choice((_Availability.DRAIN, _Availability.PAUSE))
+    faults.trace(f"fault: {host.name} is set to {_Availability.Name(availability).lower()}")
+    await faults.user.set_availability(host.node_id, availability)
     await faults.sleep_randomly()
     await faults.user.set_availability(host.node_id, _Availability.ACTIVE)
 
 
 async def removal(faults: Faults) -> None:
-    """One stays at least; a host that was removed is switched off."""
+    """Remove a node and power off its host, keeping at least two nodes."""
     if len(faults.hosts) < 3:  # noqa: PLR2004
         return
     host = faults.choose_host()

@@ -1,4 +1,4 @@
-"""A host: its power, its link, its disk, its processes, and the agent, which is the real one."""
+"""A simulated host that runs the real agent."""
 
 import asyncio
 from pathlib import Path
@@ -24,40 +24,40 @@ _RESTART_SECONDS: Final = 25.0
 
 
 class Host:
-    """One node of the cluster, as it really is."""
+    """One node's clock, network link, disk, processes and agent."""
 
     def __init__(
         self,
         node: api.Node,
         *,
         network: Network,
-        weather: NetworkConditions,
-        mood: Workload,
-        witness: HostObserver,
-        random: Random,
+        conditions: NetworkConditions,
+        workload: Workload,
+        observer: HostObserver,
+        rng: Random,
     ) -> None:
         self.node_id = node.id
         self.name = node.description.hostname
         self.description = node.description
         self.clock = SimulatedClock()
-        self.link = Link(random, weather)
-        self.engine = Engine(node.id, mood, witness)
-        self._memory = AgentDisk()
+        self.link = Link(rng, conditions)
+        self.engine = Engine(node.id, workload, observer)
+        self._disk = AgentDisk()
         self._network = network
-        self._random = random
+        self._rng = rng
         self._agent: asyncio.Task[None] | None = None
-        self._witness = witness
+        self._observer = observer
         self._tasks: TaskSet | None = None
         self._boot_time = 0.0
         self._shutdown_requested = asyncio.Event()
 
     @property
     def is_up(self) -> bool:
-        """Its agent runs."""
+        """Whether the agent is running."""
         return self._agent is not None and not self._agent.done()
 
     def start(self) -> None:
-        """Start the agent, with what its disk holds; nothing where it runs."""
+        """Start the agent from its stored state, unless it is already running."""
         if not self.is_up:
             self._tasks, self._shutdown_requested = None, asyncio.Event()
             name = f"agent {self.name}"
@@ -65,7 +65,7 @@ class Host:
             self._agent.add_done_callback(self._check_agent_exit)
 
     def kill_agent(self) -> None:
-        """The agent is gone in the middle of whatever it did; its processes go on."""
+        """Kill the agent abruptly and leave its processes running."""
         if self._agent is not None:
             self._agent.cancel()
             self._agent = None
@@ -95,14 +95,14 @@ class Host:
         ]
         if not candidates:
             return
-        manager = self._random.choice(candidates)
+        manager = self._rng.choice(candidates)
         process = self.engine.processes[manager.task.id]
         self.engine.end_run(process, 1)
         await asyncio.sleep(_RESTART_SECONDS)
         is_undisturbed = self._agent is agent and not task_set.is_shutting_down
         is_down = manager.should_run and self.engine.processes.get(manager.task.id) is process
         if is_undisturbed and is_down and task_set.contact.is_outage(1.0):
-            self._witness.report_violation(
+            self._observer.report_violation(
                 "local-restart", f"task {manager.task.id} is not restarted"
             )
 
@@ -116,22 +116,22 @@ class Host:
 
     def _check_agent_exit(self, agent: asyncio.Task[None]) -> None:
         if not agent.cancelled():
-            self._witness.report_violation(
+            self._observer.report_violation(
                 "alive", f"the agent of {self.name} failed: {agent.exception()!r}"
             )
 
     def _check_shutdown(self, processes: list[Process]) -> None:
         for task_id in self.engine.running:
-            self._witness.report_violation("shutdown", f"task {task_id} is still running")
+            self._observer.report_violation("shutdown", f"task {task_id} is still running")
         for process in processes:
             if process.stopped_at is None:
                 continue
-            self._witness.process_interrupted(process.task.id)
+            self._observer.process_interrupted(process.task.id)
             name = process.task.service_annotations.name
             for other in processes:
                 is_dependent = name in options.of_task(other.task).depends_on
                 if is_dependent and other.ended_at > process.stopped_at:
-                    self._witness.report_violation(
+                    self._observer.report_violation(
                         "shutdown", f"{name} stopped before task {other.task.id}"
                     )
 
@@ -140,12 +140,12 @@ class Host:
         return description
 
     async def _configure(self, node: api.Node) -> None:
-        """Nothing here depends on what the cluster says of the node."""
+        """Ignore node updates."""
 
     async def _run(self) -> None:
-        clock, random = self.clock, self._random
-        reporter = Reporter(clock, random)
-        async with SimulatedTaskDb(self._memory, clock, random) as db, asyncio.TaskGroup() as group:
+        clock, rng = self.clock, self._rng
+        reporter = Reporter(clock, rng)
+        async with SimulatedTaskDb(self._disk, clock, rng) as db, asyncio.TaskGroup() as group:
             task_set = self._tasks = TaskSet(
                 engines=Engines([self.engine]),
                 db=db,
@@ -153,7 +153,7 @@ class Host:
                 directory=_NO_DIRECTORY,
                 boot_time=self._boot_time,
                 clock=clock,
-                rng=random,
+                rng=rng,
             )
             agent = Agent(
                 dial=lambda _: self._network.channel(self.link, self.node_id, "cluster"),  # type: ignore[arg-type,return-value]
@@ -162,10 +162,10 @@ class Host:
                 on_message=lambda _: None,
                 tasks=task_set,
                 reporter=reporter,
-                remotes=Remotes(random, [_MANAGER]),
+                remotes=Remotes(rng, [_MANAGER]),
                 peers=_NO_DIRECTORY,
                 clock=clock,
-                rng=random,
+                rng=rng,
             )
             group.create_task(db.run())
             group.create_task(task_set.run())

@@ -1,4 +1,4 @@
-"""The manager: the real components, over a store that records which of them made a change."""
+"""A simulated manager: the real components on a store that records the author of each change."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -24,31 +24,31 @@ ComponentFactory = Callable[..., Sequence[Component]]
 
 
 class Observer(Protocol):
-    """Observes every commit."""
+    """A receiver for the manager's store changes."""
 
     def on_load(self, store: Store) -> None:
-        """A manager begins, with what was durable."""
+        """Handle a new manager's store after it is loaded from disk."""
 
     def on_change(self, actor: str, events: Sequence[Any]) -> None:
-        """One change of one actor, on its way to the disk."""
+        """Record an actor's change before it is committed."""
 
     async def follow(self, store: Store) -> None:
-        """Look at each commit, until cancelled."""
+        """Check each commit until cancelled."""
 
 
 class ObservedStore(Store):
-    """A store that tells an observer which actor made which change."""
+    """A store that reports each change and its actor to an observer."""
 
     observer: Observer
 
     async def update(self, change: Callable[[WriteTx], T]) -> T:
-        return await super().update(partial(self._note, change, ACTOR.get()))
+        return await super().update(partial(self._apply, change, ACTOR.get()))
 
     async def batch(self, changes: Sequence[Callable[[WriteTx], T]]) -> list[T | SwarmError]:
         actor = ACTOR.get()
-        return await super().batch([partial(self._note, change, actor) for change in changes])
+        return await super().batch([partial(self._apply, change, actor) for change in changes])
 
-    def _note(self, change: Callable[[WriteTx], T], actor: str, tx: WriteTx) -> T:
+    def _apply(self, change: Callable[[WriteTx], T], actor: str, tx: WriteTx) -> T:
         before = len(tx.events)
         result = change(tx)
         self.observer.on_change(actor, tx.events[before:])
@@ -56,7 +56,7 @@ class ObservedStore(Store):
 
 
 class NamedComponent:
-    """A component whose changes bear its name."""
+    """A wrapper that attributes a component's store changes to its class name."""
 
     def __init__(self, component: Component) -> None:
         self._component = component
@@ -68,24 +68,24 @@ class NamedComponent:
 
 
 class NoMembers:
-    """The managers as a group: of one, which is no node here."""
+    """Manager membership for a cluster whose only manager has no node object."""
 
     def status(self, node_id: str) -> api.ManagerStatus | None:  # noqa: ARG002
         return None
 
     def why_single_manager(self) -> str:
-        return "there is one manager here"
+        return "the simulation has only one manager"
 
 
-def _first(error: BaseException | None) -> BaseException | None:
-    """What is inside groups of groups."""
+def _unwrap(error: BaseException | None) -> BaseException | None:
+    """Return the first exception inside nested exception groups."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     return error
 
 
 class SimulatedManager:
-    """One manager after another over the same disk: each `start` makes a new leader."""
+    """A restartable manager. Each `start` creates a new leader on the same disk."""
 
     def __init__(
         self,
@@ -93,10 +93,10 @@ class SimulatedManager:
         disk: Disk,
         network: Network,
         observer: Observer,
-        random: Random,
-        died: Callable[[BaseException | None], None],
+        rng: Random,
+        on_exit: Callable[[BaseException | None], None],
     ) -> None:
-        """`died` is told of each death, and the error where it was not killed."""
+        """Create a manager. `on_exit` receives its exception, or None for an injected crash."""
         self.disk = disk
         self.clock = SimulatedClock()
         self.control: ControlServicer | None = None
@@ -104,8 +104,8 @@ class SimulatedManager:
         self.components: ComponentFactory = leader_components
         self._network = network
         self._observer = observer
-        self._random = random
-        self._died = died
+        self._rng = rng
+        self._on_exit = on_exit
         self._backend: SimulatedBackend | None = None
         self._running: asyncio.Task[None] | None = None
 
@@ -114,23 +114,23 @@ class SimulatedManager:
         return self._running is not None
 
     def start(self) -> None:
-        """Start one, which leads; nothing where it runs."""
+        """Start the manager, unless it is already running."""
         if self._running is None:
             self.starts += 1
             work = self._run(SimulatedBackend(self.disk, self.crash))
             self._running = asyncio.get_running_loop().create_task(work, name="manager")
-            self._running.add_done_callback(self._ended)
+            self._running.add_done_callback(self._handle_exit)
 
     def crash(self) -> None:
-        """It is gone in the middle of whatever it did."""
+        """Kill the manager abruptly."""
         running, self._running = self._running, None
         if running is None:
             return
-        self._shut()
+        self._disconnect()
         running.cancel()
-        self._died(None)
+        self._on_exit(None)
 
-    def _shut(self) -> None:
+    def _disconnect(self) -> None:
         self.control = None
         if self._backend is not None:
             self._backend.crashed = True
@@ -138,9 +138,9 @@ class SimulatedManager:
             self._network.server.close()
             self._network.server = None
 
-    def _ended(self, task: "asyncio.Task[None]") -> None:
+    def _handle_exit(self, task: "asyncio.Task[None]") -> None:
         if not task.cancelled() and task.exception() is not None and self._running is task:
-            self._died(_first(task.exception()))
+            self._on_exit(_unwrap(task.exception()))
 
     async def _run(self, backend: SimulatedBackend) -> None:
         self._backend = backend
@@ -148,14 +148,14 @@ class SimulatedManager:
         store.observer = self._observer
         async with store:
             self._observer.on_load(store)
-            dispatcher = Dispatcher(store, self.clock, self._random)
+            dispatcher = Dispatcher(store, self.clock, self._rng)
             self._network.server = Server(dispatcher)
-            self.control = ControlServicer(store, self.clock, self._random, NoMembers())
+            self.control = ControlServicer(store, self.clock, self._rng, NoMembers())
             leadership = Leadership(store, partial(self._components, store, dispatcher))
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._observer.follow(store))
                 group.create_task(leadership.run())
 
     def _components(self, store: Store, dispatcher: Dispatcher) -> Sequence[Component]:
-        parts = self.components(store, self.clock, self._random, dispatcher)
+        parts = self.components(store, self.clock, self._rng, dispatcher)
         return [NamedComponent(part) for part in parts]

@@ -1,7 +1,7 @@
-"""An event loop in which time is a number: when nothing is ready, it jumps to the next timer.
+"""An event loop with virtual time, which jumps to the next timer whenever it is idle.
 
-Everything runs in one thread, first come first served, so that a seed decides all there is. A
-"thread" runs inline. Waiting costs nothing: an hour without timers takes no time at all.
+Callbacks run in FIFO order on one thread and executor jobs run inline, so execution is
+deterministic. Sleeping takes no real time.
 """
 
 import asyncio
@@ -15,15 +15,15 @@ from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
 MAX_CALLS_PER_INSTANT: Final = 100_000
-_ROUNDS: Final = 10  # a task that cleans up at its end may wait for others
+_CANCEL_ROUNDS: Final = 10  # a cancelled task may wait for others during cleanup
 
 
 class StuckError(Exception):
-    """The program waits for something that no timer will bring, or never stops to wait."""
+    """The simulation is deadlocked or in a busy loop."""
 
 
 class _Call:
-    """A callback to come; asyncio only ever cancels it."""
+    """A minimal `asyncio.Handle` that only supports cancellation."""
 
     __slots__ = ("args", "callback", "context")
 
@@ -42,10 +42,10 @@ class _Call:
 
 
 class SimulatedTask(asyncio.Task[Any]):
-    """A task that sorts the same way in every run: by its turn, not by where it lies in memory."""
+    """A task that hashes by creation order instead of memory address, for reproducible sets."""
 
-    def __init__(self, coro: Any, turn: int, **options: Any) -> None:
-        self.sequence = turn
+    def __init__(self, coro: Any, sequence: int, **options: Any) -> None:
+        self.sequence = sequence
         super().__init__(coro, **options)
 
     def __hash__(self) -> int:
@@ -53,31 +53,31 @@ class SimulatedTask(asyncio.Task[Any]):
 
 
 class VirtualLoop(asyncio.AbstractEventLoop):
-    """`run` drives a coroutine to its end; `calls` counts the callbacks that it took."""
+    """A deterministic event loop. `calls` counts the callbacks that it has run."""
 
     def __init__(self) -> None:
         self.calls = 0
         self.unhandled_errors: list[str] = []
-        """What nobody else heard of: exceptions of tasks and callbacks that were never asked."""
+        """The exceptions of tasks and callbacks that were never retrieved."""
         self._now = 0.0
         self._ready: deque[_Call] = deque()
         self._timers: list[tuple[float, int, _Call]] = []
-        self._turns = itertools.count()
+        self._sequence = itertools.count()
 
     def run(self, coro: Coroutine[Any, Any, T]) -> T:
-        """What the coroutine returns; raises what it raises, or StuckError."""
+        """Run a coroutine and return its result. Raises StuckError if it cannot progress."""
         hooks = sys.get_asyncgen_hooks()
         sys.set_asyncgen_hooks(firstiter=None, finalizer=self._finish_generator)
-        asyncio._set_running_loop(self)  # noqa: SLF001  documented for makers of event loops
+        asyncio._set_running_loop(self)  # noqa: SLF001  the hook for custom event loops
         try:
             main = self.create_task(coro)
             while not main.done():
                 self._run_ready()
                 if not main.done():
-                    self._jump()
+                    self._advance_time()
             return main.result()
         finally:
-            self._unwind()
+            self._cancel_all()
             asyncio._set_running_loop(None)  # noqa: SLF001
             sys.set_asyncgen_hooks(*hooks)
 
@@ -100,7 +100,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         self, when: float, callback: Callable[..., object], *args: Any, context: Any = None
     ) -> _Call:
         call = _Call(callback, args, copy_context() if context is None else context)
-        heapq.heappush(self._timers, (when, next(self._turns), call))
+        heapq.heappush(self._timers, (when, next(self._sequence), call))
         return call
 
     def create_future(self) -> asyncio.Future[Any]:
@@ -113,7 +113,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         name: str | None = None,
         context: Context | None = None,
     ) -> asyncio.Task[T]:
-        return SimulatedTask(coro, next(self._turns), loop=self, name=name, context=context)
+        return SimulatedTask(coro, next(self._sequence), loop=self, name=name, context=context)
 
     def run_in_executor(  # type: ignore[override]
         self,
@@ -121,13 +121,13 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         func: Callable[..., T],
         *args: Any,
     ) -> Awaitable[T]:
-        """No thread: the call is over before the caller waits for it."""
-        done = self.create_future()
+        """Call the function inline and return a completed future."""
+        future = self.create_future()
         try:
-            done.set_result(func(*args))
-        except Exception as error:  # noqa: BLE001  it is raised where the thread's would be
-            done.set_exception(error)
-        return done
+            future.set_result(func(*args))
+        except Exception as error:  # noqa: BLE001  propagated through the future
+            future.set_exception(error)
+        return future
 
     def get_debug(self) -> bool:
         return False
@@ -150,26 +150,26 @@ class VirtualLoop(asyncio.AbstractEventLoop):
             self.calls += 1
             call.context.run(call.callback, *call.args)
             if self.calls > limit:
-                raise StuckError(f"time stands still at {self._now:.3f} s: something spins")
+                raise StuckError(f"busy loop at {self._now:.3f} s: time is not advancing")
 
-    def _jump(self) -> None:
-        """To the next timer that nobody cancelled, and those of the same moment."""
+    def _advance_time(self) -> None:
+        """Advance to the next active timer and queue all timers that are due."""
         timers = self._timers
         while timers and timers[0][2].callback is None:
             heapq.heappop(timers)
         if not timers:
-            raise StuckError(f"everything waits for ever since {self._now:.3f} s")
+            raise StuckError(f"deadlock at {self._now:.3f} s: no timer is pending")
         self._now = max(self._now, timers[0][0])
         while timers and timers[0][0] <= self._now:
             self._ready.append(heapq.heappop(timers)[2])
 
-    def _unwind(self) -> None:
-        """End what is left, as time stands still."""
-        for _ in range(_ROUNDS):
-            left = asyncio.all_tasks(self)
-            if not left:
+    def _cancel_all(self) -> None:
+        """Cancel the remaining tasks without advancing time."""
+        for _ in range(_CANCEL_ROUNDS):
+            remaining = asyncio.all_tasks(self)
+            if not remaining:
                 return
-            for task in left:
+            for task in remaining:
                 task.cancel()
             self._run_ready()
 

@@ -1,6 +1,6 @@
-"""The cluster as its commits tell it: the tasks by slot and by node, and when each was let go.
+"""The checker's model of the cluster.
 
-This is the checker's own picture, made from the events alone: it asks nothing of the components.
+It is built from store events only, independently of the components under test.
 """
 
 from collections import defaultdict
@@ -15,7 +15,7 @@ from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.runs import is_failure_hook
 from workers.simulation.run_tracker import RunTracker
 
-SlotKey = tuple[str, int, str]  # service, slot, node of a service with one task on each node
+SlotKey = tuple[str, int, str]  # service ID, slot number, and node ID for a global service
 ASSIGNED: Final = api.TaskState.ASSIGNED
 RUNNING: Final = api.TaskState.RUNNING
 COMPLETE: Final = api.TaskState.COMPLETE
@@ -28,14 +28,14 @@ _START_FIRST: Final = api.UpdateConfig.UpdateOrder.START_FIRST
 _HOST: Final = api.PortConfig.PublishMode.HOST
 
 
-def addresses(one: Any) -> tuple[str, ...]:
-    """Its own on the networks: none for None."""
-    return tuple(filter(network_addresses.is_own, network_addresses.of(one)))
+def addresses(obj: Any) -> tuple[str, ...]:
+    """Return the network addresses that an object owns. None owns no addresses."""
+    return tuple(filter(network_addresses.is_own, network_addresses.of(obj)))
 
 
 @dataclass(slots=True)
 class ClusterModel:
-    """What is committed."""
+    """The committed objects, with tasks indexed by slot and by node."""
 
     nodes: dict[str, api.Node] = field(default_factory=dict)
     services: dict[str, api.Service] = field(default_factory=dict)
@@ -47,9 +47,9 @@ class ClusterModel:
     slots: dict[SlotKey, dict[str, None]] = field(default_factory=lambda: defaultdict(dict))
     on_node: dict[str, dict[str, None]] = field(default_factory=lambda: defaultdict(dict))
     per_node: set[str] = field(default_factory=set)
-    """The services that have one task on each node; those that are gone too."""
+    """The IDs of global services and jobs, including removed ones."""
     overlaps: set[str] = field(default_factory=set)
-    """The services that were ever asked to start the new task before the old one stops."""
+    """The IDs of services that have ever used start-first order."""
     created_at: dict[str, float] = field(default_factory=dict)
     state_since: dict[str, float] = field(default_factory=dict)
     """When each task entered its state, in simulated time, which no clock fault changes."""
@@ -57,26 +57,30 @@ class ClusterModel:
     """The holder of each network address, by ID."""
 
     def update_addresses(self, old: Any, new: Any) -> None:
-        """A virtual address is its service's, whoever goes by it."""
+        """Update the address holders. A virtual IP belongs to its service, not to the tasks."""
         for key in addresses(old):
             self.holders[key].discard(old.id)
         for key in addresses(new):
             self.holders[key].add(new.id)
 
     def free_addresses(self, network_id: str) -> int:
-        """How many of that network nobody has."""
+        """Count the free addresses of a network."""
         network = self.networks.get(network_id)
         held = [key for key, ids in self.holders.items() if ids]
         # A service's former virtual address stays reserved while its old tasks run.
         held += [key for task in self.tasks.values() for key in network_addresses.of_task(task)]
-        mine = {part for part in map(network_addresses.parts, held) if part[0] == network_id}
-        return network_addresses.size(network) - len(mine) if network else 0
+        used = {part for part in map(network_addresses.parts, held) if part[0] == network_id}
+        return network_addresses.size(network) - len(used) if network else 0
 
     def find_service(self, name: str) -> tuple[api.Service | None, list[api.Task]]:
-        """The service of that name, and its tasks."""
-        found = [one for one in self.services.values() if one.spec.annotations.name == name]
-        mine = [one for one in self.tasks.values() if found and one.service_id == found[0].id]
-        return next(iter(found), None), mine
+        """Return the service with the given name, and its tasks."""
+        matches = [
+            service for service in self.services.values() if service.spec.annotations.name == name
+        ]
+        service_tasks = [
+            task for task in self.tasks.values() if matches and task.service_id == matches[0].id
+        ]
+        return next(iter(matches), None), service_tasks
 
     def put_service(self, service: api.Service) -> None:
         self.services[service.id] = service
@@ -108,24 +112,24 @@ class ClusterModel:
         node_id = task.node_id if task.service_id in self.per_node else ""
         return task.service_id, task.slot, node_id
 
-    def slot(self, place: SlotKey) -> list[api.Task]:
-        return [self.tasks[one] for one in self.slots.get(place, ())]
+    def slot(self, key: SlotKey) -> list[api.Task]:
+        return [self.tasks[task_id] for task_id in self.slots.get(key, ())]
 
     def slot_peers(self, task: api.Task) -> list[api.Task]:
-        """The others of its slot, of the same run of a job; what follows a failure is of none."""
-        found = self.slot(self.slot_key(task))
+        """Return the other tasks of the same slot and job run. Failure hooks count separately."""
+        slot = self.slot(self.slot_key(task))
         iteration = task.job_iteration.index
-        alike = (one for one in found if one.job_iteration.index == iteration)
+        same_run = (other for other in slot if other.job_iteration.index == iteration)
         return [
-            one
-            for one in alike
-            if one is not task and is_failure_hook(one) == is_failure_hook(task)
+            other
+            for other in same_run
+            if other is not task and is_failure_hook(other) == is_failure_hook(task)
         ]
 
     def tasks_on(self, node_id: str) -> list[api.Task]:
-        """Those that take resources there."""
-        found = (self.tasks[one] for one in self.on_node.get(node_id, ()))
-        return [task for task in found if ASSIGNED <= task.status.state <= RUNNING]
+        """Return the tasks that hold resources on a node."""
+        node_tasks = (self.tasks[task_id] for task_id in self.on_node.get(node_id, ()))
+        return [task for task in node_tasks if ASSIGNED <= task.status.state <= RUNNING]
 
     def competitors(self, node_id: str, task: api.Task) -> list[api.Task]:
         """Return the tasks with which this one would have to share the node's resources."""
@@ -153,7 +157,7 @@ class ClusterModel:
         return replaced is not None and is_desired(replaced) and cannot_run
 
     def is_lost(self, node_id: str) -> bool:
-        """Nobody can say what runs there."""
+        """Return whether the node is down or removed, so the state of its tasks is unknown."""
         node = self.nodes.get(node_id)
         return node is None or node.status.state == _NODE_DOWN
 
@@ -167,7 +171,7 @@ def is_desired(task: api.Task) -> bool:
 
 
 def may_run(task: api.Task) -> bool:
-    """It was let go, has a node, and has not ended as far as is known."""
+    """Return whether the task is assigned, allowed to start and not known to have exited."""
     return ASSIGNED <= task.status.state <= RUNNING and task.desired_state != READY
 
 
@@ -180,13 +184,13 @@ def keeps_tasks(node: api.Node) -> bool:
 
 
 def meets_constraints(node: api.Node, expressions: Iterable[str]) -> bool:
-    """The constraints, of which the simulation only knows those on labels."""
+    """Evaluate label constraints, the only kind that the simulation generates."""
     node_labels = node.spec.annotations.labels
     for expression in expressions:
         differs = "!=" in expression
-        key, _, wanted = expression.partition("!=" if differs else "==")
+        key, _, expected = expression.partition("!=" if differs else "==")
         value = node_labels.get(key.removeprefix("node.labels."), "")
-        if (value == wanted) == differs:
+        if (value == expected) == differs:
             return False
     return True
 
@@ -197,43 +201,49 @@ def host_ports(task: api.Task) -> set[tuple[int, int]]:
 
 
 def insufficient_resource(node: api.Node, others: Iterable[api.Task], task: api.Task) -> str:
-    """Which resource the node has not enough of for all of these; "" where all fit."""
-    offered = node.description.resources
-    everyone = [*others, task]
-    asked = [one.spec.resources.reservations for one in everyone]
-    if sum(one.nano_cpus for one in asked) > offered.nano_cpus:
+    """Return a resource that the node lacks for these tasks combined, or "" if they fit."""
+    total = node.description.resources
+    all_tasks = [*others, task]
+    requests = [other.spec.resources.reservations for other in all_tasks]
+    if sum(request.nano_cpus for request in requests) > total.nano_cpus:
         return "CPUs"
-    if sum(one.memory_bytes for one in asked) > offered.memory_bytes:
+    if sum(request.memory_bytes for request in requests) > total.memory_bytes:
         return "memory"
-    return _lacks_generic(offered.generic, [requested_generic(one) for one in everyone])
+    return _insufficient_generic(total.generic, [requested_generic(other) for other in all_tasks])
 
 
 def requested_generic(task: api.Task) -> dict[str, int]:
-    found: dict[str, int] = defaultdict(int)
-    for one in task.spec.resources.reservations.generic:
-        found[one.discrete_resource_spec.kind] += one.discrete_resource_spec.value
-    return found
+    counts: dict[str, int] = defaultdict(int)
+    for resource in task.spec.resources.reservations.generic:
+        counts[resource.discrete_resource_spec.kind] += resource.discrete_resource_spec.value
+    return counts
 
 
 def assigned_names(task: api.Task) -> list[tuple[str, str]]:
-    """The named resources that it got."""
-    given = task.assigned_generic_resources
-    named = [one.named_resource_spec for one in given if one.HasField("named_resource_spec")]
-    return [(one.kind, one.value) for one in named]
+    """Return the named generic resources assigned to a task."""
+    assigned = task.assigned_generic_resources
+    named = [
+        resource.named_resource_spec
+        for resource in assigned
+        if resource.HasField("named_resource_spec")
+    ]
+    return [(resource.kind, resource.value) for resource in named]
 
 
-def _lacks_generic(offered: Iterable[api.GenericResource], asked: list[dict[str, int]]) -> str:
-    if not any(asked):
+def _insufficient_generic(
+    total: Iterable[api.GenericResource], requests: list[dict[str, int]]
+) -> str:
+    if not any(requests):
         return ""
-    room: dict[str, int] = defaultdict(int)
-    for one in offered:
-        if one.HasField("discrete_resource_spec"):
-            room[one.discrete_resource_spec.kind] += one.discrete_resource_spec.value
+    available: dict[str, int] = defaultdict(int)
+    for resource in total:
+        if resource.HasField("discrete_resource_spec"):
+            available[resource.discrete_resource_spec.kind] += resource.discrete_resource_spec.value
         else:
-            room[one.named_resource_spec.kind] += 1
-    for wants in asked:
-        for kind, count in wants.items():
-            room[kind] -= count
-            if room[kind] < 0:
+            available[resource.named_resource_spec.kind] += 1
+    for request in requests:
+        for kind, count in request.items():
+            available[kind] -= count
+            if available[kind] < 0:
                 return kind
     return ""

@@ -1,9 +1,9 @@
-"""The network between the hosts and the manager: seeded delays, losses, repeats, cuts.
+"""A simulated network with seeded delays, losses, duplicates and partitions.
 
-It has the shape of a gRPC channel, so that the agent's own session speaks through it. A link that
-is cut delays what is sent, as TCP does, until it is mended; who waits has a time limit of its own.
-Both ways of a link can be cut apart. A call may be carried out while its answer is lost, and be
-carried out twice, the second time later: an agent's old word then comes after its new one.
+It implements the gRPC channel interface, so the agent's real session code runs over it. As with
+TCP, a partition delays messages until the link is restored, and callers rely on their own timeouts.
+Each direction can be cut separately. A call may succeed but lose its response, or be delivered
+again later, so that a stale report arrives after a newer one.
 """
 
 import asyncio
@@ -21,15 +21,15 @@ from swarmd.clock import time_limit
 from swarmd.errors import SwarmError
 from swarmd.security.identity import WORKER, Caller
 
-_FASTEST_SECONDS: Final = 0.0005
+_MIN_DELAY_SECONDS: Final = 0.0005
 _CODES: Final = {code.value[0]: code for code in grpc.StatusCode}
-_REPEAT_SECONDS: Final = 3.0
+_MAX_DUPLICATE_DELAY: Final = 3.0
 _NO_METADATA: Final = aio.Metadata()
 
 
 @dataclass(slots=True)
 class NetworkConditions:
-    """How bad the network is: chances of a call, and the longest delay of a message."""
+    """The loss and duplication probabilities per call, and the maximum delay in seconds."""
 
     loss_rate: float = 0.0
     duplicate_rate: float = 0.0
@@ -38,7 +38,7 @@ class NetworkConditions:
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """What a handler sees of its caller."""
+    """The servicer context passed to RPC handlers."""
 
     caller: Caller
     metadata: tuple[tuple[str, str], ...] = ()
@@ -48,12 +48,12 @@ class Context:
 
 
 class Link:
-    """The way from one host to the manager (up) and back (down)."""
+    """The connection from one host to the manager (up) and back (down)."""
 
-    def __init__(self, random: Random, weather: NetworkConditions) -> None:
-        self._random = random
-        self.conditions = weather
-        self._mended = asyncio.Event()
+    def __init__(self, rng: Random, conditions: NetworkConditions) -> None:
+        self._rng = rng
+        self.conditions = conditions
+        self._restored = asyncio.Event()
         self.cut_up = False
         self.cut_down = False
 
@@ -64,47 +64,47 @@ class Link:
     def cut(self, *, up: bool, down: bool) -> None:
         self.cut_up, self.cut_down = up, down
         if self.is_connected:
-            self._mended.set()
-            self._mended = asyncio.Event()
+            self._restored.set()
+            self._restored = asyncio.Event()
 
     async def up(self) -> None:
-        """Return when a message has come to the manager."""
+        """Wait for a message to reach the manager."""
         while self.cut_up:
-            await self._mended.wait()
+            await self._restored.wait()
         await asyncio.sleep(self._delay())
 
     async def down(self) -> None:
-        """Return when a message has come to the host."""
+        """Wait for a message to reach the host."""
         while self.cut_down:
-            await self._mended.wait()
+            await self._restored.wait()
         await asyncio.sleep(self._delay())
 
     def should_drop(self) -> bool:
-        return self._random.random() < self.conditions.loss_rate
+        return self._rng.random() < self.conditions.loss_rate
 
     def should_duplicate(self) -> bool:
-        return self._random.random() < self.conditions.duplicate_rate
+        return self._rng.random() < self.conditions.duplicate_rate
 
     def duplicate_delay(self) -> float:
-        return self._random.uniform(0, _REPEAT_SECONDS)
+        return self._rng.uniform(0, _MAX_DUPLICATE_DELAY)
 
     def _delay(self) -> float:
-        # Nearly all messages are quick: the slow ones are those that find faults.
-        slow = self._random.random() < 0.1  # noqa: PLR2004
-        return self._random.uniform(
-            _FASTEST_SECONDS, self.conditions.max_delay if slow else 2 * _FASTEST_SECONDS
+        # Most messages are fast. The occasional slow one exposes race conditions.
+        slow = self._rng.random() < 0.1  # noqa: PLR2004
+        return self._rng.uniform(
+            _MIN_DELAY_SECONDS, self.conditions.max_delay if slow else 2 * _MIN_DELAY_SECONDS
         )
 
 
 @dataclass(slots=True, eq=False)
 class Server:
-    """Where calls are answered, while the manager lives; it ends with everything under way."""
+    """The manager's RPC server. Closing it cancels the running handlers."""
 
     dispatcher: Any
     handlers: dict[asyncio.Task[None], None] = field(default_factory=dict)
 
-    def spawn(self, work: Any) -> asyncio.Task[None]:
-        task: asyncio.Task[None] = asyncio.get_running_loop().create_task(work)
+    def spawn(self, coro: Any) -> asyncio.Task[None]:
+        task: asyncio.Task[None] = asyncio.get_running_loop().create_task(coro)
         self.handlers[task] = None
         task.add_done_callback(lambda _: self.handlers.pop(task, None))
         return task
@@ -115,7 +115,7 @@ class Server:
 
 
 class Network:
-    """Holds the manager's server; None while the manager is down."""
+    """The route to the manager's server, which is None while the manager is down."""
 
     def __init__(self) -> None:
         self.server: Server | None = None
@@ -126,7 +126,7 @@ class Network:
 
 
 class Channel:
-    """What a stub asks of a gRPC channel."""
+    """The subset of a gRPC channel that stubs use."""
 
     def __init__(self, network: Network, link: Link, context: Context) -> None:
         self._network = network
@@ -137,21 +137,21 @@ class Channel:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        """Does nothing: the callers end their own streams."""
+        """Do nothing, because callers cancel their own streams."""
 
     def unary_unary(self, method: str, *_: Any, **__: Any) -> Callable[..., Any]:
         name = method.rpartition("/")[2]
 
         async def call(
             request: Any,
-            timeout: float | None = None,  # noqa: ASYNC109  gRPC's
+            timeout: float | None = None,  # noqa: ASYNC109  part of the gRPC interface
             metadata: Any = (),
         ) -> Any:
             try:
                 async with time_limit(timeout):
                     return await self._exchange(name, request, self._context_with(metadata))
             except TimeoutError:
-                raise _rpc_error(grpc.StatusCode.DEADLINE_EXCEEDED, "no answer in time") from None
+                raise _rpc_error(grpc.StatusCode.DEADLINE_EXCEEDED, "deadline exceeded") from None
 
         return call
 
@@ -186,12 +186,12 @@ class Channel:
             raise _rpc_error(grpc.StatusCode.UNAVAILABLE, "connection refused")
         copied = _copy(request)
         if self._link.should_duplicate():
-            _ = server.spawn(self._repeat(server, name, _copy(request), context))
-        answer = await self._handle(server, name, copied, context)
+            _ = server.spawn(self._send_duplicate(server, name, _copy(request), context))
+        response = await self._handle(server, name, copied, context)
         if self._link.should_drop():
-            await asyncio.Event().wait()  # the caller's time limit ends it
+            await asyncio.Event().wait()  # block until the caller times out
         await self._link.down()
-        return _copy(answer)
+        return _copy(response)
 
     async def _handle(self, server: Server, name: str, request: Any, context: Context) -> Any:
         try:
@@ -199,36 +199,38 @@ class Channel:
         except SwarmError as error:
             raise _from_swarm_error(error) from None
 
-    async def _repeat(self, server: Server, name: str, request: Any, context: Context) -> None:
+    async def _send_duplicate(
+        self, server: Server, name: str, request: Any, context: Context
+    ) -> None:
         await asyncio.sleep(self._link.duplicate_delay())
         try:
             await self._handle(server, name, request, context)
         except aio.AioRpcError:
-            return  # its caller has an answer already
+            return  # no caller is waiting for the duplicate's response
 
 
 class Stream:
-    """A call that is answered by many messages."""
+    """A server-streaming call."""
 
     def __init__(self) -> None:
-        self._come: deque[Any] = deque()
+        self._received: deque[Any] = deque()
         self._error: aio.AioRpcError | None = None
         self._ended = False
         self._waiting: asyncio.Future[None] | None = None
         self._tasks: list[asyncio.Task[None]] = []
 
     def open(self, network: Network, link: Link, context: Context, name: str, request: Any) -> None:
-        """Send the request on its way."""
-        work = self._open(network, link, context, name, request)
-        self._tasks.append(asyncio.get_running_loop().create_task(work))
+        """Send the request in the background."""
+        coro = self._open(network, link, context, name, request)
+        self._tasks.append(asyncio.get_running_loop().create_task(coro))
 
     def cancel(self) -> None:
-        """The caller has no use for it any more."""
+        """Cancel the call."""
         for task in self._tasks:
             task.cancel()
 
     def end(self, error: aio.AioRpcError | None) -> None:
-        """No message comes any more."""
+        """End the stream, optionally with an error."""
         self._ended, self._error = True, error
         self._wake()
 
@@ -236,14 +238,14 @@ class Stream:
         return self
 
     async def __anext__(self) -> Any:
-        while not self._come:
+        while not self._received:
             if self._error is not None:
                 raise self._error
             if self._ended:
                 raise StopAsyncIteration
             self._waiting = asyncio.get_running_loop().create_future()
             await self._waiting
-        return self._come.popleft()
+        return self._received.popleft()
 
     async def _open(
         self, network: Network, link: Link, context: Context, name: str, request: Any
@@ -253,8 +255,8 @@ class Stream:
         if server is None:
             self.end(_rpc_error(grpc.StatusCode.UNAVAILABLE, "connection refused"))
             return
-        answering = self._serve(server, link, context, name, _copy(request))
-        self._tasks.append(server.spawn(answering))
+        handler = self._serve(server, link, context, name, _copy(request))
+        self._tasks.append(server.spawn(handler))
 
     async def _serve(
         self, server: Server, link: Link, context: Context, name: str, request: Any
@@ -265,11 +267,11 @@ class Stream:
                 async for message in messages:
                     copied = _copy(message)
                     await link.down()
-                    self._come.append(copied)
+                    self._received.append(copied)
                     self._wake()
             error = None
-        except SwarmError as refusal:
-            error = _from_swarm_error(refusal)
+        except SwarmError as failure:
+            error = _from_swarm_error(failure)
         finally:
             self.end(error)
 
@@ -279,7 +281,7 @@ class Stream:
 
 
 def _copy(message: Any) -> Any:
-    """As on a wire: nobody shares a message with the far side."""
+    """Copy a message by serializing it, so that the two sides never share an object."""
     return type(message).FromString(message.SerializeToString())
 
 

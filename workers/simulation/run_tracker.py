@@ -1,7 +1,7 @@
-"""Every time that was due has its run, and one: kept from what services say, as commits tell it.
+"""Checks that a scheduled job runs exactly once for each scheduled time.
 
-due      the first time after all that was seen to, by the calendar of its schedule
-seen to  what was due until its last run began; while one is at work, what is skipped too
+A scheduled time counts as handled if it precedes the start of the last run, or if it was skipped
+because a run was active. The next run is due at the first time that has not been handled.
 """
 
 from collections.abc import Iterator
@@ -14,100 +14,102 @@ from swarmd.api.schedules import Missed, Overlap, Schedule
 
 Violations = Iterator[tuple[str, str]]
 LATE_SECONDS: Final = 10.0
-"""A leader that nothing disturbs begins a run at its time; its disk may take that long."""
-_CLOCK_SECONDS: Final = 21.0  # so soon a leader sees that its clock was set
-_SET_SECONDS: Final = 1.0
+"""The maximum start delay under a stable leader, which allows for a slow disk."""
+_CLOCK_DETECTION_SECONDS: Final = 21.0  # the longest that a leader takes to notice a jump
+_MIN_CLOCK_JUMP_SECONDS: Final = 1.0
 _FREQUENT_SECONDS: Final = 21.0
 
 
 @dataclass(slots=True)
-class _Seen:
-    until: float
-    """What was due until then has its run, or is to have none."""
-    ended: float = 0.0
+class _Progress:
+    handled_until: float
+    """Scheduled times up to this point have been run or skipped."""
+    ended_at: float = 0.0
 
 
 @dataclass(slots=True)
 class RunTracker:
-    """What became of each time at which a job was due; times are those of the leader's clock."""
+    """The progress of each scheduled job, according to the leader's clock."""
 
-    jobs: dict[str, _Seen] = field(default_factory=dict)
+    jobs: dict[str, _Progress] = field(default_factory=dict)
     stable_since: float = 0.0
-    """Since then, in seconds of the simulation, a leader does its work by a clock that is kept."""
-    _ahead: float = 0.0
+    """The simulated time since which there has been no leader change or clock jump."""
+    _clock_offset: float = 0.0
 
     def disturb(self, now: float, seconds: float = 0.0) -> None:
-        """Something keeps the leader from its work until so much later."""
+        """Record that the leader may be unable to start runs for the next `seconds`."""
         self.stable_since = max(self.stable_since, now + seconds)
 
     def observe(self, new: api.Service, old: api.Service | None, now: float) -> Violations:
-        """What is wrong with what this change says of its runs."""
+        """Record a service change and yield any violations of its schedule."""
         if not runs.has_schedule(new):
             self.jobs.pop(new.id, None)
             return
         clock = times.seconds(new.meta.updated_at)
-        if abs(clock - now - self._ahead) > _SET_SECONDS:
-            self._ahead = clock - now
-            self.disturb(now, _CLOCK_SECONDS)
-        seen = self.jobs.get(new.id)
-        if seen is None or old is None or _when(new) != _when(old):
-            self.jobs[new.id] = _Seen(_dealt_with(new) or clock)
+        if abs(clock - now - self._clock_offset) > _MIN_CLOCK_JUMP_SECONDS:
+            self._clock_offset = clock - now
+            self.disturb(now, _CLOCK_DETECTION_SECONDS)
+        progress = self.jobs.get(new.id)
+        if progress is None or old is None or _schedule_labels(new) != _schedule_labels(old):
+            self.jobs[new.id] = _Progress(_last_execution(new) or clock)
             return
         if services.job_iteration(new) != services.job_iteration(old):
             if runs.BY_SCHEDULE in new.update_status.message:
-                yield from self._begun(new, seen, now)
-            seen.until = _dealt_with(new)
+                yield from self._check_start(new, progress, now)
+            progress.handled_until = _last_execution(new)
         elif runs.is_running(old) and not runs.is_running(new):
-            seen.ended = times.seconds(new.update_status.completed_at)
+            progress.ended_at = times.seconds(new.update_status.completed_at)
         elif new.job_status.last_execution != old.job_status.last_execution:
-            seen.until = seen.ended = _dealt_with(new)  # the clock was wrong
+            progress.handled_until = progress.ended_at = _last_execution(new)  # the clock was wrong
 
-    def _begun(self, job: api.Service, seen: _Seen, now: float) -> Violations:
-        clock = _dealt_with(job)
+    def _check_start(self, job: api.Service, progress: _Progress, now: float) -> Violations:
+        clock = _last_execution(job)
         name, run = job.spec.annotations.name, services.job_iteration(job)
-        due = _next(_schedule(job), seen)
+        due = _next_due(_schedule(job), progress)
         if due is None or due > clock:
-            yield "runs", f"{name}: run {run} begins, and none is due before {due}"
-        elif (late := self._late(seen, due, clock, now)) > LATE_SECONDS:
-            yield "runs", f"{name}: run {run} begins {late:.1f} s late, with a leader there"
+            yield "runs", f"{name}: run {run} starts before its due time {due}"
+        elif (late := self._lateness(progress, due, clock, now)) > LATE_SECONDS:
+            yield "runs", f"{name}: run {run} starts {late:.1f} s late under a stable leader"
 
     def is_frequent(self, job: api.Service, since: float) -> bool:
-        """It runs every twenty seconds at least, and is not paused."""
+        """Return whether the job is not paused and is due within about 20 seconds of `since`."""
         schedule = _schedule(job)
         due = schedule.next_after(since)
         return not schedule.paused and due is not None and due < since + _FREQUENT_SECONDS
 
     def is_overdue(self, job: api.Service, clock: float, now: float) -> bool:
-        """A run of it is due for long, and nothing keeps it from beginning."""
-        schedule, seen = _schedule(job), self.jobs.get(job.id)
+        """Return whether a run is late although nothing blocks it."""
+        schedule, progress = _schedule(job), self.jobs.get(job.id)
         waits = runs.is_running(job) and schedule.overlap is not Overlap.REPLACE
-        if seen is None or schedule.paused or waits:
+        if progress is None or schedule.paused or waits:
             return False
-        due = _next(schedule, seen)
+        due = _next_due(schedule, progress)
         if due is not None and schedule.missed is Missed.SKIP and due < clock - runs.LATE_SECONDS:
             due = schedule.next_after(clock - runs.LATE_SECONDS)
-        return due is not None and self._late(seen, due, clock, now) > LATE_SECONDS
+        return due is not None and self._lateness(progress, due, clock, now) > LATE_SECONDS
 
-    def _late(self, seen: _Seen, due: float, clock: float, now: float) -> float:
-        return min(clock - max(due, seen.ended), now - self.stable_since)
-
-
-def _next(schedule: Schedule, seen: _Seen) -> float | None:
-    due = schedule.next_after(seen.until)
-    skipped = due is not None and due <= seen.ended and schedule.overlap is Overlap.SKIP
-    return schedule.next_after(seen.ended) if skipped else due
+    def _lateness(self, progress: _Progress, due: float, clock: float, now: float) -> float:
+        return min(clock - max(due, progress.ended_at), now - self.stable_since)
 
 
-def _dealt_with(job: api.Service) -> float:
+def _next_due(schedule: Schedule, progress: _Progress) -> float | None:
+    due = schedule.next_after(progress.handled_until)
+    skipped = due is not None and due <= progress.ended_at and schedule.overlap is Overlap.SKIP
+    return schedule.next_after(progress.ended_at) if skipped else due
+
+
+def _last_execution(job: api.Service) -> float:
     return times.seconds(job.job_status.last_execution)
 
 
 def _schedule(job: api.Service) -> Schedule:
-    found = schedules.read(job.spec)
-    assert found is not None
-    return found
+    schedule = schedules.read(job.spec)
+    assert schedule is not None
+    return schedule
 
 
-def _when(job: api.Service) -> list[str]:
-    told = job.spec.annotations.labels
-    return [told.get(name, "") for name in (labels.CRON, labels.CRON_TIMEZONE, labels.CRON_PAUSED)]
+def _schedule_labels(job: api.Service) -> list[str]:
+    job_labels = job.spec.annotations.labels
+    return [
+        job_labels.get(name, "") for name in (labels.CRON, labels.CRON_TIMEZONE, labels.CRON_PAUSED)
+    ]

@@ -1,4 +1,4 @@
-"""Many seeds: in this process, or spread over several, for a number of seeds or for a time."""
+"""Runs many seeds, optionally in parallel, up to a count or a time limit."""
 
 import time
 from collections import Counter, deque
@@ -13,13 +13,13 @@ from typing import Final
 from workers.simulation.checker import Transition, Violation
 from workers.simulation.scenario import Plan, Scenario
 
-_BATCH: Final = 10
-_MOST_VIOLATIONS: Final = 20
+_BATCH_SIZE: Final = 10
+_MAX_VIOLATIONS: Final = 20
 
 
 @dataclass(slots=True)
 class Summary:
-    """What came of many seeds; the seconds are the simulated ones but for `real_seconds`."""
+    """The combined results of several seeds."""
 
     seeds: int = 0
     violations: list[tuple[int, Violation]] = field(default_factory=list)
@@ -43,12 +43,12 @@ class Summary:
 
     @property
     def reached_violation_limit(self) -> bool:
-        """No more seeds are needed to see that something is wrong."""
-        return len(self.violations) >= _MOST_VIOLATIONS
+        """Whether enough violations were found to stop early."""
+        return len(self.violations) >= _MAX_VIOLATIONS
 
 
 def run_batch(seeds: range, plan: Plan) -> Summary:
-    """These seeds, here and now."""
+    """Run the seeds in the current process."""
     summary = Summary()
     for seed in seeds:
         outcome = Scenario(seed, plan).run()
@@ -72,46 +72,48 @@ def run_many(
     real_seconds: float | None = None,
     jobs: int = 1,
 ) -> Iterator[Summary]:
-    """Summaries as they come, one for some seeds each, from `first` on.
+    """Run seeds starting at `first`, and yield a summary as each batch finishes.
 
-    Ends after that number of seeds, when the real time is up, or after too many violations.
+    Stops after `seeds` seeds, after `real_seconds`, or when the violation limit is reached.
     """
-    until = None if real_seconds is None else time.monotonic() + real_seconds
+    deadline = None if real_seconds is None else time.monotonic() + real_seconds
     batches = _batches(first, seeds)
     total = Summary()
     with ExitStack() as stack:
         pool = stack.enter_context(_pool(jobs)) if jobs > 1 else None
         running: deque[Future[Summary]] = deque()
         while True:
-            enough = total.reached_violation_limit or (
-                until is not None and time.monotonic() >= until
+            should_stop = total.reached_violation_limit or (
+                deadline is not None and time.monotonic() >= deadline
             )
             if pool is None:
-                batch = None if enough else next(batches, None)
+                batch = None if should_stop else next(batches, None)
                 if batch is None:
                     return
                 finished = [run_batch(batch, plan)]
             else:
-                room = 0 if enough else 2 * jobs - len(running)
-                running += [pool.submit(run_batch, one, plan) for one in islice(batches, room)]
+                capacity = 0 if should_stop else 2 * jobs - len(running)
+                running += [
+                    pool.submit(run_batch, batch, plan) for batch in islice(batches, capacity)
+                ]
                 if not running:
                     return
-                done, _ = wait(running, return_when=FIRST_COMPLETED)
-                running = deque(one for one in running if one not in done)
-                finished = [one.result() for one in done]
+                completed, _ = wait(running, return_when=FIRST_COMPLETED)
+                running = deque(future for future in running if future not in completed)
+                finished = [future.result() for future in completed]
             for summary in finished:
                 total.add(summary)
                 yield summary
 
 
 def _pool(jobs: int) -> ProcessPoolExecutor:
-    # Fresh processes: gRPC does not survive a fork.
+    # gRPC is not fork-safe.
     return ProcessPoolExecutor(jobs, mp_context=get_context("spawn"))
 
 
 def _batches(first: int, seeds: int | None) -> Iterator[range]:
     end = None if seeds is None else first + seeds
-    for start in count(first, _BATCH):
+    for start in count(first, _BATCH_SIZE):
         if end is not None and start >= end:
             return
-        yield range(start, start + _BATCH if end is None else min(start + _BATCH, end))
+        yield range(start, start + _BATCH_SIZE if end is None else min(start + _BATCH_SIZE, end))

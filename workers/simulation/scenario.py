@@ -1,4 +1,4 @@
-"""One seed: a small cluster, a user, faults for a while, then peace; and what came of it."""
+"""One simulation run: user actions and faults on a small cluster, followed by convergence."""
 
 import asyncio
 import gc
@@ -25,14 +25,14 @@ from workers.simulation.network import Network, NetworkConditions
 from workers.simulation.user import User
 
 CONVERGENCE_TIMEOUT: Final = 900.0
-_LOOK_SECONDS: Final = 1.0
-_USER_SECONDS: Final = 8.0
-_FAULT_SECONDS: Final = 8.0
+_POLL_SECONDS: Final = 1.0
+_MEAN_ACTION_INTERVAL: Final = 8.0
+_MEAN_FAULT_INTERVAL: Final = 8.0
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """How large a scenario is, and what may go wrong in it."""
+    """The size and duration of a scenario, and the faults to inject."""
 
     seconds: float = 60.0
     nodes: int = 3
@@ -42,7 +42,7 @@ class Plan:
 
 @dataclass(slots=True)
 class Outcome:
-    """What became of one seed."""
+    """The result and statistics of one seed."""
 
     seed: int
     violation: Violation | None = None
@@ -55,7 +55,7 @@ class Outcome:
 
 
 class Scenario:
-    """The world of one seed; `components` may be replaced, to see a bug caught."""
+    """The simulation of one seed. Tests can replace `components` to inject a bug."""
 
     def __init__(
         self,
@@ -66,43 +66,43 @@ class Scenario:
     ) -> None:
         self.seed = seed
         self.plan = plan
-        self._tell = trace
+        self._write_trace = trace
         self._components = components
-        self._loop = VirtualLoop()  # type: ignore[abstract]  # nothing here asks for the rest
+        self._loop = VirtualLoop()  # type: ignore[abstract]  # the other methods are unused
 
     def run(self) -> Outcome:
-        """Live through it. The collector rests meanwhile: when it runs is nobody's decision."""
+        """Run the scenario. Garbage collection is paused because it is not deterministic."""
         outcome = Outcome(self.seed)
         logging.disable(logging.CRITICAL)
-        collects = gc.isenabled()
+        gc_was_enabled = gc.isenabled()
         gc.disable()
         try:
-            outcome.violation = self._loop.run(self._live(outcome))
+            outcome.violation = self._loop.run(self._simulate(outcome))
         except StuckError as error:
             outcome.violation = Violation("alive", str(error), self._loop.time())
         finally:
             logging.disable(logging.NOTSET)
-            if collects:
+            if gc_was_enabled:
                 gc.enable()
         outcome.simulated_seconds, outcome.calls = self._loop.time(), self._loop.calls
         return outcome
 
-    def _trace(self, sentence: str) -> None:
-        if self._tell is not None:
-            self._tell(f"{self._loop.time():10.3f}  {sentence}")
+    def _trace(self, message: str) -> None:
+        if self._write_trace is not None:
+            self._write_trace(f"{self._loop.time():10.3f}  {message}")
 
-    def _random(self, name: str) -> Random:
-        """Chance of one part: what one draws moves no other."""
-        return Random(f"{self.seed} {name}")  # noqa: S311  no secret comes of it
+    def _make_rng(self, name: str) -> Random:
+        """Return a separate generator for one subsystem, so that it cannot affect the others."""
+        return Random(f"{self.seed} {name}")  # noqa: S311  not used for security
 
-    async def _live(self, outcome: Outcome) -> Violation | None:
-        disk, network = Disk(self._random("disk")), Network()
+    async def _simulate(self, outcome: Outcome) -> Violation | None:
+        disk, network = Disk(self._make_rng("disk")), Network()
         checker = Checker(disk, self._trace)
-        weather, mood = NetworkConditions(), Workload(self._random("tasks"))
-        nodes = self._found(disk)
+        conditions, workload = NetworkConditions(), Workload(self._make_rng("tasks"))
+        nodes = self._bootstrap(disk)
 
-        def died(error: BaseException | None) -> None:
-            self._trace("manager: died")
+        def on_exit(error: BaseException | None) -> None:
+            self._trace("manager: crashed")
             if error is not None:
                 checker.report_violation("alive", f"the manager failed: {error!r}")
 
@@ -110,23 +110,28 @@ class Scenario:
             disk=disk,
             network=network,
             observer=checker,
-            random=self._random("manager"),
-            died=died,
+            rng=self._make_rng("manager"),
+            on_exit=on_exit,
         )
         if self._components is not None:
             manager.components = self._components
-        random = self._random("hosts")
-        make = partial(
-            Host, network=network, weather=weather, mood=mood, witness=checker, random=random
+        rng = self._make_rng("hosts")
+        make_host = partial(
+            Host,
+            network=network,
+            conditions=conditions,
+            workload=workload,
+            observer=checker,
+            rng=rng,
         )
-        hosts = {node.id: make(node) for node in nodes}
-        moment = self._random("moment").choice(START_TIMES)
+        hosts = {node.id: make_host(node) for node in nodes}
+        start_time = self._make_rng("moment").choice(START_TIMES)
         for clock in (manager.clock, *(host.clock for host in hosts.values())):
-            clock.offset = moment - START
+            clock.offset = start_time - START
         user = User(
             lambda: manager.control,
             disk,
-            self._random("user"),
+            self._make_rng("user"),
             self._trace,
             checker.report_violation,
         )
@@ -134,17 +139,17 @@ class Scenario:
             hosts=hosts,
             manager=manager,
             disk=disk,
-            weather=weather,
-            mood=mood,
+            conditions=conditions,
+            workload=workload,
             user=user,
-            random=self._random("faults"),
+            rng=self._make_rng("faults"),
             trace=self._trace,
         )
-        story = asyncio.ensure_future(self._story(faults, checker))
-        ends: list[asyncio.Future[Violation | None]] = [story, checker.violated]  # type: ignore[list-item]
-        await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
-        violation = checker.violated.result() if checker.violated.done() else story.result()
-        story.cancel()
+        script = asyncio.ensure_future(self._run_script(faults, checker))
+        results: list[asyncio.Future[Violation | None]] = [script, checker.violated]  # type: ignore[list-item]
+        await asyncio.wait(results, return_when=asyncio.FIRST_COMPLETED)
+        violation = checker.violated.result() if checker.violated.done() else script.result()
+        script.cancel()
         outcome.commits, outcome.manager_starts = checker.commits, manager.starts
         outcome.holds = checker.holds
         outcome.transitions = checker.transitions
@@ -153,85 +158,85 @@ class Scenario:
             host.kill_agent()
         return violation
 
-    def _found(self, disk: Disk) -> list[api.Node]:
-        """Put the first objects on the disk: a cluster, and nodes that were accepted."""
-        random = self._random("specs")
-        nodes = [specs.node(random, number) for number in range(1, self.plan.nodes + 1)]
-        first: list[tuple[str, Any]] = [
-            ("cluster", specs.cluster(random)),
+    def _bootstrap(self, disk: Disk) -> list[api.Node]:
+        """Write the initial cluster, network and nodes to the disk, and return the nodes."""
+        rng = self._make_rng("specs")
+        nodes = [specs.node(rng, number) for number in range(1, self.plan.nodes + 1)]
+        initial: list[tuple[str, Any]] = [
+            ("cluster", specs.cluster(rng)),
             ("network", specs.network()),
         ]
-        for kind, one in [*first, *(("node", node) for node in nodes)]:
-            one.meta.version.index = 1
-            disk.rows[kind, one.id] = Row(kind, one.id, 1, one.SerializeToString())
+        for kind, obj in [*initial, *(("node", node) for node in nodes)]:
+            obj.meta.version.index = 1
+            disk.rows[kind, obj.id] = Row(kind, obj.id, 1, obj.SerializeToString())
         disk.version = 1
         return nodes
 
-    async def _story(self, faults: Faults, checker: Checker) -> Violation | None:
+    async def _run_script(self, faults: Faults, checker: Checker) -> Violation | None:
         faults.manager.start()
         for host in faults.hosts.values():
             host.start()
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._use(faults.user))
-            group.create_task(self._break(faults))
-            group.create_task(self._revive(faults.manager))
-        self._trace("peace: nothing fails from here on")
+            group.create_task(self._run_user(faults.user))
+            group.create_task(self._inject_faults(faults))
+            group.create_task(self._restart_manager(faults.manager))
+        self._trace("faults stopped: waiting for convergence")
         await faults.heal()
         return await self._wait_converged(faults, checker)
 
-    async def _use(self, user: User) -> None:
-        random, loop = self._random("pace"), self._loop
+    async def _run_user(self, user: User) -> None:
+        rng, loop = self._make_rng("pace"), self._loop
         await asyncio.sleep(0.5)
         while loop.time() < self.plan.seconds:
             await user.act(self.plan.services)
-            await asyncio.sleep(random.expovariate(1 / _USER_SECONDS))
+            await asyncio.sleep(rng.expovariate(1 / _MEAN_ACTION_INTERVAL))
 
-    async def _break(self, faults: Faults) -> None:
-        random, loop = self._random("fate"), self._loop
+    async def _inject_faults(self, faults: Faults) -> None:
+        rng, loop = self._make_rng("fate"), self._loop
         async with asyncio.TaskGroup() as group:
             while self.plan.faults:
-                await asyncio.sleep(random.expovariate(1 / _FAULT_SECONDS))
+                await asyncio.sleep(rng.expovariate(1 / _MEAN_FAULT_INTERVAL))
                 if loop.time() >= self.plan.seconds:
                     break
-                fault = KINDS[random.choice(self.plan.faults)]
+                fault = KINDS[rng.choice(self.plan.faults)]
                 group.create_task(fault(faults))
 
-    async def _revive(self, manager: SimulatedManager) -> None:
-        """A manager that died at a commit is started again, sooner or later."""
-        random, loop = self._random("revival"), self._loop
+    async def _restart_manager(self, manager: SimulatedManager) -> None:
+        """Restart the manager at random intervals if it has crashed."""
+        rng, loop = self._make_rng("revival"), self._loop
         while loop.time() < self.plan.seconds:
-            await asyncio.sleep(random.uniform(0.1, 10))
+            await asyncio.sleep(rng.uniform(0.1, 10))
             manager.start()
 
     async def _wait_converged(self, faults: Faults, checker: Checker) -> Violation | None:
-        until, clock = self._loop.time() + CONVERGENCE_TIMEOUT, faults.manager.clock
+        deadline, clock = self._loop.time() + CONVERGENCE_TIMEOUT, faults.manager.clock
         since = clock.now()
-        lacking: list[str] = []
-        while self._loop.time() < until:
-            await asyncio.sleep(_LOOK_SECONDS)
+        differences: list[str] = []
+        while self._loop.time() < deadline:
+            await asyncio.sleep(_POLL_SECONDS)
             running = {host.node_id: host.engine.running for host in faults.hosts.values()}
-            lacking = [
+            differences = [
                 *convergence.find_differences(checker.cluster, running),
                 *convergence.check_scheduled_jobs(
                     checker.cluster, clock.now(), since, self._loop.time()
                 ),
             ]
-            if not lacking:
+            if not differences:
                 self._trace("the cluster has converged")
                 return None
-        return Violation("converged", "; ".join(lacking), self._loop.time())
+        return Violation("converged", "; ".join(differences), self._loop.time())
 
 
 def replay_command(seed: int, plan: Plan) -> str:
-    """What shows the same run again, event by event."""
+    """Return the command that replays a run with tracing."""
     parts = [f"swarmd chaos --seed {seed} --trace"]
-    usual = Plan()
-    if plan.seconds != usual.seconds:
+    defaults = Plan()
+    if plan.seconds != defaults.seconds:
         parts.append(f"--duration {plan.seconds:g}s")
-    if plan.nodes != usual.nodes:
+    if plan.nodes != defaults.nodes:
         parts.append(f"--nodes {plan.nodes}")
-    if plan.services != usual.services:
+    if plan.services != defaults.services:
         parts.append(f"--services {plan.services}")
-    if tuple(plan.faults) != tuple(usual.faults):
+    if tuple(plan.faults) != tuple(defaults.faults):
         parts.append(f"--faults {','.join(plan.faults) or 'none'}")
     return " ".join(parts)

@@ -1,7 +1,7 @@
-"""A user who changes their mind: creates, updates, scales, rolls back and removes services.
+"""A simulated user that creates, updates, scales, rolls back and removes services.
 
-They speak to the control API's own handlers, under the version that they last read. What they were
-told is remembered: it must be there after a crash.
+It calls the real control API handlers with the version that it last read, and checks that every
+acknowledged write is on the disk.
 """
 
 from collections.abc import Callable
@@ -16,53 +16,61 @@ from workers.simulation.disk import Disk
 
 _Availability = api.NodeSpec.Availability
 _PREVIOUS = api.UpdateServiceRequest.Rollback.PREVIOUS
-_NEW_PAYLOAD: Final = 0.3  # so often there is a secret or a config more
-_OTHER_NETWORKS: Final = 0.2  # … or a network more, or less
-_MOST_NETWORKS: Final = 4
+_NEW_PAYLOAD_RATE: Final = 0.3  # probability of adding a secret or config, per action
+_NETWORK_CHANGE_RATE: Final = 0.2  # probability of adding or removing a network
+_MAX_NETWORKS: Final = 4
 
 
 class User:
-    """Does one thing at a time; what fails is told in the trace, and left."""
+    """A client that performs one action at a time. Errors are traced and not retried."""
 
     def __init__(
         self,
         control: Callable[[], ControlServicer | None],
         disk: Disk,
-        random: Random,
+        rng: Random,
         trace: Callable[[str], None],
-        wrong: Callable[[str, str], None],
+        report_violation: Callable[[str, str], None],
     ) -> None:
         self._control = control
         self._disk = disk
-        self._random = random
+        self._rng = rng
         self._trace = trace
-        self._wrong = wrong
-        self._made = 0
-        self._payloads = specs.Inventory()
+        self._report_violation = report_violation
+        self._service_count = 0
+        self._inventory = specs.Inventory()
 
-    async def act(self, most_services: int) -> None:
-        """Some change of the services."""
+    async def act(self, max_services: int) -> None:
+        """Perform one random action on the services."""
         control = self._control()
         if control is None:
             return
-        found = (await control.ListServices(api.ListServicesRequest(), None)).services
-        acts: list[Any] = [self._update, self._update, self._scale, self._roll_back, self._remove]
-        if len(found) < most_services:
-            acts += [self._create] * 6
-        if self._random.random() < _NEW_PAYLOAD:
+        services = (await control.ListServices(api.ListServicesRequest(), None)).services
+        actions: list[Any] = [
+            self._update,
+            self._update,
+            self._scale,
+            self._roll_back,
+            self._remove,
+        ]
+        if len(services) < max_services:
+            actions += [self._create] * 6
+        if self._rng.random() < _NEW_PAYLOAD_RATE:
             await self._try(self._create_payload, control, None)
-        if self._random.random() < _OTHER_NETWORKS:
-            few = len(self._payloads.networks) < _MOST_NETWORKS
-            await self._try(self._create_network if few else self._drop_network, control, None)
-        act = self._random.choice(acts) if found else self._create
-        await self._try(act, control, self._random.choice(found) if found else None)
+        if self._rng.random() < _NETWORK_CHANGE_RATE:
+            below_limit = len(self._inventory.networks) < _MAX_NETWORKS
+            await self._try(
+                self._create_network if below_limit else self._remove_network, control, None
+            )
+        action = self._rng.choice(actions) if services else self._create
+        await self._try(action, control, self._rng.choice(services) if services else None)
 
     async def choose_service(self) -> api.Service | None:
         control = self._control()
         if control is None:
             return None
-        found = (await control.ListServices(api.ListServicesRequest(), None)).services
-        return self._random.choice(found) if found else None
+        services = (await control.ListServices(api.ListServicesRequest(), None)).services
+        return self._rng.choice(services) if services else None
 
     async def set_availability(self, node_id: str, availability: int) -> None:
         def change(spec: api.NodeSpec) -> None:
@@ -73,12 +81,12 @@ class User:
     async def relabel(self, node_id: str) -> None:
         def change(spec: api.NodeSpec) -> None:
             spec.annotations.labels.clear()
-            spec.annotations.labels.update(specs.labels(self._random))
+            spec.annotations.labels.update(specs.labels(self._rng))
 
         await self._update_node(node_id, change)
 
     async def remove_node(self, node_id: str) -> bool:
-        """Whether it is gone."""
+        """Force the removal of a node and return whether it succeeded."""
         control = self._control()
         if control is None:
             return False
@@ -100,66 +108,72 @@ class User:
             request = api.UpdateNodeRequest(
                 node_id=node_id, node_version=node.meta.version, spec=node.spec
             )
-            answer = await control.UpdateNode(request, None)
-            self._must_be_durable("node", answer.node)
+            response = await control.UpdateNode(request, None)
+            self._check_durable("node", response.node)
 
         await self._try(update, control, None)
 
-    async def _try(self, act: Any, control: ControlServicer, service: api.Service | None) -> bool:
+    async def _try(
+        self, action: Any, control: ControlServicer, service: api.Service | None
+    ) -> bool:
         try:
-            await act(control, service)
+            await action(control, service)
         except SwarmError as error:
-            self._trace(f"user: refused: {error}")
+            self._trace(f"user: request failed: {error}")
             return False
         return True
 
     async def _create(self, control: ControlServicer, _: api.Service | None) -> None:
-        self._made += 1
-        spec = specs.service(self._random, f"service{self._made}", self._payloads)
-        answer = await control.CreateService(api.CreateServiceRequest(spec=spec), None)
-        self._payloads.services.append(spec.annotations.name)
-        self._must_be_durable("service", answer.service)
-        self._trace(f"user: creates {_told(spec)}")
+        self._service_count += 1
+        spec = specs.service(self._rng, f"service{self._service_count}", self._inventory)
+        response = await control.CreateService(api.CreateServiceRequest(spec=spec), None)
+        self._inventory.services.append(spec.annotations.name)
+        self._check_durable("service", response.service)
+        self._trace(f"user: creates {_describe(spec)}")
 
     async def _create_payload(self, control: ControlServicer, _: object) -> None:
-        """None is ever removed: what a task lacks is never the user's doing."""
-        known, random = self._payloads, self._random
-        name = f"payload{len(known.secrets) + len(known.configs)}-{random.randrange(1 << 20)}"
-        called, data = api.Annotations(name=name), name.encode()
-        if random.random() < 0.5:  # noqa: PLR2004
-            secret = api.CreateSecretRequest(spec=api.SecretSpec(annotations=called, data=data))
-            answer = await control.CreateSecret(secret, None)
-            known.secrets[name] = answer.secret.id
-            self._must_be_durable("secret", answer.secret)
+        """Create a secret or config. They are never removed, so a missing one is always a bug."""
+        inventory, rng = self._inventory, self._rng
+        name = f"payload{len(inventory.secrets) + len(inventory.configs)}-{rng.randrange(1 << 20)}"
+        annotations, data = api.Annotations(name=name), name.encode()
+        if rng.random() < 0.5:  # noqa: PLR2004
+            secret = api.CreateSecretRequest(
+                spec=api.SecretSpec(annotations=annotations, data=data)
+            )
+            response = await control.CreateSecret(secret, None)
+            inventory.secrets[name] = response.secret.id
+            self._check_durable("secret", response.secret)
         else:
-            config = api.CreateConfigRequest(spec=api.ConfigSpec(annotations=called, data=data))
-            made = await control.CreateConfig(config, None)
-            known.configs[name] = made.config.id
-            self._must_be_durable("config", made.config)
+            config = api.CreateConfigRequest(
+                spec=api.ConfigSpec(annotations=annotations, data=data)
+            )
+            created = await control.CreateConfig(config, None)
+            inventory.configs[name] = created.config.id
+            self._check_durable("config", created.config)
 
     async def _create_network(self, control: ControlServicer, _: object) -> None:
-        spec = specs.new_network(self._random, f"network{self._random.randrange(1 << 20)}")
-        answer = await control.CreateNetwork(api.CreateNetworkRequest(spec=spec), None)
-        self._payloads.networks[spec.annotations.name] = answer.network.id
-        self._must_be_durable("network", answer.network)
+        spec = specs.new_network(self._rng, f"network{self._rng.randrange(1 << 20)}")
+        response = await control.CreateNetwork(api.CreateNetworkRequest(spec=spec), None)
+        self._inventory.networks[spec.annotations.name] = response.network.id
+        self._check_durable("network", response.network)
         self._trace(f"user: creates {spec.annotations.name} {spec.ipam.configs[0].subnet}")
 
-    async def _drop_network(self, control: ControlServicer, _: object) -> None:
-        """One that is in use is refused."""
-        name = self._random.choice(list(self._payloads.networks)[1:])
-        request = api.RemoveNetworkRequest(network_id=self._payloads.networks[name])
+    async def _remove_network(self, control: ControlServicer, _: object) -> None:
+        """Try to remove a network. The API rejects this if the network is in use."""
+        name = self._rng.choice(list(self._inventory.networks)[1:])
+        request = api.RemoveNetworkRequest(network_id=self._inventory.networks[name])
         await control.RemoveNetwork(request, None)
-        del self._payloads.networks[name]
+        del self._inventory.networks[name]
         self._trace(f"user: removes {name}")
 
     async def _update(self, control: ControlServicer, service: api.Service) -> None:
         spec = _copy(service.spec)
-        specs.change(self._random, spec, self._payloads)
+        specs.change(self._rng, spec, self._inventory)
         await self._send(control, service, spec)
 
     async def _scale(self, control: ControlServicer, service: api.Service) -> None:
         spec = _copy(service.spec)
-        specs.scale(self._random, spec)
+        specs.scale(self._rng, spec)
         await self._send(control, service, spec)
 
     async def _send(
@@ -168,9 +182,9 @@ class User:
         request = api.UpdateServiceRequest(
             service_id=service.id, service_version=service.meta.version, spec=spec
         )
-        answer = await control.UpdateService(request, None)
-        self._must_be_durable("service", answer.service)
-        self._trace(f"user: updates {_told(spec)}")
+        response = await control.UpdateService(request, None)
+        self._check_durable("service", response.service)
+        self._trace(f"user: updates {_describe(spec)}")
 
     async def _roll_back(self, control: ControlServicer, service: api.Service) -> None:
         request = api.UpdateServiceRequest(
@@ -179,21 +193,23 @@ class User:
             spec=service.spec,
             rollback=_PREVIOUS,
         )
-        answer = await control.UpdateService(request, None)
-        self._must_be_durable("service", answer.service)
-        self._trace(f"user: rolls back {_told(answer.service.spec)}")
+        response = await control.UpdateService(request, None)
+        self._check_durable("service", response.service)
+        self._trace(f"user: rolls back {_describe(response.service.spec)}")
 
     async def _remove(self, control: ControlServicer, service: api.Service) -> None:
         request = api.RemoveServiceRequest(service_id=service.id)
         await control.RemoveService(request, None)
         if ("service", service.id) in self._disk.rows:
-            self._wrong("durable", f"{service.id} was removed, and is on the disk")
+            self._report_violation("durable", f"{service.id} was removed but is still on disk")
         self._trace(f"user: removes {service.spec.annotations.name}")
 
-    def _must_be_durable(self, kind: str, told: Any) -> None:
-        row = self._disk.rows.get((kind, told.id))
-        if row is None or row.version < told.meta.version.index:
-            self._wrong("durable", f"{kind} {told.id} was acknowledged, and is not on the disk")
+    def _check_durable(self, kind: str, obj: Any) -> None:
+        row = self._disk.rows.get((kind, obj.id))
+        if row is None or row.version < obj.meta.version.index:
+            self._report_violation(
+                "durable", f"{kind} {obj.id} was acknowledged but is not on disk"
+            )
 
 
 def _copy(spec: api.ServiceSpec) -> api.ServiceSpec:
@@ -202,7 +218,7 @@ def _copy(spec: api.ServiceSpec) -> api.ServiceSpec:
     return copied
 
 
-def _told(spec: api.ServiceSpec) -> str:
-    """A spec on one line."""
+def _describe(spec: api.ServiceSpec) -> str:
+    """Format a spec on one line."""
     text = " ".join(str(spec).split())
     return f"{spec.annotations.name}: {text}"
