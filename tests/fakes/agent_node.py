@@ -1,4 +1,4 @@
-"""A host with a fake engine, whose agent meets a fake dispatcher over real gRPC."""
+"""A node with a fake executor, whose agent connects to a fake dispatcher over real gRPC."""
 
 import asyncio
 import contextlib
@@ -39,7 +39,7 @@ class Node:
 
     @contextlib.asynccontextmanager
     async def agent(self) -> AsyncIterator[asyncio.Task[None]]:
-        """Run an agent; when left it is stopped, and its tasks go on."""
+        """Run an agent for the duration of the block. Its tasks keep running afterwards."""
         self.link = ParentLink(self.config, self.messages.append)
         if self.addresses:
             self.link.deliver(Managers(self.addresses))

@@ -1,4 +1,4 @@
-"""A server that speaks CFSSL's sign endpoint over mutual TLS, with knobs."""
+"""A fake CFSSL signing server over mutual TLS, with configurable failures."""
 
 import contextlib
 import http.server
@@ -20,9 +20,11 @@ from swarmd.security.root_ca import RootCA
 
 
 class FakeCfssl:
-    """Signs with `root`.
+    """A signer that uses `root`.
 
-    `mode`: sign, refuse, trouble, garbage, error, another (somebody), no ca.
+    `mode` selects the response: "sign" (success), "refuse" (a policy error), "trouble" (a CFSSL
+    server error), "error" (a plain HTTP 500), "garbage" (invalid JSON), "another" (the wrong
+    subject) or "no ca" (an intermediate without the CA flag).
     """
 
     def __init__(self, root: RootCA, now: float) -> None:
@@ -39,26 +41,26 @@ class FakeCfssl:
         if self.mode == "refuse":
             return 400, error_body("policy")
         if self.mode == "trouble":
-            return 500, error_body("the database is away")
+            return 500, error_body("the database is unavailable")
         if request.get("profile") == CROSS_SIGN_PROFILE:
             return 200, success_body(self.sign_intermediate(request))
         names = request["subject"]["names"][0]
-        node_id = "somebody" if self.mode == "another" else request["subject"]["CN"]
+        node_id = "other-node" if self.mode == "another" else request["subject"]["CN"]
         node = Identity(node_id, names["OU"], names["O"])
         request_pem = request["certificate_request"].encode()
         return 200, success_body(self.root.signer().sign(request_pem, node, 7200.0, self.now))
 
     def sign_intermediate(self, request: dict) -> bytes:
-        """What a CFSSL server does whose profile CA is for CAs; in another mood, it is not."""
-        asked = x509.load_pem_x509_csr(request["certificate_request"].encode())
+        """Sign an intermediate CA certificate, or an invalid one if `mode` requires it."""
+        csr = x509.load_pem_x509_csr(request["certificate_request"].encode())
         signer = self.root.signer()
         (extension,) = request["extensions"]
         assert "2.5.29.19" == extension["id"]
         start = datetime.fromtimestamp(self.now, UTC)
-        name = asked.subject
+        name = csr.subject
         if self.mode == "another":
-            name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "somebody")])
-        builder = x509.CertificateBuilder(signer.certificate.subject, name, asked.public_key())
+            name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "other-node")])
+        builder = x509.CertificateBuilder(signer.certificate.subject, name, csr.public_key())
         builder = builder.serial_number(7).not_valid_before(start - timedelta(hours=1))
         builder = builder.not_valid_after(start + timedelta(days=365))
         basic = x509.BasicConstraints(ca=self.mode != "no ca", path_length=None)
@@ -67,7 +69,7 @@ class FakeCfssl:
 
 
 def error_body(message: str) -> bytes:
-    """As CFSSL's own HandleError writes it."""
+    """Return an error response in the format of CFSSL's HandleError."""
     errors = [{"code": 9, "message": message}]
     return json.dumps({"success": False, "result": None, "errors": errors}).encode()
 
@@ -77,7 +79,7 @@ def success_body(pem: bytes) -> bytes:
 
 
 def write_server_files(root: RootCA, directory: Path, now: float) -> tuple[Path, Path]:
-    """A certificate of this root for localhost, and its key."""
+    """Write a certificate and key for localhost, signed by `root`, and return their paths."""
     request, key = new_request()
     node = Identity("localhost", "swarm-manager", "ca")
     certificate, key_path = directory / "ca-server.crt", directory / "ca-server.key"
@@ -88,7 +90,7 @@ def write_server_files(root: RootCA, directory: Path, now: float) -> tuple[Path,
 
 @contextlib.contextmanager
 def serving(fake: FakeCfssl, directory: Path) -> Iterator[FakeCfssl]:
-    """It answers at `fake.url` within the block."""
+    """Serve requests at `fake.url` for the duration of the block."""
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_POST(self) -> None:

@@ -1,4 +1,4 @@
-"""A worker process that is none: the test says what it says, and ends it."""
+"""Fake subprocesses whose messages and exits are controlled by the test."""
 
 import asyncio
 import itertools
@@ -10,16 +10,16 @@ _pids = itertools.count(1000)
 
 
 class FakeChild:
-    """Ends when it is told to, unless `ignores_stop`; always when it is killed."""
+    """A subprocess that exits on SIGKILL, and on SIGTERM unless `ignores_stop` is set."""
 
-    def __init__(self, hear: Callable[[Up], None], *, ignores_stop: bool = False) -> None:
+    def __init__(self, on_message: Callable[[Up], None], *, ignores_stop: bool = False) -> None:
         self.pid = next(_pids)
-        self.emit = hear
+        self.emit = on_message
         self.sent: list[Down] = []
         self.signals: list[str] = []
         self.silence_reason = ""
         self._ignores_stop = ignores_stop
-        self._end: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        self._exit_status: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
     def send(self, message: Down) -> None:
         self.sent.append(message)
@@ -34,41 +34,41 @@ class FakeChild:
         self.exit(-9)
 
     def exit(self, status: int) -> None:
-        if not self._end.done():
-            self._end.set_result(status)
+        if not self._exit_status.done():
+            self._exit_status.set_result(status)
 
     async def wait(self) -> int:
-        return await asyncio.shield(self._end)
+        return await asyncio.shield(self._exit_status)
 
     async def diagnose_exit(self) -> str:
         return self.silence_reason
 
 
 class FakeSpawn:
-    """Starts fake children, and keeps them; raises `error` instead while there is one."""
+    """A factory that records the children it creates, or raises `error` if that is set."""
 
     def __init__(self, *, ignores_stop: bool = False) -> None:
         self.children: list[FakeChild] = []
         self.error: OSError | None = None
         self._ignores_stop = ignores_stop
-        self._more = asyncio.Event()
+        self._spawned = asyncio.Event()
 
-    def __call__(self, hear: Callable[[Up], None]) -> FakeChild:
+    def __call__(self, on_message: Callable[[Up], None]) -> FakeChild:
         if self.error is not None:
             raise self.error
-        self.children.append(FakeChild(hear, ignores_stop=self._ignores_stop))
-        self._more.set()
+        self.children.append(FakeChild(on_message, ignores_stop=self._ignores_stop))
+        self._spawned.set()
         return self.children[-1]
 
     async def wait_child(self, count: int) -> FakeChild:
-        """The child of this number, counted from one, once it was started."""
+        """Wait until `count` children have been started, and return the last of them."""
         while len(self.children) < count:
-            self._more.clear()
-            await self._more.wait()
+            self._spawned.clear()
+            await self._spawned.wait()
         return self.children[count - 1]
 
 
 async def until(condition: Callable[[], object]) -> None:
-    """Turn the loop until it holds; the test's own time limit bounds it."""
-    while not condition():  # noqa: ASYNC110  what it looks at tells nobody
+    """Yield to the event loop until the condition is true. The test timeout bounds the wait."""
+    while not condition():  # noqa: ASYNC110  there is no event to wait for
         await asyncio.sleep(0)

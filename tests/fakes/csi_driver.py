@@ -1,15 +1,15 @@
-# ruff: noqa: N802  its methods carry the names that the interface gives them
-"""A real CSI plugin, of directories: volumes are some of its root, mounts are symbolic links.
+# ruff: noqa: N802  the CSI specification defines the method names
+"""A working CSI plugin whose volumes are directories and whose mounts are symbolic links.
 
-    async with CsiDriver(root, socket) as driver: ...        within a test's own loop
-    python tests/fakes/csi_driver.py ROOT SOCKET NODE_ID      as a process, for real nodes
+    async with CsiDriver(root, socket) as driver: ...        in the test's event loop
+    python tests/fakes/csi_driver.py ROOT SOCKET NODE_ID     as a process, for real nodes
 
-It keeps all that it knows below its root, so that a driver that was killed goes on where it ended,
-and a driver of another node shares the volumes. It is as strict as plugins are: it refuses to
-delete what is attached, to attach what is attached elsewhere, and to publish what is not staged.
+All state is stored under the root directory, so it survives a restart and can be shared between
+nodes. Like a real plugin, it refuses to delete an attached volume, attach one that is attached
+elsewhere, or publish one that is not staged.
 
-Its knobs are read anew at each call: `knobs.json` in its root maps a method's name to
-{"fails": "CODE", "hangs": seconds}, and "*" to what goes for all.
+Each call reads `faults.json` in the root, which maps a method name, or "*" for all methods, to
+{"fails": "CODE", "hangs": seconds}.
 """
 
 import asyncio
@@ -36,7 +36,7 @@ _SINGLE = frozenset({_Mode.SINGLE_NODE_WRITER, _Mode.SINGLE_NODE_READER_ONLY})
 class CsiDriver(
     csi_pb2_grpc.IdentityServicer, csi_pb2_grpc.ControllerServicer, csi_pb2_grpc.NodeServicer
 ):
-    """Controller and Node in one. `zone` is this node's topology, if it has one."""
+    """The CSI Controller and Node services. `zone` sets the node's optional topology."""
 
     def __init__(
         self,
@@ -53,7 +53,7 @@ class CsiDriver(
         self._node_id = node_id
         self._zone = zone
         self._stages = stages
-        self._most_volumes = max_volumes
+        self._max_volumes = max_volumes
         self._server: aio.Server | None = None
 
     async def __aenter__(self) -> Self:
@@ -74,20 +74,20 @@ class CsiDriver(
         assert self._server is not None
         await self._server.stop(0)
 
-    # What tests say and ask.
+    # Test controls
 
-    def set_faults(self, **knobs: dict[str, Any]) -> None:
-        """From the next call on: turn(CreateVolume={"fails": "INTERNAL"}); none, none."""
-        set_faults(self.root, knobs)
+    def set_faults(self, **faults: dict[str, Any]) -> None:
+        """Replace the injected faults, as in `set_faults(CreateVolume={"fails": "INTERNAL"})`."""
+        set_faults(self.root, faults)
 
     @property
     def calls(self) -> list[str]:
-        """Every call that reached it, in order, by method."""
+        """The names of the methods called so far, in order."""
         return calls(self.root)
 
     @property
     def volumes(self) -> dict[str, dict[str, Any]]:
-        """What there is, by volume id."""
+        """The existing volumes, by ID."""
         return volumes(self.root)
 
     # Identity
@@ -96,7 +96,7 @@ class CsiDriver(
         return csi.GetPluginInfoResponse(name="dirs.test", vendor_version="1")
 
     async def Probe(self, request: Any, context: Any) -> csi.ProbeResponse:
-        await self._begin("Probe", context)
+        await self._intercept("Probe", context)
         return csi.ProbeResponse()
 
     async def GetPluginCapabilities(
@@ -104,8 +104,8 @@ class CsiDriver(
     ) -> csi.GetPluginCapabilitiesResponse:
         service = csi.PluginCapability.Service
         kinds = [service.CONTROLLER_SERVICE, service.VOLUME_ACCESSIBILITY_CONSTRAINTS]
-        found = [csi.PluginCapability(service=service(type=kind)) for kind in kinds]
-        return csi.GetPluginCapabilitiesResponse(capabilities=found)
+        capabilities = [csi.PluginCapability(service=service(type=kind)) for kind in kinds]
+        return csi.GetPluginCapabilitiesResponse(capabilities=capabilities)
 
     # Controller
 
@@ -114,42 +114,45 @@ class CsiDriver(
     ) -> csi.ControllerGetCapabilitiesResponse:
         rpc = csi.ControllerServiceCapability.RPC
         kinds = [rpc.CREATE_DELETE_VOLUME, rpc.PUBLISH_UNPUBLISH_VOLUME]
-        found = [csi.ControllerServiceCapability(rpc=rpc(type=kind)) for kind in kinds]
-        return csi.ControllerGetCapabilitiesResponse(capabilities=found)
+        capabilities = [csi.ControllerServiceCapability(rpc=rpc(type=kind)) for kind in kinds]
+        return csi.ControllerGetCapabilitiesResponse(capabilities=capabilities)
 
     async def CreateVolume(self, request: Any, context: Any) -> csi.CreateVolumeResponse:
-        await self._begin("CreateVolume", context)
+        await self._intercept("CreateVolume", context)
         volume_id = f"vol-{request.name}"
-        wanted = request.capacity_range.required_bytes
-        made = {
+        size = request.capacity_range.required_bytes
+        record = {
             "name": request.name,
-            "bytes": wanted,
+            "bytes": size,
             "parameters": dict(request.parameters),
             "secrets": dict(request.secrets),
             "single": request.volume_capabilities[0].access_mode.mode in _SINGLE,
-            "zones": [one.segments["zone"] for one in request.accessibility_requirements.requisite],
+            "zones": [
+                topology.segments["zone"]
+                for topology in request.accessibility_requirements.requisite
+            ],
             "nodes": [],
         }
-        known = self.volumes.get(volume_id)
-        if known is not None and known["bytes"] != wanted:
-            await context.abort(grpc.StatusCode.ALREADY_EXISTS, "it has another size")
-        if known is None:
+        volume = self.volumes.get(volume_id)
+        if volume is not None and volume["bytes"] != size:
+            await context.abort(grpc.StatusCode.ALREADY_EXISTS, "volume has a different size")
+        if volume is None:
             (self.root / "volumes" / volume_id).mkdir()
-            self._save(volume_id, made)
+            self._save(volume_id, record)
         return csi.CreateVolumeResponse(
             volume=csi.Volume(
                 volume_id=volume_id,
-                capacity_bytes=wanted,
+                capacity_bytes=size,
                 volume_context={"made": "yes"},
-                accessible_topology=[csi.Topology(segments={"zone": z}) for z in made["zones"]],
+                accessible_topology=[csi.Topology(segments={"zone": z}) for z in record["zones"]],
             )
         )
 
     async def DeleteVolume(self, request: Any, context: Any) -> csi.DeleteVolumeResponse:
-        await self._begin("DeleteVolume", context)
-        known = self.volumes.get(request.volume_id)
-        if known is not None and known["nodes"]:
-            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, "it is attached")
+        await self._intercept("DeleteVolume", context)
+        volume = self.volumes.get(request.volume_id)
+        if volume is not None and volume["nodes"]:
+            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, "volume is attached")
         self._path(request.volume_id).unlink(missing_ok=True)
         shutil.rmtree(self.root / "volumes" / request.volume_id, ignore_errors=True)
         return csi.DeleteVolumeResponse()
@@ -157,25 +160,25 @@ class CsiDriver(
     async def ControllerPublishVolume(
         self, request: Any, context: Any
     ) -> csi.ControllerPublishVolumeResponse:
-        await self._begin("ControllerPublishVolume", context)
-        known = await self._known(request.volume_id, context)
-        if known["single"] and set(known["nodes"]) - {request.node_id}:
+        await self._intercept("ControllerPublishVolume", context)
+        volume = await self._get_volume(request.volume_id, context)
+        if volume["single"] and set(volume["nodes"]) - {request.node_id}:
             await context.abort(
-                grpc.StatusCode.FAILED_PRECONDITION, f"it is attached to {known['nodes'][0]}"
+                grpc.StatusCode.FAILED_PRECONDITION, f"volume is attached to {volume['nodes'][0]}"
             )
-        known["nodes"] = sorted({*known["nodes"], request.node_id})
-        self._save(request.volume_id, known)
+        volume["nodes"] = sorted({*volume["nodes"], request.node_id})
+        self._save(request.volume_id, volume)
         return csi.ControllerPublishVolumeResponse(publish_context={"on": request.node_id})
 
     async def ControllerUnpublishVolume(
         self, request: Any, context: Any
     ) -> csi.ControllerUnpublishVolumeResponse:
-        await self._begin("ControllerUnpublishVolume", context)
-        known = self.volumes.get(request.volume_id)
-        if known is not None:
-            gone = request.node_id or known["nodes"]
-            known["nodes"] = [one for one in known["nodes"] if one not in gone]
-            self._save(request.volume_id, known)
+        await self._intercept("ControllerUnpublishVolume", context)
+        volume = self.volumes.get(request.volume_id)
+        if volume is not None:
+            detached = request.node_id or volume["nodes"]
+            volume["nodes"] = [node_id for node_id in volume["nodes"] if node_id not in detached]
+            self._save(request.volume_id, volume)
         return csi.ControllerUnpublishVolumeResponse()
 
     # Node
@@ -185,35 +188,35 @@ class CsiDriver(
     ) -> csi.NodeGetCapabilitiesResponse:
         rpc = csi.NodeServiceCapability.RPC
         kinds = [rpc.STAGE_UNSTAGE_VOLUME] if self._stages else []
-        found = [csi.NodeServiceCapability(rpc=rpc(type=kind)) for kind in kinds]
-        return csi.NodeGetCapabilitiesResponse(capabilities=found)
+        capabilities = [csi.NodeServiceCapability(rpc=rpc(type=kind)) for kind in kinds]
+        return csi.NodeGetCapabilitiesResponse(capabilities=capabilities)
 
     async def NodeGetInfo(self, request: Any, context: Any) -> csi.NodeGetInfoResponse:
-        await self._begin("NodeGetInfo", context)
+        await self._intercept("NodeGetInfo", context)
         info = csi.NodeGetInfoResponse(
-            node_id=self._node_id, max_volumes_per_node=self._most_volumes
+            node_id=self._node_id, max_volumes_per_node=self._max_volumes
         )
         if self._zone:
             info.accessible_topology.segments["zone"] = self._zone
         return info
 
     async def NodeStageVolume(self, request: Any, context: Any) -> csi.NodeStageVolumeResponse:
-        await self._begin("NodeStageVolume", context)
-        known = await self._known(request.volume_id, context)
-        if request.publish_context["on"] != self._node_id or self._node_id not in known["nodes"]:
-            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, "it is not attached here")
+        await self._intercept("NodeStageVolume", context)
+        volume = await self._get_volume(request.volume_id, context)
+        if request.publish_context["on"] != self._node_id or self._node_id not in volume["nodes"]:
+            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, "volume is not attached here")
         (Path(request.staging_target_path) / "staged").touch()
         return csi.NodeStageVolumeResponse()
 
     async def NodeUnstageVolume(self, request: Any, context: Any) -> csi.NodeUnstageVolumeResponse:
-        await self._begin("NodeUnstageVolume", context)
+        await self._intercept("NodeUnstageVolume", context)
         (Path(request.staging_target_path) / "staged").unlink(missing_ok=True)
         return csi.NodeUnstageVolumeResponse()
 
     async def NodePublishVolume(self, request: Any, context: Any) -> csi.NodePublishVolumeResponse:
-        await self._begin("NodePublishVolume", context)
+        await self._intercept("NodePublishVolume", context)
         if self._stages and not (Path(request.staging_target_path) / "staged").exists():
-            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, "it is not staged")
+            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, "volume is not staged")
         target = Path(request.target_path)
         if not target.is_symlink():
             target.symlink_to(self.root / "volumes" / request.volume_id)
@@ -222,43 +225,43 @@ class CsiDriver(
     async def NodeUnpublishVolume(
         self, request: Any, context: Any
     ) -> csi.NodeUnpublishVolumeResponse:
-        await self._begin("NodeUnpublishVolume", context)
+        await self._intercept("NodeUnpublishVolume", context)
         Path(request.target_path).unlink(missing_ok=True)
         return csi.NodeUnpublishVolumeResponse()
 
-    # What it keeps.
+    # Internals
 
-    async def _begin(self, method: str, context: Any) -> None:
+    async def _intercept(self, method: str, context: Any) -> None:
         with (self.root / "calls").open("a") as file:
             file.write(f"{method}\n")
-        path = self.root / "knobs.json"
-        knobs = json.loads(path.read_text()) if path.exists() else {}
-        knob = knobs.get(method, knobs.get("*", {}))
-        await asyncio.sleep(knob.get("hangs", 0))
-        if knob.get("fails"):
-            await context.abort(grpc.StatusCode[knob["fails"]], "told to fail")
+        path = self.root / "faults.json"
+        faults = json.loads(path.read_text()) if path.exists() else {}
+        fault = faults.get(method, faults.get("*", {}))
+        await asyncio.sleep(fault.get("hangs", 0))
+        if fault.get("fails"):
+            await context.abort(grpc.StatusCode[fault["fails"]], "told to fail")
 
-    async def _known(self, volume_id: str, context: Any) -> dict[str, Any]:
-        known = self.volumes.get(volume_id)
-        if known is None:
-            await context.abort(grpc.StatusCode.NOT_FOUND, "there is no such volume")
-        assert known is not None
-        return known
+    async def _get_volume(self, volume_id: str, context: Any) -> dict[str, Any]:
+        volume = self.volumes.get(volume_id)
+        if volume is None:
+            await context.abort(grpc.StatusCode.NOT_FOUND, "volume not found")
+        assert volume is not None
+        return volume
 
     def _path(self, volume_id: str) -> Path:
         return self.root / f"{volume_id}.json"
 
-    def _save(self, volume_id: str, facts: dict[str, Any]) -> None:
+    def _save(self, volume_id: str, record: dict[str, Any]) -> None:
         new = self._path(volume_id).with_suffix(".new")
-        new.write_text(json.dumps(facts))
+        new.write_text(json.dumps(record))
         new.replace(self._path(volume_id))
 
 
-def set_faults(root: Path, knobs: dict[str, Any]) -> None:
-    """Turn the knobs of the driver of that root."""
-    new = root / "knobs.new"
-    new.write_text(json.dumps(knobs))
-    new.replace(root / "knobs.json")
+def set_faults(root: Path, faults: dict[str, Any]) -> None:
+    """Replace the injected faults of the driver that uses `root`."""
+    new = root / "faults.new"
+    new.write_text(json.dumps(faults))
+    new.replace(root / "faults.json")
 
 
 def calls(root: Path) -> list[str]:
@@ -267,23 +270,23 @@ def calls(root: Path) -> list[str]:
 
 
 def volumes(root: Path) -> dict[str, dict[str, Any]]:
-    """All that there are, but for one that is removed meanwhile."""
-    found = {}
+    """Read all volumes, skipping any that are deleted concurrently."""
+    by_id = {}
     for path in root.glob("vol-*.json"):
         with contextlib.suppress(FileNotFoundError):
-            found[path.stem] = json.loads(path.read_text())
-    return found
+            by_id[path.stem] = json.loads(path.read_text())
+    return by_id
 
 
 async def _main(root: str, socket: str, node_id: str) -> None:
-    ended = asyncio.Event()
-    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)  # it does not outlive its test
+    stopped = asyncio.Event()
+    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)  # exit with the test process
     for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, ended.set)
+        asyncio.get_running_loop().add_signal_handler(number, stopped.set)
     async with CsiDriver(Path(root), Path(socket), node_id):
         sys.stdout.write("ready\n")
         sys.stdout.flush()
-        await ended.wait()
+        await stopped.wait()
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""A manager of one service: a dispatcher that says what its test says, over real gRPC and TLS."""
+"""A dispatcher controlled by the test, served over real gRPC and TLS."""
 
 import asyncio
 import contextlib
@@ -23,13 +23,13 @@ Action = api.AssignmentChange.AssignmentAction
 
 
 def change(item: Any, action: int = Action.UPDATE) -> api.AssignmentChange:
-    """A task, secret or config, to update or to remove."""
+    """Build an assignment change for a task, secret or config."""
     kind = type(item).__name__.lower()
     return api.AssignmentChange(assignment=api.Assignment(**{kind: item}), action=action)
 
 
 class FakeDispatcher(DispatcherServicer):
-    """One node's dispatcher. `refuse` is raised from registrations, while it is set."""
+    """The dispatcher for one node. Registration raises `session_error` if that is set."""
 
     def __init__(self) -> None:
         self.tasks: dict[str, api.Task] = {}
@@ -47,45 +47,45 @@ class FakeDispatcher(DispatcherServicer):
         self._messages: asyncio.Queue[api.SessionMessage] = asyncio.Queue()
         self._assignments: asyncio.Queue[api.AssignmentsMessage] = asyncio.Queue()
         self._sequence = 0
-        self._news = asyncio.Condition()
+        self._changed = asyncio.Condition()
 
-    # What the test says.
+    # Test controls
 
     def assign(self, *items: Any) -> None:
-        """Assign these, or newer versions of them, by a difference."""
+        """Assign or update items with an incremental message."""
         for item in items:
-            self._keep(item)
+            self._store(item)
         self._send([change(item) for item in items])
 
     def unassign(self, *items: Any) -> None:
-        """Take these away, by a difference."""
+        """Remove items with an incremental message."""
         for item in items:
             self.tasks.pop(item.id, None)
         self._send([change(item, Action.REMOVE) for item in items])
 
     def assign_silently(self, item: Any) -> None:
-        """Assign this, and lose the message that says so."""
-        self._keep(item)
+        """Assign an item but drop the message, leaving a gap in the sequence."""
+        self._store(item)
         self._sequence += 1
 
     def send_session_message(self, **fields: Any) -> None:
         """Send a message on the session's stream."""
         self._messages.put_nowait(api.SessionMessage(session_id=self.session_id, **fields))
 
-    async def wait(self, seen: Callable[[], bool]) -> None:
-        """Return once that is so; asked after each call of the agent."""
-        async with self._news, asyncio.timeout(60):
-            await self._news.wait_for(seen)
+    async def wait(self, condition: Callable[[], bool]) -> None:
+        """Wait until the condition is true. It is checked after each call from the agent."""
+        async with self._changed, asyncio.timeout(60):
+            await self._changed.wait_for(condition)
 
     async def wait_state(self, task: api.Task, state: int) -> api.TaskStatus:
         await self.wait(lambda: self.state(task) == state)
         return self.statuses[task.id][-1]
 
     def state(self, task: api.Task) -> int | None:
-        told = self.statuses.get(task.id)
-        return told[-1].state if told else None
+        statuses = self.statuses.get(task.id)
+        return statuses[-1].state if statuses else None
 
-    # What the agent calls.
+    # Dispatcher service
 
     async def Session(self, request: Any, context: Any) -> AsyncIterator[api.SessionMessage]:  # noqa: N802
         self.requests.append(request)
@@ -101,7 +101,7 @@ class FakeDispatcher(DispatcherServicer):
             yield await messages.get()
 
     async def Heartbeat(self, request: Any, context: Any) -> api.HeartbeatResponse:  # noqa: N802
-        self._check(request.session_id)
+        self._check_session(request.session_id)
         if self.hangs:
             await asyncio.sleep(60)
         self.heartbeats += 1
@@ -109,27 +109,27 @@ class FakeDispatcher(DispatcherServicer):
         return api.HeartbeatResponse(period=times.duration(self.period))
 
     async def Assignments(self, request: Any, context: Any) -> AsyncIterator[Any]:  # noqa: N802
-        self._check(request.session_id)
+        self._check_session(request.session_id)
         self._assignments = assignments = asyncio.Queue()
-        everything = [*self.dependencies, *self.tasks.values()]
-        self._send([change(item) for item in everything], Type.COMPLETE)
+        items = [*self.dependencies, *self.tasks.values()]
+        self._send([change(item) for item in items], Type.COMPLETE)
         while True:
             yield await assignments.get()
 
     async def UpdateTaskStatus(self, request: Any, context: Any) -> api.UpdateTaskStatusResponse:  # noqa: N802
-        self._check(request.session_id)
+        self._check_session(request.session_id)
         for update in request.updates:
             self.statuses.setdefault(update.task_id, []).append(update.status)
         await self._notify()
         return api.UpdateTaskStatusResponse()
 
     async def Tasks(self, request: Any, context: Any) -> Any:  # noqa: N802
-        raise AssertionError("deprecated: nobody calls it")
+        raise AssertionError("unexpected call to the deprecated Tasks method")
 
     async def UpdateVolumeStatus(self, request: Any, context: Any) -> Any:  # noqa: N802
-        raise AssertionError("no volumes here")
+        raise AssertionError("unexpected call to UpdateVolumeStatus")
 
-    def _keep(self, item: Any) -> None:
+    def _store(self, item: Any) -> None:
         if isinstance(item, api.Task):
             self.tasks[item.id] = item
         else:
@@ -146,21 +146,21 @@ class FakeDispatcher(DispatcherServicer):
         )
         self._assignments.put_nowait(message)
 
-    def _check(self, session_id: str) -> None:
+    def _check_session(self, session_id: str) -> None:
         if session_id != self.session_id:
             message = "session invalid"
             raise InvalidArgumentError(message)
 
     async def _notify(self) -> None:
-        async with self._news:
-            self._news.notify_all()
+        async with self._changed:
+            self._changed.notify_all()
 
 
 @contextlib.asynccontextmanager
 async def serving(
     servicer: object, certificates: NodeCertificates, directory: Path, port: int = 0
 ) -> AsyncIterator[int]:
-    """Serve on this port of loopback, or a free one; cut every connection in the end."""
+    """Serve on a loopback port (a free one by default), and close all connections on exit."""
     server = make_server(
         [servicer],
         Authorizer(certificates.identity),
@@ -178,7 +178,7 @@ async def serving(
 
 
 def free_port() -> int:
-    """A port of loopback that nobody listens on."""
+    """Return an unused loopback port."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         port: int = probe.getsockname()[1]

@@ -1,10 +1,10 @@
-"""An engine whose tasks do as they are told: run for so long, exit so, hang, fail.
+"""A fake executor with scripted task behaviour.
 
-engine = FakeExecutor(clock)
-engine.knobs = Knobs(runs_for=30, exits_with=1)          # for every task that has none of its own
-engine.of["task-id"] = Knobs(prepare_fails=RejectedError("no such image"))
+    engine = FakeExecutor(clock)
+    engine.behaviour = TaskBehaviour(runs_for=30, exits_with=1)  # the default for all tasks
+    engine.overrides["task-id"] = TaskBehaviour(prepare_fails=RejectedError("no such image"))
 
-What a task does outlives its controllers, as with a real engine: adopt it with new ones.
+As with a real executor, a process outlives its controller and can be adopted by a new one.
 """
 
 import asyncio
@@ -21,11 +21,11 @@ from workers.agent.executors.errors import AlreadyStartedError, ExitError, GoneE
 
 @dataclass(slots=True)
 class TaskBehaviour:
-    """How a task behaves; a failure is raised each time, until it is taken away."""
+    """The behaviour of a task. Each exception is raised on every call until it is cleared."""
 
-    runs_for: float | None = None  # seconds; None: until it is stopped
+    runs_for: float | None = None  # seconds, or None to run until stopped
     exits_with: int = 0
-    ignores_stop: bool = False  # it ends only when it is killed or its test says so
+    ignores_stop: bool = False  # exits only when killed, or ended by the test
     prepare_hangs: bool = False
     start_hangs: bool = False
     prepare_fails: BaseException | None = None
@@ -37,7 +37,7 @@ class TaskBehaviour:
 
 @dataclass(slots=True)
 class FakeProcess:
-    """What the engine knows of one task."""
+    """The state of one task's process."""
 
     started: bool = False
     exit_code: int | None = None
@@ -50,7 +50,7 @@ class FakeProcess:
 
 
 class FakeExecutor:
-    """One engine of a host; `processes` is what exists on it, `calls` what it was asked."""
+    """An executor that tracks its `processes` and counts the `calls` to its controllers."""
 
     def __init__(self, clock: Clock, image: str = "host") -> None:
         self.address = "supervisor:///fake"
@@ -87,12 +87,12 @@ class FakeExecutor:
         return FakeController(self, task, dependencies)
 
     def count(self, call: str) -> int:
-        """How often any task's controller was called so."""
+        """Count the calls to a controller method across all tasks."""
         return sum(times for (name, _), times in self.calls.items() if name == call)
 
 
 class FakeController:
-    """One task of a FakeExecutor."""
+    """The controller for one task of a FakeExecutor."""
 
     def __init__(self, executor: FakeExecutor, task: api.Task, dependencies: Dependencies) -> None:
         self.executor = executor
@@ -105,30 +105,30 @@ class FakeController:
 
     @property
     def process(self) -> FakeProcess:
-        found = self.executor.processes.get(self.task.id)
-        if found is None:
+        process = self.executor.processes.get(self.task.id)
+        if process is None:
             message = f"task {self.task.id} is not here"
             raise GoneError(message)
-        return found
+        return process
 
     async def update(self, task: api.Task) -> None:
-        self._called("update")
+        self._record_call("update")
         self.task = task
 
     async def prepare(self) -> None:
-        async with self._beginning():
-            self._called("prepare")
+        async with self._track_start():
+            self._record_call("prepare")
             await asyncio.sleep(0)
-            _fail(self.behaviour.prepare_fails)
+            _raise_if_set(self.behaviour.prepare_fails)
             if self.behaviour.prepare_hangs:
                 await asyncio.Event().wait()
             self.executor.processes.setdefault(self.task.id, FakeProcess())
 
     async def start(self) -> None:
-        async with self._beginning():
-            self._called("start")
+        async with self._track_start():
+            self._record_call("start")
             await asyncio.sleep(0)
-            _fail(self.behaviour.start_fails)
+            _raise_if_set(self.behaviour.start_fails)
             if self.process.started:
                 message = f"task {self.task.id} was started before"
                 raise AlreadyStartedError(message)
@@ -138,7 +138,7 @@ class FakeController:
                 await asyncio.Event().wait()
 
     async def wait(self) -> None:
-        self._called("wait")
+        self._record_call("wait")
         process = self.process
         if self.behaviour.runs_for is not None and not process.ended.is_set():
             await self.executor.clock.sleep(self.behaviour.runs_for)
@@ -148,32 +148,32 @@ class FakeController:
             raise ExitError(process.exit_code)
 
     async def shutdown(self) -> None:
-        self._called("shutdown")
-        _fail(self.behaviour.shutdown_fails)
+        self._record_call("shutdown")
+        _raise_if_set(self.behaviour.shutdown_fails)
         if self.behaviour.ignores_stop:
             await self.process.ended.wait()
         self.process.end(143)
 
     async def terminate(self) -> None:
-        self._called("terminate")
+        self._record_call("terminate")
         self.process.end(137)
 
     async def reset(self) -> None:
-        self._called("reset")
+        self._record_call("reset")
         self.executor.processes.pop(self.task.id, None)
 
     async def remove(self) -> None:
-        self._called("remove")
-        _fail(self.behaviour.remove_fails)
-        gone = self.executor.processes.pop(self.task.id, None)
-        if gone is not None:
-            gone.end(137)
+        self._record_call("remove")
+        _raise_if_set(self.behaviour.remove_fails)
+        process = self.executor.processes.pop(self.task.id, None)
+        if process is not None:
+            process.end(137)
 
     async def close(self) -> None:
-        self._called("close")
+        self._record_call("close")
 
     async def container_status(self) -> api.ContainerStatus:
-        _fail(self.behaviour.status_fails)
+        _raise_if_set(self.behaviour.status_fails)
         process = self.executor.processes.get(self.task.id)
         if process is None:
             return api.ContainerStatus()
@@ -185,14 +185,14 @@ class FakeController:
         for line in ():
             yield line
 
-    def _called(self, call: str) -> None:
+    def _record_call(self, call: str) -> None:
         self.executor.calls[call, self.task.id] += 1
 
-    def _beginning(self) -> "_Beginning":
-        return _Beginning(self.executor)
+    def _track_start(self) -> "_StartCounter":
+        return _StartCounter(self.executor)
 
 
-class _Beginning:
+class _StartCounter:
     """Counts how many tasks are prepared or started at the same time."""
 
     def __init__(self, executor: FakeExecutor) -> None:
@@ -206,6 +206,6 @@ class _Beginning:
         self._executor.starting -= 1
 
 
-def _fail(failure: BaseException | None) -> None:
+def _raise_if_set(failure: BaseException | None) -> None:
     if failure is not None:
         raise failure

@@ -1,6 +1,6 @@
-"""A name server of a host, by UDP: python host_resolver.py ADDRESS [FORWARD-TO]
+"""A UDP DNS server that acts as a host's resolver: python host_resolver.py ADDRESS [UPSTREAM]
 
-It answers every question with 192.0.2.1, or passes all of them on, as a small resolver would.
+It resolves every name to 192.0.2.1, or forwards all queries if UPSTREAM is given.
 """
 
 import socket
@@ -9,22 +9,22 @@ import sys
 from workers.names.messages import Answer, Record, Type, read_query, write_answer
 
 
-def serve(address: str, others: str = "") -> None:
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as here:
-        here.bind((address, 53))
+def serve(address: str, upstream: str = "") -> None:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
+        server.bind((address, 53))
         sys.stdout.write("ready\n")
         sys.stdout.flush()
-        asking = {}
+        clients = {}
         while True:
-            packet, client = here.recvfrom(4096)
-            if not others:
-                known = Answer(records=[Record(Type.A, socket.inet_aton("192.0.2.1"))])
-                here.sendto(write_answer(read_query(packet), known, 512), client)
+            packet, client = server.recvfrom(4096)
+            if not upstream:
+                answer = Answer(records=[Record(Type.A, socket.inet_aton("192.0.2.1"))])
+                server.sendto(write_answer(read_query(packet), answer, 512), client)
             elif packet[2] & 0x80:
-                here.sendto(packet, asking.pop(packet[:2], client))
+                server.sendto(packet, clients.pop(packet[:2], client))
             else:
-                asking[packet[:2]] = client
-                here.sendto(packet, (others, 53))
+                clients[packet[:2]] = client
+                server.sendto(packet, (upstream, 53))
 
 
 if __name__ == "__main__":

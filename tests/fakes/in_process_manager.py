@@ -1,4 +1,4 @@
-"""A whole manager within the test's process, on loopback, whose root CA's key the test holds."""
+"""A complete manager that runs inside the test process, with a root CA that the test controls."""
 
 import asyncio
 import contextlib
@@ -30,7 +30,7 @@ CLOCK = SystemClock()
 
 
 class InProcessManager:
-    """What a test may ask of it; made by `open_manager`."""
+    """A client for the manager started by `in_process_manager`."""
 
     def __init__(self, root: RootCA, config: NodeConfig) -> None:
         self.root = root
@@ -48,11 +48,11 @@ class InProcessManager:
             return await getattr(control, method)(request, timeout=20)
 
     async def refresh_cluster(self) -> None:
-        """Look at the cluster as it is now: its id, its tokens."""
+        """Fetch the cluster object, which contains the cluster ID and join tokens."""
         (self.cluster,) = (await self.call("ListClusters", api.ListClustersRequest())).clusters
 
     async def join(self) -> NodeCertificates:
-        """A new worker's certificates."""
+        """Join as a new worker node and return its certificates."""
         csr, key = new_request()
         request = Request(csr, key, self.cluster.root_ca.join_tokens.worker)
         async with dial_to_join(self.address, self.root.certificate_pem) as channel:
@@ -61,25 +61,25 @@ class InProcessManager:
         return NodeCertificates.from_pem(self.root.certificate_pem, chain, key)
 
     async def set_role(self, node_id: str, role: api.NodeRole.ValueType) -> None:
-        """As `node promote` and `node demote` do; returns once it is so."""
+        """Promote or demote a node, and wait until the role has changed."""
 
         async def node() -> api.Node:
             return (await self.call("GetNode", api.GetNodeRequest(node_id=node_id))).node
 
-        found = await node()
-        found.spec.desired_role = role
+        current = await node()
+        current.spec.desired_role = role
         request = api.UpdateNodeRequest(
-            node_id=node_id, node_version=found.meta.version, spec=found.spec
+            node_id=node_id, node_version=current.meta.version, spec=current.spec
         )
         await self.call("UpdateNode", request)
         async with asyncio.timeout(60):
-            while (await node()).role != role:  # noqa: ASYNC110 - the store's, behind a call
+            while (await node()).role != role:  # noqa: ASYNC110  polls the control API
                 await asyncio.sleep(0.01)
 
     def issue_certificates(
         self, node_id: str, role: str, *, now: float = 0.0, root: RootCA | None = None
     ) -> NodeCertificates:
-        """A certificate that the root signed at `now`, whoever knows of it."""
+        """Sign a certificate at time `now`, without registering the node with the manager."""
         csr, key = new_request()
         signer = (root or self.root).signer()
         identity = Identity(node_id, role, self.cluster.id)
@@ -92,7 +92,7 @@ class InProcessManager:
 
 @contextlib.asynccontextmanager
 async def in_process_manager(directory: Path, **options: Any) -> AsyncIterator[InProcessManager]:
-    """Serving, until the block is left."""
+    """Run a manager on loopback for the duration of the block."""
     root = RootCA.create(time.time())
     certificate, key = directory / "ca.crt", directory / "ca.key"
     certificate.write_bytes(root.certificate_pem)
@@ -107,10 +107,10 @@ async def in_process_manager(directory: Path, **options: Any) -> AsyncIterator[I
         **options,
     )
     StateDir(config.state_dir).make()
-    said: asyncio.Queue[Up] = asyncio.Queue()
-    running = asyncio.create_task(main(ParentLink(config, said.put_nowait)))
+    messages: asyncio.Queue[Up] = asyncio.Queue()
+    running = asyncio.create_task(main(ParentLink(config, messages.put_nowait)))
     try:
-        await _ready(running, said)
+        await _wait_ready(running, messages)
         manager = InProcessManager(root, config)
         await manager.refresh_cluster()
         yield manager
@@ -119,12 +119,12 @@ async def in_process_manager(directory: Path, **options: Any) -> AsyncIterator[I
         await asyncio.gather(running, return_exceptions=True)
 
 
-async def _ready(running: asyncio.Task[None], said: asyncio.Queue[Up]) -> None:
+async def _wait_ready(running: asyncio.Task[None], messages: asyncio.Queue[Up]) -> None:
     while True:
-        hearing = asyncio.create_task(said.get())
-        await asyncio.wait({running, hearing}, return_when=asyncio.FIRST_COMPLETED)
+        receive = asyncio.create_task(messages.get())
+        await asyncio.wait({running, receive}, return_when=asyncio.FIRST_COMPLETED)
         if running.done():
-            hearing.cancel()
+            receive.cancel()
             running.result()
-        if type(hearing.result()).__name__ == "Ready":
+        if type(receive.result()).__name__ == "Ready":
             return

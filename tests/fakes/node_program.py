@@ -1,7 +1,7 @@
-"""A real parent with fake workers: python node_program.py '{"state_dir": …, "manager": […], …}'.
+"""The real parent process with fake subprocesses: python node_program.py OPTIONS_JSON
 
-Keys: state_dir, join_addr, manager and agent (behaviours of tests/fakes/worker.py), limits,
-grace_seconds, log_level_file; module, which is run instead of worker.py.
+The options are state_dir, join_addr, limits, grace_seconds and log_level_file. `manager` and
+`agent` list behaviours for tests/fakes/worker.py, and `module` names a module to run instead.
 """
 
 import asyncio
@@ -37,8 +37,8 @@ def main() -> None:
     def reload() -> NodeConfig:
         return replace(config, log_level=Path(options["log_level_file"]).read_text().strip())
 
-    means = Dependencies(limits=Limits(**options.get("limits", {})), command=command)
-    sys.exit(asyncio.run(run_node(config, reload, means)))
+    dependencies = Dependencies(limits=Limits(**options.get("limits", {})), command=command)
+    sys.exit(asyncio.run(run_node(config, reload, dependencies)))
 
 
 if __name__ == "__main__":

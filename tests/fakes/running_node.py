@@ -1,4 +1,4 @@
-"""A real parent process with fake workers, for tests that signal and kill."""
+"""A real parent process with fake subprocesses, for signal and crash tests."""
 
 import json
 import os
@@ -12,22 +12,22 @@ from pathlib import Path
 
 PROGRAM = str(Path(__file__).with_name("node_program.py"))
 ROOT = str(Path(__file__).parent.parent.parent)
-DEFAULT_LIMITS = {"alive_period_seconds": 0.1}  # production's patience: the machine may be busy
+DEFAULT_LIMITS = {"alive_period_seconds": 0.1}  # keeps production timeouts, for busy machines
 SHORT_TIMEOUTS = {"alive_seconds": 1.0, "orphan_seconds": 1.0}
-"""Limits for tests in which a worker hangs."""
+"""Limits for tests in which a subprocess hangs."""
 
 
 def eventually(condition: Callable[[], object], seconds: float = 30.0) -> float:
-    """Wait until it holds; the seconds that took. Fails when it never does."""
-    begun = time.monotonic()
+    """Poll until the condition is true and return the elapsed seconds. Fail on timeout."""
+    started = time.monotonic()
     while not condition():
-        assert time.monotonic() - begun < seconds, "it did not happen in time"
+        assert time.monotonic() - started < seconds, "timed out waiting for the condition"
         time.sleep(0.01)
-    return time.monotonic() - begun
+    return time.monotonic() - started
 
 
 def is_alive(pid: int) -> bool:
-    """Whether that process runs; a zombie does not."""
+    """Return whether a process exists and is not a zombie."""
     try:
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
     except (FileNotFoundError, ProcessLookupError):
@@ -36,7 +36,7 @@ def is_alive(pid: int) -> bool:
 
 
 class RunningNode:
-    """One parent; `options` are those of node_program.py."""
+    """A parent process started with the `options` of node_program.py."""
 
     def __init__(self, state_dir: Path, /, *, environment=None, **options):
         self.state_dir = state_dir
@@ -50,8 +50,8 @@ class RunningNode:
         return self.start()
 
     def __exit__(self, *_):
-        """Leave nothing behind, whatever the test did."""
-        self._remember()
+        """Kill the parent and every subprocess seen during the test."""
+        self._record_pids()
         if self._process is not None:
             self._process.kill()
             self._process.wait()
@@ -73,10 +73,10 @@ class RunningNode:
     @property
     def report(self) -> dict:
         try:
-            facts = json.loads((self.state_dir / "run" / "node.json").read_bytes())
+            report = json.loads((self.state_dir / "run" / "node.json").read_bytes())
         except (FileNotFoundError, NotADirectoryError):
             return {}
-        return facts if facts["pid"] == self.pid else {}
+        return report if report["pid"] == self.pid else {}
 
     @property
     def journal(self) -> list[str]:
@@ -84,39 +84,41 @@ class RunningNode:
         return path.read_text().splitlines() if path.exists() else []
 
     def worker(self, name: str) -> dict:
-        found = (one for one in self.report.get("processes", ()) if one["name"] == name)
-        return next(found, {"state": None, "pid": None, "restarts": 0})
+        matches = (
+            process for process in self.report.get("processes", ()) if process["name"] == name
+        )
+        return next(matches, {"state": None, "pid": None, "restarts": 0})
 
     def worker_pid(self, name: str) -> int:
         return self.worker(name)["pid"]
 
     def wait_ready(self) -> float:
-        spent = eventually(lambda: self.report.get("ready"))
-        self._remember()
-        return spent
+        elapsed = eventually(lambda: self.report.get("ready"))
+        self._record_pids()
+        return elapsed
 
     def wait_restarted(self, name: str, old_pid: int) -> float:
-        spent = eventually(lambda: self._is_back(name, old_pid))
-        self._remember()
-        return spent
+        elapsed = eventually(lambda: self._has_restarted(name, old_pid))
+        self._record_pids()
+        return elapsed
 
     def signal(self, number: signal.Signals) -> None:
         self._process.send_signal(number)
 
     def wait(self, seconds: float = 30.0) -> tuple[int, list[str]]:
-        """Its exit status and the lines on stderr, once it ended."""
+        """Wait for the parent to exit, and return its exit status and stderr lines."""
         return self._process.wait(seconds), self.lines
 
     @property
     def lines(self) -> list[str]:
-        """What the parent and its workers wrote to stderr."""
+        """The lines that the parent and its subprocesses wrote to stderr."""
         size = os.fstat(self._stderr.fileno()).st_size
         return os.pread(self._stderr.fileno(), size, 0).decode().splitlines()
 
-    def _is_back(self, name: str, old_pid: int) -> bool:
+    def _has_restarted(self, name: str, old_pid: int) -> bool:
         worker = self.worker(name)
         return worker["state"] == "RUNNING" and worker["pid"] != old_pid
 
-    def _remember(self) -> None:
+    def _record_pids(self) -> None:
         if self._process is not None:
             self._pids |= {p["pid"] for p in self.report.get("processes", ()) if p["pid"]}

@@ -1,4 +1,4 @@
-"""Something at a Docker engine's address that answers what a test gives it."""
+"""A fake Docker Engine API that returns the responses set by the test."""
 
 import asyncio
 import contextlib
@@ -15,7 +15,10 @@ VALID_RESPONSES: Mapping[str, tuple[int, object]] = {
 
 
 class ScriptedEngine:
-    """`answers` has status and body by the end of a path; /events stays open where it has none."""
+    """A server whose `responses` map path suffixes to (status, body).
+
+    A request for /events stays open unless it has a response.
+    """
 
     def __init__(self, path: Path) -> None:
         self.address = f"unix://{path}"
@@ -25,13 +28,14 @@ class ScriptedEngine:
         with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.IncompleteReadError):
             while head := await reader.readuntil(b"\r\n\r\n"):
                 path = head.split()[1].decode().partition("?")[0]
-                found = next(
-                    (self.responses[end] for end in self.responses if path.endswith(end)), None
+                response = next(
+                    (self.responses[suffix] for suffix in self.responses if path.endswith(suffix)),
+                    None,
                 )
-                if found is None and path.endswith("/events"):
+                if response is None and path.endswith("/events"):
                     writer.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
                     await asyncio.sleep(3600)
-                status, body = found or (404, {"message": "page not found"})
+                status, body = response or (404, {"message": "page not found"})
                 text = json.dumps(body).encode()
                 writer.write(b"HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n" % (status, len(text)))
                 writer.write(text)
@@ -40,9 +44,9 @@ class ScriptedEngine:
 
 @contextlib.asynccontextmanager
 async def scripted_engine(path: Path) -> AsyncIterator[ScriptedEngine]:
-    made = ScriptedEngine(path)
-    server = await asyncio.start_unix_server(made.serve, path)
+    engine = ScriptedEngine(path)
+    server = await asyncio.start_unix_server(engine.serve, path)
     try:
-        yield made
+        yield engine
     finally:
         server.close()

@@ -1,8 +1,8 @@
-"""A worker of a few lines, run as a real process: python worker.py NAME [BEHAVIOUR …].
+"""A minimal subprocess for supervision tests: python worker.py NAME [BEHAVIOUR ...]
 
-Behaviours: late-ready and slow-stop (half a second each), refuse, corrupt, fail, lose-etcd,
-ignore-stop, start-child, and role=worker or role=manager for what it says of the node. SIGUSR1
-hangs its loop. What it does is noted in the state directory's journal.
+The behaviours are late-ready and slow-stop (0.5 s each), refuse, corrupt, fail, lose-etcd,
+ignore-stop, start-child, and role=worker or role=manager to set the reported role. SIGUSR1 blocks
+the event loop. Events are appended to the file `journal` in the state directory.
 """
 
 import asyncio
@@ -21,15 +21,15 @@ NAME, *BEHAVIOUR = sys.argv[1:]
 
 async def main(link: ParentLink) -> None:
     journal = Path(link.config.state_dir) / "journal"
-    note(journal, "started")
-    # A loop that is stuck: it neither hears nor says anything.
+    record(journal, "started")
+    # Block the event loop, so that the process neither sends nor receives messages.
     asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, time.sleep, 60)
     if "refuse" in BEHAVIOUR:
         raise CannotBootError("the flag --listen-remote-api does not parse")
     if "corrupt" in BEHAVIOUR:
-        await in_a_group(CorruptStateError("tasks.db is corrupt"))
+        await raise_in_group(CorruptStateError("tasks.db is corrupt"))
     if "lose-etcd" in BEHAVIOUR:
-        await in_a_group(SwarmError("etcd was killed by SIGKILL"))
+        await raise_in_group(SwarmError("etcd was killed by SIGKILL"))
     if "start-child" in BEHAVIOUR:
         child = await asyncio.create_subprocess_exec("sleep", "60", stdout=2)
         (Path(link.config.state_dir) / "child").write_text(str(child.pid))
@@ -37,24 +37,24 @@ async def main(link: ParentLink) -> None:
         raise RuntimeError("no such luck")
     if "late-ready" in BEHAVIOUR:
         await asyncio.sleep(0.5)
-    role = next((word[5:] for word in BEHAVIOUR if word.startswith("role=")), "manager")
+    role = next((option[5:] for option in BEHAVIOUR if option.startswith("role=")), "manager")
     addr = "127.0.0.1:4242" if NAME == "manager" else ""
     link.report(NodeChanged("node-1", "cluster-1", role, addr))
     link.report(Ready())
     link.report(Status({"level": "as told"}))
     try:
         async for update in link.updates():
-            note(journal, f"heard {update}" if isinstance(update, Managers) else "heard")
+            record(journal, f"heard {update}" if isinstance(update, Managers) else "heard")
         await asyncio.Event().wait()
     finally:
         if "slow-stop" in BEHAVIOUR:
             await asyncio.sleep(0.5)
         if "ignore-stop" in BEHAVIOUR:
             await asyncio.sleep(60)
-        note(journal, "stopped")
+        record(journal, "stopped")
 
 
-async def in_a_group(error: Exception) -> None:
+async def raise_in_group(error: Exception) -> None:
     async def fail() -> None:
         raise error
 
@@ -62,9 +62,9 @@ async def in_a_group(error: Exception) -> None:
         group.create_task(fail())
 
 
-def note(journal: Path, words: str) -> None:
+def record(journal: Path, event: str) -> None:
     with journal.open("a") as file:
-        file.write(f"{NAME} {words}\n")
+        file.write(f"{NAME} {event}\n")
 
 
 if __name__ == "__main__":

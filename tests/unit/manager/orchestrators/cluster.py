@@ -1,4 +1,4 @@
-"""A store, the orchestrators and an agent made of paper, under a clock that stands still."""
+"""A test harness with a store, the orchestrators, a fake agent and a fake clock."""
 
 import asyncio
 import itertools
@@ -19,15 +19,15 @@ Behaviour = Callable[[api.Task], int]
 
 
 def keep_running(task: api.Task) -> int:
-    """The behaviour of a task that comes up and stays up."""
+    """Return the state of a task that starts successfully and keeps running."""
     return State.RUNNING
 
 
 class Cluster(AbstractAsyncContextManager["Cluster"]):
-    """`settle` lets everything happen that happens without time; `advance` lets time pass.
+    """A cluster in which `settle` processes pending work and `advance` lets time pass.
 
-    The paper agent brings each task at once to what is desired of it, and where it wants to run,
-    to the state that `behaviour` says; tasks in `stubborn` do not stop.
+    The fake agent immediately moves each task to its desired state. A task that should run gets the
+    state that `behaviour` returns, and tasks in `ignores_stop` never stop.
     """
 
     def __init__(self, *, agent: bool = True) -> None:
@@ -50,7 +50,7 @@ class Cluster(AbstractAsyncContextManager["Cluster"]):
         await self.store.__aexit__(None, None, None)
 
     async def start_leader(self) -> None:
-        """A (new) leader begins."""
+        """Start a new leader, replacing the current one."""
         await self.stop()
         orchestrator = Orchestrator(self.store, self.clock, Random(next(self._seeds)))
         self._leader = asyncio.create_task(orchestrator.run())
@@ -65,66 +65,68 @@ class Cluster(AbstractAsyncContextManager["Cluster"]):
     async def create(self, *objects: Any) -> None:
         await store_helpers.add(self.store, *objects)
 
-    async def change(self, one: Any, edit: Callable[[Any], None]) -> Any:
-        changed = await store_helpers.edit(self.store, one, edit)
+    async def change(self, obj: Any, edit: Callable[[Any], None]) -> Any:
+        changed = await store_helpers.edit(self.store, obj, edit)
         await self.settle()
         return changed
 
-    async def delete(self, one: Any) -> None:
-        await self.store.update(lambda tx: store_helpers.table(tx, one).delete(one.id))
+    async def delete(self, obj: Any) -> None:
+        await self.store.update(lambda tx: store_helpers.table(tx, obj).delete(obj.id))
         await self.settle()
 
     async def report(self, task: api.Task, state: int, seconds_ago: float = 0) -> None:
-        """The agent tells that state."""
+        """Report a task state as its agent would."""
 
-        def edit(own: api.Task) -> None:
-            own.status.state = state
-            own.status.applied_at.CopyFrom(times.timestamp(self.clock.now() - seconds_ago))
+        def edit(updated: api.Task) -> None:
+            updated.status.state = state
+            updated.status.applied_at.CopyFrom(times.timestamp(self.clock.now() - seconds_ago))
 
         await self.change(task, edit)
 
     async def update(self, service: api.Service, edit: Callable[[Any], None]) -> api.Service:
-        """What the control API does for UpdateService."""
+        """Update a service as the control API's UpdateService does."""
 
-        def changed(own: api.Service) -> None:
-            own.previous_spec.CopyFrom(own.spec)
-            own.previous_spec_version.CopyFrom(own.spec_version)
-            own.ClearField("update_status")
-            edit(own.spec)
-            own.spec_version.index = self.store.version + 1
-            if services.is_job(own):
-                own.job_status.job_iteration.index += 1
+        def apply(updated: api.Service) -> None:
+            updated.previous_spec.CopyFrom(updated.spec)
+            updated.previous_spec_version.CopyFrom(updated.spec_version)
+            updated.ClearField("update_status")
+            edit(updated.spec)
+            updated.spec_version.index = self.store.version + 1
+            if services.is_job(updated):
+                updated.job_status.job_iteration.index += 1
 
-        return await self.change(service, changed)
+        return await self.change(service, apply)
 
     async def settle(self) -> None:
-        """Return once nothing happens any more without the clock."""
+        """Run until the store stops changing, without advancing the clock."""
         quiet, version = 0, -1
         while quiet < 8:
             for _ in range(6):
                 await asyncio.sleep(0)
-            self._fail_with_leader()
+            self._raise_if_leader_failed()
             if self._agent and await self._act_as_agent():
                 continue
             quiet = quiet + 1 if version == self.store.version else 0
             version = self.store.version
 
     async def advance(self, seconds: float) -> None:
-        """Let that much time pass, stopping at each moment at which somebody wakes."""
-        ends = self.clock.monotonic() + seconds
+        """Advance the clock, settling at each timer deadline along the way."""
+        deadline = self.clock.monotonic() + seconds
         while True:
             await self.settle()
             due = self.clock.next_deadline
-            if due is None or due > ends:
+            if due is None or due > deadline:
                 break
             self.clock.advance(seconds=max(0.0, due - self.clock.monotonic()))
-        self.clock.advance(seconds=max(0.0, ends - self.clock.monotonic()))
+        self.clock.advance(seconds=max(0.0, deadline - self.clock.monotonic()))
         await self.settle()
 
     def tasks(self, service: api.Service) -> list[api.Task]:
-        """All of its tasks, by slot and age."""
-        found = self.store.view().tasks.find(by.service(service.id))
-        return sorted(found, key=lambda task: (task.slot, task.node_id, tasks.created(task)))
+        """Return all tasks of a service, sorted by slot and age."""
+        service_tasks = self.store.view().tasks.find(by.service(service.id))
+        return sorted(
+            service_tasks, key=lambda task: (task.slot, task.node_id, tasks.created(task))
+        )
 
     def desired(self, service: api.Service) -> list[api.Task]:
         return [task for task in self.tasks(service) if tasks.is_wanted_job(task)]
@@ -132,53 +134,53 @@ class Cluster(AbstractAsyncContextManager["Cluster"]):
     def running(self, service: api.Service) -> list[api.Task]:
         return [task for task in self.tasks(service) if tasks.is_running(task)]
 
-    def get(self, one: Any) -> Any:
-        return store_helpers.table(self.store.view(), one).get(one.id)
+    def get(self, obj: Any) -> Any:
+        return store_helpers.table(self.store.view(), obj).get(obj.id)
 
-    def _fail_with_leader(self) -> None:
+    def _raise_if_leader_failed(self) -> None:
         if self._leader is not None and self._leader.done():
             self._leader.result()
 
     async def _act_as_agent(self) -> bool:
-        moves = {}
+        transitions = {}
         for task in self.store.view().tasks.find():
             state = self._next_state(task)
             if state != task.status.state:
-                moves[task.id] = state
-        for task_id, state in moves.items():
-            await self.store.update(self._move(task_id, state))
+                transitions[task.id] = state
+        for task_id, state in transitions.items():
+            await self.store.update(self._set_state(task_id, state))
         self._count_running()
-        return bool(moves)
+        return bool(transitions)
 
     def _next_state(self, task: api.Task) -> int:
         if tasks.is_terminal(task):
             return task.status.state
         if not tasks.is_wanted_job(task):
-            held = task.id in self.ignores_stop
+            ignores_stop = task.id in self.ignores_stop
             assigned = task.status.state >= State.ASSIGNED
-            return task.status.state if held or not assigned else State.SHUTDOWN
+            return task.status.state if ignores_stop or not assigned else State.SHUTDOWN
         if task.desired_state == State.READY:
             return max(task.status.state, State.READY)
         return self.behaviour(task)
 
-    def _move(self, task_id: str, state: int) -> Callable[[WriteTx], Any]:
+    def _set_state(self, task_id: str, state: int) -> Callable[[WriteTx], Any]:
         def change(tx: WriteTx) -> Any:
             if tx.tasks.get(task_id) is None:
-                return None  # forgotten meanwhile
-            own = tx.tasks.copy(task_id)
-            own.status.state = state
-            own.status.applied_at.CopyFrom(times.timestamp(self.clock.now()))
-            if not own.node_id and state >= State.ASSIGNED:
+                return None  # deleted in the meantime
+            updated = tx.tasks.copy(task_id)
+            updated.status.state = state
+            updated.status.applied_at.CopyFrom(times.timestamp(self.clock.now()))
+            if not updated.node_id and state >= State.ASSIGNED:
                 ready = [node.id for node in tx.nodes.find() if node.spec.availability == 0]
-                own.node_id = sorted(ready)[own.slot % len(ready)] if ready else ""
-            return tx.tasks.update(own)
+                updated.node_id = sorted(ready)[updated.slot % len(ready)] if ready else ""
+            return tx.tasks.update(updated)
 
         return change
 
     def _count_running(self) -> None:
-        now: dict[Any, int] = {}
+        counts: dict[Any, int] = {}
         for task in self.store.view().tasks.find(by.task_state(State.RUNNING)):
             key = (task.service_id, task.slot, "" if task.slot else task.node_id)
-            now[key] = now.get(key, 0) + 1
-        for key, count in now.items():
+            counts[key] = counts.get(key, 0) + 1
+        for key, count in counts.items():
             self.max_running[key] = max(count, self.max_running.get(key, 0))

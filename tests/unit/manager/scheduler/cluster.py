@@ -1,4 +1,4 @@
-"""What the scheduler's tests are built from."""
+"""Builders for the scheduler tests."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -11,23 +11,23 @@ from workers.manager.scheduler.placement import Placement
 
 
 def node(name: str, *, engines: Sequence[str] = (), **fields: Any) -> api.Node:
-    """A ready node whose id is its name."""
-    built = builders.node(name, **fields)
-    built.id = name
+    """Return a ready node whose ID is its name."""
+    result = builders.node(name, **fields)
+    result.id = name
     for engine in engines:
-        built.description.engine.plugins.add(type="Engine", name=engine)
-    return built
+        result.description.engine.plugins.add(type="Engine", name=engine)
+    return result
 
 
 def node_set(*nodes: api.Node) -> NodeSet:
-    made = NodeSet()
-    for each in nodes:
-        made.put(each)
-    return made
+    result = NodeSet()
+    for member in nodes:
+        result.put(member)
+    return result
 
 
 def tasks(count: int, *, image: str = "nginx", service_id: str = "web", **fields: Any):
-    """Alike tasks that wait for a node; `fields` are TaskSpec's, besides its container."""
+    """Return identical pending tasks. `fields` sets TaskSpec fields other than the container."""
     spec = api.TaskSpec(container=api.ContainerSpec(image=image), **fields)
     return [
         api.Task(
@@ -48,5 +48,5 @@ def reserving(**resources: Any) -> dict[str, Any]:
 
 
 def counts(placement: Placement) -> dict[str, int]:
-    """How many tasks each node got."""
-    return dict(Counter(each.node.id for each in placement.assigned))
+    """Count the assigned tasks by node."""
+    return dict(Counter(assignment.node.id for assignment in placement.assigned))
