@@ -123,7 +123,9 @@ def test_engine_is_reached_over_tls(tls: Path) -> None:
             "DOCKER_CERT_PATH": str(tls),
             "PYTHONPATH": str(ROOT),
         }
-        command = engine._entered(*node.argv("run", f"--listen-engine-api={node.root}/d.sock"))
+        command = engine.nsenter_command(
+            *node.argv("run", f"--listen-engine-api={node.root}/d.sock")
+        )
         with node.log_path.open("ab") as log:
             process = subprocess.Popen(command, env=node.environment, stderr=log)
         try:
