@@ -180,7 +180,7 @@ def _check_update(
     if blocked:
         return  # a blocked task delays the rest of the update
     if _limits_restarts(service.spec.task) and _continues_after_failure(service):
-        return  # if a new task fails for good before the old one is stopped, the old one stays
+        return  # if a new task fails permanently before the old one is stopped, the old one stays
     for task in live:
         node = cluster.nodes.get(task.node_id)
         if is_dirty(service, task, node) and not _keeps_old(service, node):

@@ -42,13 +42,15 @@ class ObservedStore(Store):
     observer: Observer
 
     async def update(self, change: Callable[[WriteTx], T]) -> T:
-        return await super().update(partial(self._apply, change, ACTOR.get()))
+        return await super().update(partial(self._apply_and_report, change, ACTOR.get()))
 
     async def batch(self, changes: Sequence[Callable[[WriteTx], T]]) -> list[T | SwarmError]:
         actor = ACTOR.get()
-        return await super().batch([partial(self._apply, change, actor) for change in changes])
+        return await super().batch(
+            [partial(self._apply_and_report, change, actor) for change in changes]
+        )
 
-    def _apply(self, change: Callable[[WriteTx], T], actor: str, tx: WriteTx) -> T:
+    def _apply_and_report(self, change: Callable[[WriteTx], T], actor: str, tx: WriteTx) -> T:
         before = len(tx.events)
         result = change(tx)
         self.observer.on_change(actor, tx.events[before:])

@@ -18,8 +18,8 @@ from workers.manager.orchestrators.loop import Loop
 class DependencyLabels(Loop):
     """Keeps the dependencies of each current task equal to those of its service."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
-        super().__init__(store, clock, random)
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
+        super().__init__(store, clock, rng)
         self._to_check: list[api.Task] = []
 
     def selects(self) -> Sequence[Select[Any]]:
