@@ -1,6 +1,6 @@
-"""Whatever comes in between, at each commit of an update, a rollback or a job's run, all ends well.
+"""Updates, rollbacks and job runs converge no matter at which commit they are interrupted.
 
-The simulation's invariants are checked at every commit, as always.
+The simulation's invariants are also checked at every commit.
 """
 
 from dataclasses import dataclass
@@ -28,27 +28,25 @@ from tests.simulation.interrupted import (
 )
 
 COMPLETED, ROLLED_BACK = "COMPLETED", "ROLLBACK_COMPLETED"
-SOON, LATE = 2.0, 20.0  # in the middle of what was asked for before, and after it
-OF_JOBS = {"", "ROLLBACK_STARTED"}  # that stays, as with SwarmKit: a job is run, not updated
-End = tuple[str, str] | None
+SOON, LATE = 2.0, 20.0  # during and after the previous operation
+JOB_STATES = {"", "ROLLBACK_STARTED"}  # as in SwarmKit, a job's update status never advances
+Outcome = tuple[str, str] | None
 
 
 @dataclass(frozen=True)
 class Change:
-    """What is asked for, and how that ends where nothing comes in between."""
+    """A service change and its expected outcome if it is not interrupted."""
 
-    given: Spec
+    initial_spec: Spec
     begin: Action
-    end: End
+    expected: Outcome
 
 
-STORIES = {
+CASES = {
     "an update": Change(spec(), update_to(SECOND), (SECOND, COMPLETED)),
-    "one that starts first": Change(
-        spec(order=START_FIRST), update_to(SECOND), (SECOND, COMPLETED)
-    ),
-    "one of a global service": Change(spec("global"), update_to(SECOND), (SECOND, COMPLETED)),
-    "one that fails": Change(spec(failure_action=ROLLBACK), update_to(BAD), (FIRST, ROLLED_BACK)),
+    "a start-first update": Change(spec(order=START_FIRST), update_to(SECOND), (SECOND, COMPLETED)),
+    "a global update": Change(spec("global"), update_to(SECOND), (SECOND, COMPLETED)),
+    "a failing update": Change(spec(failure_action=ROLLBACK), update_to(BAD), (FIRST, ROLLED_BACK)),
     "a rollback of an update": Change(
         spec(), in_sequence(SOON, update_to(SECOND), roll_back), (FIRST, ROLLED_BACK)
     ),
@@ -59,12 +57,12 @@ STORIES = {
 }
 
 
-EVERY = dict.fromkeys(STORIES, 3) | {"a rollback of an update": 6, "a rollback of a rollback": 15}
-"""One of so many commits is tried: the first ones of several faults are not the same."""
+STRIDES = dict.fromkeys(CASES, 3) | {"a rollback of an update": 6, "a rollback of a rollback": 15}
+"""Only every nth commit is interrupted. The faults use different offsets."""
 
 
-def end_of(service: api.Service | None) -> End:
-    """Its command, and what its update came to; None where it is gone."""
+def get_outcome(service: api.Service | None) -> Outcome:
+    """Return the service's command and update state, or None if it was removed."""
     if service is None:
         return None
     state = api.UpdateStatus.UpdateState.Name(service.update_status.state)
@@ -72,47 +70,50 @@ def end_of(service: api.Service | None) -> End:
     return command, state if service.HasField("update_status") else ""
 
 
-def ends(story: Change, interruption: Action, first: int, every: int) -> list[End]:
-    """How it ends with that at its `first` commit, at `every` commits after that, and so on."""
-    found: list[End] = []
-    for at in count(first, every):
-        run = InterruptedScenario(story.given, story.begin, interruption, at)
+def collect_outcomes(case: Change, interruption: Action, first: int, stride: int) -> list[Outcome]:
+    """Run the case repeatedly, interrupting it at commit `first`, `first + stride` and so on."""
+    outcomes: list[Outcome] = []
+    for at in count(first, stride):
+        run = InterruptedScenario(case.initial_spec, case.begin, interruption, at)
         assert run.run().violation is None, f"at commit {at}"
         if not run.reached:
-            return found
-        found.append(end_of(run.service))
+            return outcomes
+        outcomes.append(get_outcome(run.service))
     raise AssertionError
 
 
 @pytest.mark.timeout(120)
 @pytest.mark.parametrize("fault", FAULTS)
-@pytest.mark.parametrize("story", STORIES)
-def test_a_fault_at_any_commit_changes_nothing_about_the_end(story: str, fault: str) -> None:
-    change = STORIES[story]
-    first = 1 + list(FAULTS).index(fault) % EVERY[story]
-    found = ends(change, FAULTS[fault], first, EVERY[story])
-    assert len(found) > 2
-    assert {change.end} == set(found)
+@pytest.mark.parametrize("case", CASES)
+def test_fault_at_any_commit_does_not_change_outcome(case: str, fault: str) -> None:
+    change = CASES[case]
+    first = 1 + list(FAULTS).index(fault) % STRIDES[case]
+    outcomes = collect_outcomes(change, FAULTS[fault], first, STRIDES[case])
+    assert len(outcomes) > 2
+    assert {change.expected} == set(outcomes)
 
 
 @pytest.mark.timeout(120)
-@pytest.mark.parametrize("story", STORIES)
-def test_a_service_can_be_removed_at_any_commit(story: str) -> None:
-    found = ends(STORIES[story], CHANGES["the service is removed"], 1, EVERY[story])
-    assert found[0] is None
+@pytest.mark.parametrize("case", CASES)
+def test_service_can_be_removed_at_any_commit(case: str) -> None:
+    outcomes = collect_outcomes(CASES[case], CHANGES["the service is removed"], 1, STRIDES[case])
+    assert outcomes[0] is None
 
 
 @pytest.mark.timeout(120)
-@pytest.mark.parametrize("story", STORIES)
-@pytest.mark.parametrize("change", ["it is updated again", "it is rolled back"])
-def test_another_change_at_any_commit_is_carried_out(story: str, change: str) -> None:
-    told = {end and end[1] for end in ends(STORIES[story], CHANGES[change], 2, EVERY[story])}
-    assert told <= (OF_JOBS if "job" in story else {COMPLETED, ROLLED_BACK})
+@pytest.mark.parametrize("case", CASES)
+@pytest.mark.parametrize("change", ["the service is updated again", "the service is rolled back"])
+def test_second_change_at_any_commit_completes(case: str, change: str) -> None:
+    states = {
+        outcome and outcome[1]
+        for outcome in collect_outcomes(CASES[case], CHANGES[change], 2, STRIDES[case])
+    }
+    assert states <= (JOB_STATES if "job" in case else {COMPLETED, ROLLED_BACK})
 
 
-@pytest.mark.parametrize("story", STORIES)
-def test_each_change_ends_as_it_should_where_nothing_comes_in_between(story: str) -> None:
-    change = STORIES[story]
-    run = InterruptedScenario(change.given, change.begin, interrupted.remove, at=10_000)
+@pytest.mark.parametrize("case", CASES)
+def test_uninterrupted_change_has_expected_outcome(case: str) -> None:
+    change = CASES[case]
+    run = InterruptedScenario(change.initial_spec, change.begin, interrupted.remove, at=10_000)
     assert run.run().violation is None
-    assert change.end == end_of(run.service)
+    assert change.expected == get_outcome(run.service)

@@ -1,4 +1,4 @@
-"""Every move of a task in the simulation is one of SwarmKit's model, or one that we can explain."""
+"""Every simulated task transition is in SwarmKit's model or is a documented extension."""
 
 import pytest
 
@@ -15,38 +15,38 @@ from tests.simulation.transitions import (
 RARE = {("reaper", state, "none") for state in ("new", "pending", "rejected", "orphaned")}
 
 
-def moves(summary):
+def observed_transitions(summary):
     seen = {name_transition(*transition) for transition in summary.transitions}
-    return {one for one in seen if one[0] != "unknown"}  # a crash hid who it was
+    return {entry for entry in seen if entry[0] != "unknown"}  # actor lost in a crash
 
 
 @pytest.mark.timeout(300)
-def test_every_move_is_in_the_table_and_by_its_actor(summary):
-    beyond = {(before, after) for actor, before, after in EXTENSIONS if actor == "agent"}
-    agents = {("agent", *pair) for pair in transitive_closure(frozenset(AGENT | beyond))}
-    assert set() == moves(summary) - MODEL - EXTENSIONS.keys() - agents
+def test_every_observed_transition_is_allowed_for_its_actor(summary):
+    extensions = {(before, after) for actor, before, after in EXTENSIONS if actor == "agent"}
+    agents = {("agent", *pair) for pair in transitive_closure(frozenset(AGENT | extensions))}
+    assert set() == observed_transitions(summary) - MODEL - EXTENSIONS.keys() - agents
 
 
 @pytest.mark.timeout(300)
-def test_every_move_of_the_table_is_made_or_its_absence_explained(summary):
-    seen = moves(summary)
+def test_every_reachable_transition_is_observed(summary):
+    seen = observed_transitions(summary)
     steps = {(before, after) for actor, before, after in seen if actor == "agent"}
-    whole = transitive_closure(AGENT)
+    closure = transitive_closure(AGENT)
 
-    def is_made(actor, before, after):
-        """Itself, or as a part of a longer report."""
+    def is_observed(actor, before, after):
+        """Return whether the transition occurred, possibly inside a coalesced agent report."""
         if actor != "agent":
             return (actor, before, after) in seen
         return any(
-            (a == before or (a, before) in whole) and (after == d or (after, d) in whole)
+            (a == before or (a, before) in closure) and (after == d or (after, d) in closure)
             for a, d in steps
         )
 
-    never = {one for one in MODEL if not is_made(*one)}
-    assert set() == never - UNREACHABLE.keys() - RARE
+    missing = {entry for entry in MODEL if not is_observed(*entry)}
+    assert set() == missing - UNREACHABLE.keys() - RARE
 
 
-def test_no_state_of_the_model_goes_back():
+def test_transitions_never_move_backward():
     rank = {name.lower(): number for name, number in api.TaskState.items()}
-    ordinary = [one for one in MODEL | EXTENSIONS.keys() if "none" not in one[1:]]
-    assert [] == [one for one in ordinary if rank[one[1]] >= rank[one[2]]]
+    ordinary = [entry for entry in MODEL | EXTENSIONS.keys() if "none" not in entry[1:]]
+    assert [] == [entry for entry in ordinary if rank[entry[1]] >= rank[entry[2]]]

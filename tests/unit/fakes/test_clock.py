@@ -1,18 +1,18 @@
-"""The fake clock: what tests of everything else rely on."""
+"""The fake clock used by other tests."""
 
 import asyncio
 
 from tests.fakes.clock import START, FakeClock
 
 
-async def test_time_stands_still_until_advanced() -> None:
+async def test_time_changes_only_when_advanced() -> None:
     clock = FakeClock()
     assert (START, 0.0) == (clock.now(), clock.monotonic())
     clock.advance(seconds=2.5)
     assert (START + 2.5, 2.5) == (clock.now(), clock.monotonic())
 
 
-async def test_sleepers_wake_in_the_order_of_their_deadlines() -> None:
+async def test_sleepers_wake_in_deadline_order() -> None:
     clock = FakeClock()
     woken = []
 
@@ -28,7 +28,7 @@ async def test_sleepers_wake_in_the_order_of_their_deadlines() -> None:
     assert ["soon", "also soon", "late"] == woken
 
 
-async def test_who_is_not_due_sleeps_on() -> None:
+async def test_sleeper_does_not_wake_early() -> None:
     clock = FakeClock()
     sleeper = asyncio.create_task(clock.sleep(10))
     await clock.wait_sleepers(1)
@@ -39,7 +39,7 @@ async def test_who_is_not_due_sleeps_on() -> None:
     await sleeper
 
 
-async def test_a_cancelled_sleeper_is_forgotten() -> None:
+async def test_cancelled_sleeper_is_removed() -> None:
     clock = FakeClock()
     sleeper = asyncio.create_task(clock.sleep(10))
     await clock.wait_sleepers(1)

@@ -1,4 +1,4 @@
-"""Which fields of a container may have templates."""
+"""Template expansion in container specs."""
 
 import pytest
 
@@ -25,16 +25,16 @@ def test_env_hostname_and_mounts_are_templates():
         mounts=[mount],
     )
     before = spec.SerializeToString(deterministic=True)
-    made = expand_container(spec, VALUES)
-    assert ["A=web=3", "{{B}}", "C="] == list(made.env)
-    assert "host-1-3" == made.hostname
-    assert ("/3", "/tn1") == (made.mounts[0].source, made.mounts[0].target)
-    assert {"s": "web"} == made.mounts[0].volume_options.labels
-    assert {"o": "3"} == made.mounts[0].volume_options.driver_config.options
-    assert before == spec.SerializeToString(deterministic=True), "the spec itself stays as it is"
+    expanded = expand_container(spec, VALUES)
+    assert ["A=web=3", "{{B}}", "C="] == list(expanded.env)
+    assert "host-1-3" == expanded.hostname
+    assert ("/3", "/tn1") == (expanded.mounts[0].source, expanded.mounts[0].target)
+    assert {"s": "web"} == expanded.mounts[0].volume_options.labels
+    assert {"o": "3"} == expanded.mounts[0].volume_options.driver_config.options
+    assert before == spec.SerializeToString(deterministic=True), "the input spec was modified"
 
 
-def test_command_args_and_dir_are_templates_for_host_processes_alone():
+def test_command_args_and_dir_expand_only_for_host_processes():
     spec = api.ContainerSpec(
         command=["run", "{{.Task.Slot}}"], args=["{{.Service.Name}}"], dir="/{{.Node.ID}}"
     )
@@ -43,12 +43,12 @@ def test_command_args_and_dir_are_templates_for_host_processes_alone():
     assert spec == expand_container(spec, VALUES)
 
 
-def test_other_fields_are_left_as_they_are():
+def test_other_fields_are_not_expanded():
     spec = api.ContainerSpec(image="{{.X}}", user="{{.X}}", env=["{{.X}}", "A=1"], mounts=[{}])
     assert spec == expand_container(spec, VALUES, is_host_process=True)
 
 
-def test_half_a_character_is_shown_as_one_that_is_unknown():
+def test_partial_utf8_becomes_replacement_character():
     spec = api.ContainerSpec(env=['A={{slice "é" 1}}'])
     assert ["A=\ufffd"] == expand_container(spec, VALUES).env
 
@@ -57,7 +57,7 @@ VOLUME = "expanding mounts failed: expanding volume"
 
 
 @pytest.mark.parametrize(
-    ("container", "told"),
+    ("container", "prefix"),
     [
         ({"env": ["A={{.X}}"]}, 'expanding env failed: expanding env "A={{.X}}": template: '),
         ({"hostname": "{{.X}}"}, "expanding hostname failed: template: "),
@@ -82,7 +82,7 @@ VOLUME = "expanding mounts failed: expanding volume"
         ({"dir": "{{.X}}"}, "expanding dir failed: template: "),
     ],
 )
-def test_the_field_at_fault_is_named(container, told):
+def test_error_names_invalid_field(container, prefix):
     with pytest.raises(TemplateError) as caught:
         expand_container(api.ContainerSpec(**container), VALUES, is_host_process=True)
-    assert str(caught.value).startswith(told)
+    assert str(caught.value).startswith(prefix)

@@ -1,4 +1,4 @@
-"""What becomes of a template, and what is told of one that cannot be filled in."""
+"""Template output and error messages."""
 
 import contextlib
 
@@ -9,9 +9,9 @@ from swarmd import api
 from swarmd.api.templates import TemplateError, context, expand
 
 SERVICE = "struct { ID string; Name string; Labels map[string]string }"
-NO_TEXT = "error calling join: wrong type for value; expected string; got int"
-NO_OOPS = "can't evaluate field Oops in type"
-NO_FIELD = "can't evaluate field {0} in type *template.Context"
+JOIN_TYPE_ERROR = "error calling join: wrong type for value; expected string; got int"
+UNKNOWN_OOPS = "can't evaluate field Oops in type"
+UNKNOWN_FIELD = "can't evaluate field {0} in type *template.Context"
 
 
 VALUES = context(
@@ -31,7 +31,7 @@ VALUES = context(
 )
 
 
-def filled(template: str) -> str:
+def render(template: str) -> str:
     return expand(template, VALUES)
 
 
@@ -88,20 +88,20 @@ def filled(template: str) -> str:
         ("{{$x := `a`}}{{if $y := $x}}{{$x = print $y $y}}{{end}}{{$x}}", "aa"),
     ],
 )
-def test_is_filled_in(template: str, text: str) -> None:
-    assert text == filled(template)
+def test_valid_template_expands(template: str, text: str) -> None:
+    assert text == render(template)
 
 
 @pytest.mark.parametrize(
-    ("template", "told"),
+    ("template", "message"),
     [
         (
             "{{.Oops}}",
-            f'1:2: executing "expansion" at <.Oops>: {NO_FIELD.format("Oops")}',
+            f'1:2: executing "expansion" at <.Oops>: {UNKNOWN_FIELD.format("Oops")}',
         ),
         (
             "a\nb{{.Service.Oops}}",
-            f'2:11: executing "expansion" at <.Service.Oops>: {NO_OOPS} {SERVICE}',
+            f'2:11: executing "expansion" at <.Service.Oops>: {UNKNOWN_OOPS} {SERVICE}',
         ),
         (
             "{{.Service.Labels.any}}",
@@ -118,15 +118,15 @@ def test_is_filled_in(template: str, text: str) -> None:
         ("{{$x}}", '1: undefined variable "$x"'),
         ("{{/* note", "1: unclosed comment"),
         ("{{/* note */ 1}}", "1: comment ends before closing delimiter"),
-        ("{{" + "(" * 10_000 + "1" + ")" * 10_000 + "}}", "1: it is nested too deep"),
-        ("{{if true}}" * 1000, "1: it is nested too deep"),
+        ("{{" + "(" * 10_000 + "1" + ")" * 10_000 + "}}", "1: nested too deeply"),
+        ("{{if true}}" * 1000, "1: nested too deeply"),
         (
             "{{len}}",
             '1:2: executing "expansion" at <len>: wrong number of args for len: want 1 got 0',
         ),
         (
             "{{join `,` 1}}",
-            f'1:2: executing "expansion" at <join>: {NO_TEXT}',
+            f'1:2: executing "expansion" at <join>: {JOIN_TYPE_ERROR}',
         ),
         ("{{if true}}{{else}}{{nope}}{{end}}", '1: function "nope" not defined'),
         ("{{if true}}{{$x := 1}}{{end}}{{$x}}", '1: undefined variable "$x"'),
@@ -139,10 +139,10 @@ def test_is_filled_in(template: str, text: str) -> None:
         ("{{break}}", "1: {{break}} is not supported in a spec"),
     ],
 )
-def test_cannot_be_filled_in(template: str, told: str) -> None:
+def test_error_message(template: str, message: str) -> None:
     with pytest.raises(TemplateError) as caught:
-        filled(template)
-    assert f"template: expansion:{told}" == str(caught.value)
+        render(template)
+    assert f"template: expansion:{message}" == str(caught.value)
 
 
 @pytest.mark.parametrize(
@@ -174,12 +174,12 @@ def test_cannot_be_filled_in(template: str, told: str) -> None:
         "{{if .Task.ID}}{{else}}{{else}}{{end}}",
     ],
 )
-def test_is_an_error(template: str) -> None:
+def test_invalid_template_is_rejected(template: str) -> None:
     with pytest.raises(TemplateError):
-        filled(template)
+        render(template)
 
 
-PIECES = [
+FRAGMENTS = [
     "{{", "}}", "{{-", "-}}", "/*", "*/", " ", "\n", ".", "$", "$x", ":=", "=", "|", "(", ")", ",",
     ".Service", ".Name", ".Labels", ".Task.Slot", "if", "else", "end", "range", "with", "printf",
     "index", "slice", "join", "eq", "lt", "len", "html", "js", "urlquery", "and", "not", "nil",
@@ -188,26 +188,26 @@ PIECES = [
 ]  # fmt: skip
 
 
-@given(strategies.lists(strategies.sampled_from(PIECES), max_size=30).map("".join))
-def test_any_text_is_filled_in_or_at_fault(text: str) -> None:
+@given(strategies.lists(strategies.sampled_from(FRAGMENTS), max_size=30).map("".join))
+def test_arbitrary_input_only_raises_template_error(text: str) -> None:
     with contextlib.suppress(TemplateError):
-        filled("{{" + text + "}}")
+        render("{{" + text + "}}")
 
 
-def test_functions_of_the_caller_count_too() -> None:
+def test_custom_function_is_called() -> None:
     assert "s3cret" == expand('{{secret "x"}}', VALUES, {"secret": lambda _: "s3cret"})
 
 
-def test_a_function_of_the_caller_may_refuse() -> None:
-    def refuse(name: str) -> str:
+def test_custom_function_error_is_reported() -> None:
+    def fail(name: str) -> str:
         raise TemplateError(f"there is no {name}")
 
     with pytest.raises(TemplateError, match="error calling secret: there is no x"):
-        expand('{{secret "x"}}', VALUES, {"secret": refuse})
+        expand('{{secret "x"}}', VALUES, {"secret": fail})
 
 
-def test_bytes_that_are_no_text_come_out_as_they_went_in() -> None:
+def test_invalid_utf8_is_preserved() -> None:
     payload = b"\xff{{len (slice .Task.Slot 0 1)}}{{`\xfe`}}".decode(errors="surrogateescape")
-    assert b"\xff1\xfe" == filled(payload).encode(errors="surrogateescape")
+    assert b"\xff1\xfe" == render(payload).encode(errors="surrogateescape")
     with pytest.raises(TemplateError, match="expansion:1:3: "):
-        filled(payload[:1] + "{{.Oops}}")
+        render(payload[:1] + "{{.Oops}}")

@@ -1,4 +1,4 @@
-"""printf, print and js, as the documentation of Go's fmt and text/template has them."""
+"""The printf, print and js functions follow the documentation of Go's fmt and text/template."""
 
 import contextlib
 
@@ -15,7 +15,7 @@ INF, NAN = float("inf"), float("nan")
 
 
 @pytest.mark.parametrize(
-    ("form", "values", "made"),
+    ("form", "values", "expected"),
     [
         ("%d|%5d|%-5d|%05d|%+d|% d", (7, 7, 7, -7, 7, 7), "7|    7|7    |-0007|+7| 7"),
         ("%b %o %O %x %X %#x", (5, 8, 8, 255, 255, 255), "101 10 0o10 ff FF 0xff"),
@@ -42,17 +42,17 @@ INF, NAN = float("inf"), float("nan")
         ("x", (1, "a"), "x%!(EXTRA int=1, string=a)"),
     ],
 )
-def test_a_verb_shows_its_value(form: str, values: tuple[object, ...], made: str):
-    assert made == printf(form, *values)
+def test_verb_formatting(form: str, values: tuple[object, ...], expected: str):
+    assert expected == printf(form, *values)
 
 
 @given(st.text(alphabet="%[]123*.+-# 0dsvxXqUbcgTt"), st.lists(VALUES, max_size=4))
-def test_any_form_gives_text_or_is_too_wide(form: str, values: list[object]):
+def test_arbitrary_format_returns_text_or_is_too_wide(form: str, values: list[object]):
     with contextlib.suppress(TooWideError):
         assert isinstance(printf(form, *values), str)
 
 
-def test_a_few_characters_cannot_fill_the_memory():
+def test_excessive_width_is_rejected():
     labels = {str(number): "" for number in range(1000)}
     for form, values in (("%999999d%999999d", (1, 2)), ("%*d", (10**6, 1)), ("%99999v", (labels,))):
         with pytest.raises(ValueError, match="too wide"):
@@ -60,13 +60,13 @@ def test_a_few_characters_cannot_fill_the_memory():
 
 
 @pytest.mark.parametrize(
-    ("text", "filled"),
+    ("text", "expected"),
     [
         ("{{print 1 2 `a` 3 true 4.5}}", "1 2a3 true 4.5"),
         ("{{js .Text}}", r"a\u000Ab\u0009\'\"\\\u003C/script\u003E\u2028ö"),
         ("a\u00a0\n {{- 1 -}} \n\u00a0b", "a\u00a01\u00a0b"),
     ],
 )
-def test_functions_and_trims_are_gos(text: str, filled: str):
+def test_functions_and_trim_markers_match_go(text: str, expected: str):
     dot = Struct("dot", {"Text": "a\nb\t'\"\\</script>\u2028ö"})
-    assert filled == expand(text, dot)
+    assert expected == expand(text, dot)

@@ -1,4 +1,4 @@
-"""What templates of a task see."""
+"""The data available to a task's templates."""
 
 import pytest
 
@@ -32,14 +32,14 @@ NODE = builders.node("host-1", id="n1")
         ("{{with .Service.Labels}}{{len .}}{{end}}", "2"),
     ],
 )
-def test_names_what_is_known_of_it(text, expected):
+def test_context_exposes_service_node_and_task(text, expected):
     assert expected == expand(text, context(TASK, NODE))
 
 
-def test_a_global_task_has_its_node_for_a_slot():
+def test_global_task_slot_is_node_id():
     task = builders.task(SERVICE, slot=0, node_id="n1")
     assert "n1" == expand("{{.Task.Slot}}", context(task, NODE))
 
 
-def test_what_the_node_does_not_tell_is_empty():
+def test_missing_node_fields_are_empty():
     assert "[]" == expand("[{{.Node.Hostname}}]", context(TASK, api.Node()))

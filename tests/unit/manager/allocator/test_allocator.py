@@ -1,4 +1,4 @@
-"""Tasks leave NEW with what they need, or stay there and say why."""
+"""The allocator moves tasks to PENDING or records why they stay NEW."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -17,7 +17,7 @@ State = api.TaskState
 
 
 @asynccontextmanager
-async def allocating(*objects) -> AsyncIterator[Store]:
+async def run_allocator(*objects) -> AsyncIterator[Store]:
     clock = FakeClock()
     async with Store(MemoryBackend(), clock) as store:
         await store_helpers.add(store, *objects)
@@ -33,89 +33,89 @@ async def settle() -> None:
         await asyncio.sleep(0)
 
 
-def on(*targets: str) -> api.Service:
+def service_on(*targets: str) -> api.Service:
     spec = api.TaskSpec(container=builders.container())
     spec.networks.extend(api.NetworkAttachmentConfig(target=target) for target in targets)
     return builders.service(task_spec=spec)
 
 
-def publishing(mode: api.PortConfig.PublishMode.ValueType) -> api.Service:
+def service_with_port(mode: api.PortConfig.PublishMode.ValueType) -> api.Service:
     web = builders.service()
     web.spec.endpoint.ports.add(published_port=8080, target_port=80, publish_mode=mode)
     return web
 
 
-def named(store: Store, name: str) -> api.Network:
-    (found,) = store.view().networks.find(by.name(name))
-    return found
+def find_network(store: Store, name: str) -> api.Network:
+    (network,) = store.view().networks.find(by.name(name))
+    return network
 
 
-async def test_a_task_with_an_ingress_port_stays_new_and_says_what_to_do():
-    web = publishing(api.PortConfig.PublishMode.INGRESS)
-    async with allocating(ingress_network("i"), web, task := builders.task(web)) as store:
-        now = store.view().tasks.get(task.id)
-        assert State.NEW == now.status.state
-        assert now.status.err.startswith(networks.UNAVAILABLE)
-        assert "port 8080" in now.status.err
-        assert "mode=host" in now.status.err
+async def test_ingress_port_without_routing_mesh_suggests_host_mode():
+    web = service_with_port(api.PortConfig.PublishMode.INGRESS)
+    async with run_allocator(ingress_network("i"), web, task := builders.task(web)) as store:
+        stored = store.view().tasks.get(task.id)
+        assert State.NEW == stored.status.state
+        assert stored.status.err.startswith(networks.UNAVAILABLE)
+        assert "port 8080" in stored.status.err
+        assert "mode=host" in stored.status.err
 
 
-async def test_a_task_with_a_host_port_goes_on():
-    web = publishing(api.PortConfig.PublishMode.HOST)
-    async with allocating(ingress_network("i"), web, task := builders.task(web)) as store:
+async def test_task_with_host_port_becomes_pending():
+    web = service_with_port(api.PortConfig.PublishMode.HOST)
+    async with run_allocator(ingress_network("i"), web, task := builders.task(web)) as store:
         assert State.PENDING == store.view().tasks.get(task.id).status.state
 
 
-async def test_services_can_be_on_the_networks_that_each_node_has():
-    async with allocating() as store:
+async def test_predefined_networks_are_usable():
+    async with run_allocator() as store:
         for name, driver in (("host", "host"), ("bridge", "bridge"), ("none", "null")):
-            web = on(named(store, name).id)
+            web = service_on(find_network(store, name).id)
             await store_helpers.add(store, web, task := builders.task(web))
             await settle()
-            now = store.view().tasks.get(task.id)
-            assert State.PENDING == now.status.state
-            (attachment,) = now.networks
+            stored = store.view().tasks.get(task.id)
+            assert State.PENDING == stored.status.state
+            (attachment,) = stored.networks
             assert driver == attachment.network.driver_state.name
             assert networks.is_allocated(attachment.network)
 
 
-async def test_a_task_on_any_other_network_waits_and_says_why():
-    async with allocating(front := builders.network("front")) as store:
-        await store_helpers.add(store, web := on(front.id), task := builders.task(web))
+async def test_task_on_unsupported_network_waits_with_reason():
+    async with run_allocator(front := builders.network("front")) as store:
+        await store_helpers.add(store, web := service_on(front.id), task := builders.task(web))
         await settle()
-        now = store.view().tasks.get(task.id)
-        assert (State.NEW, 0) == (now.status.state, len(now.networks))
-        assert "no node can carry network front" in now.status.err
+        stored = store.view().tasks.get(task.id)
+        assert (State.NEW, 0) == (stored.status.state, len(stored.networks))
+        assert "no node supports network front" in stored.status.err
 
 
-async def test_a_new_leader_takes_back_what_an_earlier_version_sent_to_its_end():
-    """Its network has neither driver nor addresses: a Docker Engine ends when it gets the task."""
-    web = publishing(api.PortConfig.PublishMode.INGRESS)
+async def test_stranded_tasks_from_older_version_are_rejected():
+    """Docker Engine exits if it receives a task whose network has no driver or subnet."""
+    web = service_with_port(api.PortConfig.PublishMode.INGRESS)
     bare = api.Network(id="i", spec=ingress_network("i").spec)
     attached = [api.NetworkAttachment(network=bare)]
-    sent = [
+    stranded = [
         builders.task(web, state=state, node_id="n", networks=attached)
         for state in (State.PENDING, State.ASSIGNED, State.PREPARING)
     ]
-    over = builders.task(web, state=State.COMPLETE, node_id="n", networks=attached)
-    async with allocating(bare, web, over, *sent) as store:
+    completed = builders.task(web, state=State.COMPLETE, node_id="n", networks=attached)
+    async with run_allocator(bare, web, completed, *stranded) as store:
         tasks = store.view().tasks
-        assert {State.REJECTED} == {tasks.get(one.id).status.state for one in sent}
-        assert State.COMPLETE == tasks.get(over.id).status.state
+        assert {State.REJECTED} == {tasks.get(task.id).status.state for task in stranded}
+        assert State.COMPLETE == tasks.get(completed.id).status.state
 
 
-async def test_every_network_names_its_driver_as_clients_expect():
+async def test_missing_driver_state_is_filled_in():
     old = builders.network("front")
-    async with allocating(old) as store:
+    async with run_allocator(old) as store:
         assert "overlay" == store.view().networks.get(old.id).driver_state.name
 
 
-async def test_an_imported_network_keeps_its_tasks_and_its_addresses():
-    """Docker's own manager allocated it."""
+async def test_imported_network_keeps_its_tasks():
+    """The network was allocated by Docker's manager."""
     ingress = ingress_network("i")
     ingress.ipam.driver.name = "default"
-    web = publishing(api.PortConfig.PublishMode.INGRESS)
+    web = service_with_port(api.PortConfig.PublishMode.INGRESS)
     attached = [api.NetworkAttachment(network=ingress, addresses=["10.0.0.5/24"])]
-    there = builders.task(web, state=State.PREPARING, node_id="n", networks=attached)
-    async with allocating(ingress, web, there) as store:
-        assert State.PREPARING == store.view().tasks.get(there.id).status.state
+    existing = builders.task(web, state=State.PREPARING, node_id="n", networks=attached)
+    async with run_allocator(ingress, web, existing) as store:
+        assert State.PREPARING == store.view().tasks.get(existing.id).status.state

@@ -1,16 +1,22 @@
-"""Networks of swarmd's own nodes, and of both kinds of nodes in one cluster."""
+"""Native overlay networks, and clusters that mix swarmd nodes with Docker Engines."""
 
 from swarmd import api
 from swarmd.api import kinds, networks
 from tests.support import builders, store_helpers
-from tests.unit.manager.allocator.test_addresses import engine, network, on, running, settle
+from tests.unit.manager.allocator.test_addresses import (
+    docker_node,
+    network,
+    running,
+    service_on,
+    settle,
+)
 from workers.manager.startup.bootstrap import ingress_network
 
 MANAGER = api.NodeRole.MANAGER
 
 
-def own_node(**fields) -> api.Node:
-    """One of ours that carries networks."""
+def swarmd_node(**fields) -> api.Node:
+    """Return a swarmd node that supports overlay networks."""
     node = builders.node(**fields)
     for name in ("bridge", "swarmd"):
         node.description.engine.plugins.add(type="Network", name=name)
@@ -18,141 +24,143 @@ def own_node(**fields) -> api.Node:
     return node
 
 
-def carried(name: str, carrier: str) -> api.Network:
-    made = network(name)
-    made.spec.driver_config.options[networks.CARRIER] = carrier
-    return made
+def network_with_driver(name: str, carrier: str) -> api.Network:
+    result = network(name)
+    result.spec.driver_config.options[networks.CARRIER] = carrier
+    return result
 
 
-async def test_our_nodes_carry_networks_where_no_engine_does():
+async def test_native_driver_is_used_without_docker_engines():
     front, ingress = network("front"), ingress_network("i")
-    web = on(front, ports=(80,))
+    web = service_on(front, ports=(80,))
     task = builders.task(web, slot=1)
-    async with running(own_node(), front, ingress, web, task) as store:
+    async with running(swarmd_node(), front, ingress, web, task) as store:
         tx = store.view()
-        assert ["swarmd"] * 2 == [one.driver_state.name for one in (*_spanning(tx),)]
+        assert ["swarmd"] * 2 == [item.driver_state.name for item in (*_overlay_networks(tx),)]
         placed, (node,) = tx.tasks.get(task.id), tx.nodes.find()
         assert node.id == placed.node_id
-        assert all(one.addresses for one in (*placed.networks, *node.attachments))
+        assert all(item.addresses for item in (*placed.networks, *node.attachments))
         assert 2 == len(placed.networks) == len(node.attachments)
 
 
-async def test_services_have_no_virtual_address_there_but_name_the_network():
+async def test_native_network_is_listed_without_virtual_ip():
     front = network("front")
-    web = on(front)
-    async with running(own_node(), front, web) as store:
-        (named,) = store.view().services.get(web.id).endpoint.virtual_ips
-        assert (front.id, "") == (named.network_id, named.addr)
+    web = service_on(front)
+    async with running(swarmd_node(), front, web) as store:
+        (vip,) = store.view().services.get(web.id).endpoint.virtual_ips
+        assert (front.id, "") == (vip.network_id, vip.addr)
 
 
-async def test_a_network_is_the_engines_where_both_are_unless_its_owner_says_otherwise():
-    front, ours = network("front"), carried("ours", "nodes")
-    async with running(own_node(), engine(), front, ours) as store:
+async def test_docker_driver_is_default_in_mixed_cluster():
+    front, native = network("front"), network_with_driver("native", "nodes")
+    async with running(swarmd_node(), docker_node(), front, native) as store:
         assert "overlay" == store.view().networks.get(front.id).driver_state.name
-        assert "swarmd" == store.view().networks.get(ours.id).driver_state.name
+        assert "swarmd" == store.view().networks.get(native.id).driver_state.name
 
 
-async def test_each_kind_of_node_has_its_ingress_and_a_service_keeps_its_own():
-    ours, theirs = own_node(), engine()
-    before, later = on(ports=(80,)), on(ports=(81,))
-    async with running(ours, ingress_network("i"), before) as store:
-        await store_helpers.add(store, theirs)
+async def test_each_driver_has_an_ingress_and_services_keep_theirs():
+    native, docker = swarmd_node(), docker_node()
+    before, later = service_on(ports=(80,)), service_on(ports=(81,))
+    async with running(native, ingress_network("i"), before) as store:
+        await store_helpers.add(store, docker)
         await settle()
         await store_helpers.add(store, later)
         await settle()
         tx = store.view()
-        (of_nodes,) = (one.network.id for one in tx.nodes.get(ours.id).attachments)
-        (of_engines,) = (one.network.id for one in tx.nodes.get(theirs.id).attachments)
-        assert ("i", "ingress-engines") == (of_nodes, _name(tx, of_engines))
-        assert [of_nodes] == _ingress_of(tx, before)
-        assert [of_engines] == _ingress_of(tx, later)
+        (native_ingress,) = (item.network.id for item in tx.nodes.get(native.id).attachments)
+        (docker_ingress,) = (item.network.id for item in tx.nodes.get(docker.id).attachments)
+        assert ("i", "ingress-engines") == (native_ingress, _name(tx, docker_ingress))
+        assert [native_ingress] == _ingress_of(tx, before)
+        assert [docker_ingress] == _ingress_of(tx, later)
 
 
-async def test_nothing_is_ours_until_every_manager_knows_of_it():
-    new, old = own_node(name="new", role=MANAGER), builders.node("old", role=MANAGER)
+async def test_native_network_waits_for_manager_upgrade():
+    new, old = swarmd_node(name="new", role=MANAGER), builders.node("old", role=MANAGER)
     front = network("front")
-    web = on(front)
+    web = service_on(front)
     task = builders.task(web, slot=1)
     async with running(new, old, front, web, task) as store:
         assert "upgrade old" in store.view().tasks.get(task.id).status.err
-        await store_helpers.edit(store, old, lambda own: kinds.describe(own.description))
+        await store_helpers.edit(store, old, lambda node: kinds.describe(node.description))
         await settle()
         assert new.id == store.view().tasks.get(task.id).node_id
 
 
-async def test_a_network_whose_carrier_is_not_there_waits_and_says_so():
-    front = carried("front", "engines")
-    web = on(front)
+async def test_unavailable_driver_is_reported():
+    front = network_with_driver("front", "engines")
+    web = service_on(front)
     task = builders.task(web, slot=1)
-    async with running(own_node(), front, web, task) as store:
-        assert "carried by Docker Engines" in store.view().tasks.get(task.id).status.err
+    async with running(swarmd_node(), front, web, task) as store:
+        assert "requires Docker Engines" in store.view().tasks.get(task.id).status.err
 
 
-async def test_a_network_that_lost_its_carrier_says_whose_it_is():
-    front, theirs = network("front"), engine()
-    web = on(front)
-    async with running(theirs, front) as store:
-        await store.update(lambda tx: tx.nodes.delete(theirs.id))
+async def test_lost_driver_is_named_in_task_error():
+    front, docker = network("front"), docker_node()
+    web = service_on(front)
+    async with running(docker, front) as store:
+        await store.update(lambda tx: tx.nodes.delete(docker.id))
         task = builders.task(web, slot=1)
-        await store_helpers.add(store, own_node(), web, task)
+        await store_helpers.add(store, swarmd_node(), web, task)
         await settle()
-        told = store.view().tasks.get(task.id).status.err
-        assert "network front is carried by Docker Engines" in told
+        error = store.view().tasks.get(task.id).status.err
+        assert "network front requires Docker Engines" in error
 
 
-def encrypted() -> tuple[api.Network, api.Service, api.Task]:
-    """Such a network of our nodes, with a service and its task."""
-    hidden = carried("hidden", "nodes")
+def encrypted_workload() -> tuple[api.Network, api.Service, api.Task]:
+    """Return an encrypted native network, a service on it and the service's task."""
+    hidden = network_with_driver("hidden", "nodes")
     hidden.spec.driver_config.options["encrypted"] = ""
-    web = on(hidden)
+    web = service_on(hidden)
     return hidden, web, builders.task(web, slot=1)
 
 
-async def test_an_encrypted_network_is_on_nodes_that_can_encrypt():
-    hidden, web, task = encrypted()
-    plain, able = own_node(), own_node()
+async def test_encrypted_network_requires_wireguard():
+    hidden, web, task = encrypted_workload()
+    plain, capable = swarmd_node(), swarmd_node()
     async with running(plain, hidden, web, task) as store:
-        told = store.view().tasks.get(task.id).status.err
-        assert "no WireGuard on 1 node for encrypted network hidden: install" in told
-        able.description.engine.plugins.add(type=networks.WIREGUARD, name="key")
-        await store_helpers.add(store, able)
+        error = store.view().tasks.get(task.id).status.err
+        assert "no WireGuard on 1 node for encrypted network hidden: install" in error
+        capable.description.engine.plugins.add(type=networks.WIREGUARD, name="key")
+        await store_helpers.add(store, capable)
         await settle()
-        assert able.id == store.view().tasks.get(task.id).node_id
+        assert capable.id == store.view().tasks.get(task.id).node_id
 
 
-async def test_an_encrypted_ingress_is_on_nodes_that_can_encrypt():
-    plain, able, ingress = own_node(), own_node(), ingress_network("i")
-    able.description.engine.plugins.add(type=networks.WIREGUARD, name="key")
+async def test_encrypted_ingress_attaches_only_to_wireguard_nodes():
+    plain, capable, ingress = swarmd_node(), swarmd_node(), ingress_network("i")
+    capable.description.engine.plugins.add(type=networks.WIREGUARD, name="key")
     ingress.spec.driver_config.options["encrypted"] = ""
-    async with running(plain, able, ingress) as store:
+    async with running(plain, capable, ingress) as store:
         assert not store.view().nodes.get(plain.id).attachments
-        assert store.view().nodes.get(able.id).attachments
+        assert store.view().nodes.get(capable.id).attachments
 
-        def install(one: api.Node) -> None:
-            one.description.engine.plugins.add(type=networks.WIREGUARD, name="another")
+        def install(node: api.Node) -> None:
+            node.description.engine.plugins.add(type=networks.WIREGUARD, name="another")
 
         await store_helpers.edit(store, plain, install)
         await settle()
         assert store.view().nodes.get(plain.id).attachments
 
 
-async def test_none_is_encrypted_until_every_manager_knows_of_it():
-    """An older one could lead its tasks to nodes that send them in the clear."""
-    new, old = own_node(name="new", role=MANAGER), own_node(name="old", role=MANAGER)
+async def test_encrypted_network_waits_for_manager_upgrade():
+    """An older manager could place the tasks on nodes that do not encrypt traffic."""
+    new, old = swarmd_node(name="new", role=MANAGER), swarmd_node(name="old", role=MANAGER)
     new.description.engine.plugins.add(type=networks.WIREGUARD, name="key")
-    known = [one for one in old.description.engine.plugins if one.name != "network.encrypted"]
+    plugins = [
+        plugin for plugin in old.description.engine.plugins if plugin.name != "network.encrypted"
+    ]
     del old.description.engine.plugins[:]
-    old.description.engine.plugins.extend(known)
-    hidden, web, task = encrypted()
+    old.description.engine.plugins.extend(plugins)
+    hidden, web, task = encrypted_workload()
     async with running(new, old, hidden, web, task) as store:
-        assert "knows encrypted networks" in store.view().tasks.get(task.id).status.err
-        await store_helpers.edit(store, old, lambda own: kinds.describe(own.description))
+        assert "support encrypted overlay networks" in store.view().tasks.get(task.id).status.err
+        await store_helpers.edit(store, old, lambda node: kinds.describe(node.description))
         await settle()
         assert new.id == store.view().tasks.get(task.id).node_id
 
 
-def _spanning(tx) -> list[api.Network]:
-    return [one for one in tx.networks.find() if networks.spans_nodes(one)]
+def _overlay_networks(tx) -> list[api.Network]:
+    return [item for item in tx.networks.find() if networks.spans_nodes(item)]
 
 
 def _name(tx, network_id: str) -> str:
@@ -160,4 +168,4 @@ def _name(tx, network_id: str) -> str:
 
 
 def _ingress_of(tx, service: api.Service) -> list[str]:
-    return [one.network_id for one in tx.services.get(service.id).endpoint.virtual_ips]
+    return [item.network_id for item in tx.services.get(service.id).endpoint.virtual_ips]

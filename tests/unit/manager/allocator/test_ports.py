@@ -1,4 +1,4 @@
-"""Published ports: whose they are, and what an endpoint becomes."""
+"""Allocation of published ports."""
 
 import pytest
 from hypothesis import given
@@ -17,81 +17,83 @@ HOST = api.PortConfig.PublishMode.HOST
 
 
 def service(*ports: api.PortConfig, service_id: str = "s") -> api.Service:
-    one = api.Service(id=service_id)
-    one.spec.endpoint.ports.extend(ports)
-    return one
+    web = api.Service(id=service_id)
+    web.spec.endpoint.ports.extend(ports)
+    return web
 
 
-def settled(one: api.Service, book: PortPool) -> api.Service:
-    ports = allocate(one, book)
-    one.ClearField("endpoint")
-    one.endpoint.spec.CopyFrom(one.spec.endpoint)
-    one.endpoint.ports.extend(ports)
-    return one
+def allocate_endpoint(web: api.Service, pool: PortPool) -> api.Service:
+    ports = allocate(web, pool)
+    web.ClearField("endpoint")
+    web.endpoint.spec.CopyFrom(web.spec.endpoint)
+    web.endpoint.ports.extend(ports)
+    return web
 
 
 def ingress(published: int = 0, target: int = 80, name: str = "") -> api.PortConfig:
     return api.PortConfig(published_port=published, target_port=target, name=name)
 
 
-def test_a_service_without_ports_needs_nothing():
+def test_service_without_ports_is_allocated():
     assert is_allocated(service())
 
 
-def test_a_host_port_is_copied():
+def test_host_port_is_copied():
     port = api.PortConfig(publish_mode=HOST, published_port=8080, target_port=80)
-    one = settled(service(port), PortPool())
-    assert [port] == list(one.endpoint.ports)
-    assert is_allocated(one)
+    web = allocate_endpoint(service(port), PortPool())
+    assert [port] == list(web.endpoint.ports)
+    assert is_allocated(web)
 
 
-def test_an_ingress_port_without_a_number_gets_a_dynamic_one():
-    one = settled(service(ingress()), PortPool())
-    assert one.endpoint.ports[0].published_port in DYNAMIC_PORTS
-    assert is_allocated(one)
+def test_unspecified_ingress_port_is_dynamic():
+    web = allocate_endpoint(service(ingress()), PortPool())
+    assert web.endpoint.ports[0].published_port in DYNAMIC_PORTS
+    assert is_allocated(web)
 
 
-def test_a_dynamic_port_is_kept_when_another_port_is_added():
-    book = PortPool()
-    one = settled(service(ingress()), book)
-    before = one.endpoint.ports[0].published_port
-    one.spec.endpoint.ports.append(ingress(published=443, target=443))
-    assert not is_allocated(one)
-    assert [before, 443] == [port.published_port for port in settled(one, book).endpoint.ports]
+def test_dynamic_port_is_kept_when_port_is_added():
+    pool = PortPool()
+    web = allocate_endpoint(service(ingress()), pool)
+    before = web.endpoint.ports[0].published_port
+    web.spec.endpoint.ports.append(ingress(published=443, target=443))
+    assert not is_allocated(web)
+    assert [before, 443] == [
+        port.published_port for port in allocate_endpoint(web, pool).endpoint.ports
+    ]
 
 
-def test_a_taken_port_is_refused_and_free_again_after_its_release():
-    book = PortPool()
-    settled(service(ingress(8080)), book)
+def test_port_in_use_is_rejected_until_released():
+    pool = PortPool()
+    allocate_endpoint(service(ingress(8080)), pool)
     other = service(ingress(9090), ingress(8080), service_id="other")
     with pytest.raises(PortUnavailableError, match="8080"):
-        allocate(other, book)
-    settled(service(ingress(9090), service_id="third"), book)  # the refused one kept nothing
-    book.release("s")
-    book.release("third")
-    allocate(other, book)
+        allocate(other, pool)
+    allocate_endpoint(service(ingress(9090), service_id="third"), pool)  # 9090 was released
+    pool.release("s")
+    pool.release("third")
+    allocate(other, pool)
 
 
-def test_protocols_have_ports_of_their_own():
-    book = PortPool()
-    settled(service(ingress(53)), book)
+def test_ports_are_allocated_per_protocol():
+    pool = PortPool()
+    allocate_endpoint(service(ingress(53)), pool)
     udp = api.PortConfig(published_port=53, protocol=api.PortConfig.Protocol.UDP)
-    assert [udp] == list(settled(service(udp, service_id="other"), book).endpoint.ports)
+    assert [udp] == list(allocate_endpoint(service(udp, service_id="other"), pool).endpoint.ports)
 
 
-def test_a_new_book_holds_what_endpoints_say():
-    one = settled(service(ingress(8080)), PortPool())
-    book = PortPool()
-    book.restore(one)
+def test_restored_ports_are_reserved():
+    web = allocate_endpoint(service(ingress(8080)), PortPool())
+    pool = PortPool()
+    pool.restore(web)
     with pytest.raises(PortUnavailableError):
-        allocate(service(ingress(8080), service_id="other"), book)
+        allocate(service(ingress(8080), service_id="other"), pool)
 
 
-def test_a_changed_host_port_is_seen():
+def test_changed_host_port_needs_allocation():
     port = api.PortConfig(publish_mode=HOST, published_port=8080, target_port=80)
-    one = settled(service(port), PortPool())
-    one.spec.endpoint.ports[0].published_port = 8081
-    assert not is_allocated(one)
+    web = allocate_endpoint(service(port), PortPool())
+    web.spec.endpoint.ports[0].published_port = 8081
+    assert not is_allocated(web)
 
 
 ports = st.builds(
@@ -103,14 +105,14 @@ ports = st.builds(
 
 
 @given(st.lists(st.lists(ports, max_size=4), max_size=6))
-def test_no_two_services_ever_hold_the_same_ingress_port(specs: list[list[api.PortConfig]]):
-    book, held = PortPool(), set()
+def test_services_never_share_an_ingress_port(specs: list[list[api.PortConfig]]):
+    pool, in_use = PortPool(), set()
     for index, spec in enumerate(specs):
         try:
-            given_ports = allocate(service(*spec, service_id=str(index)), book)
+            allocated = allocate(service(*spec, service_id=str(index)), pool)
         except PortUnavailableError:
             continue
-        taken = {(port.protocol, port.published_port) for port in given_ports}
-        assert len(given_ports) == len(taken)
-        assert not taken & held
-        held |= taken
+        taken = {(port.protocol, port.published_port) for port in allocated}
+        assert len(allocated) == len(taken)
+        assert not taken & in_use
+        in_use |= taken

@@ -1,4 +1,4 @@
-"""Tasks wait for what their service depends on, and an update goes there first."""
+"""Start and update ordering with `swarmd.depends-on`."""
 
 import pytest
 
@@ -7,55 +7,55 @@ from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 
 
-def service(name, on="", replicas=1):
+def service(name, depends_on="", replicas=1):
     return builders.service(
-        name=name, replicas=replicas, labels={"swarmd.depends-on": on} if on else {}
+        name=name, replicas=replicas, labels={"swarmd.depends-on": depends_on} if depends_on else {}
     )
 
 
 def job(name, total=1):
-    built = builders.service(name=name)
-    built.spec.replicated_job.max_concurrent = total
-    built.spec.replicated_job.total_completions = total
-    built.spec.task.restart.condition = api.RestartPolicy.RestartCondition.NONE
-    return built
+    result = builders.service(name=name)
+    result.spec.replicated_job.max_concurrent = total
+    result.spec.replicated_job.total_completions = total
+    result.spec.task.restart.condition = api.RestartPolicy.RestartCondition.NONE
+    return result
 
 
-def behaves(**states):
-    """By service."""
+def states_by_service(**states):
+    """Return an agent behaviour that reports a fixed state for each named service."""
     return lambda task: states.get(task.service_annotations.name, State.RUNNING)
 
 
 @pytest.mark.parametrize(
-    ("condition", "at_first", "then"),
+    ("condition", "initial", "final"),
     [
         ("started", State.PREPARING, State.STARTING),
         ("healthy", State.STARTING, State.RUNNING),
         ("completed", State.RUNNING, State.COMPLETE),
     ],
 )
-async def test_a_task_waits_prepared_until_its_dependency_is_so_far(condition, at_first, then):
+async def test_task_waits_in_ready_until_condition_is_met(condition, initial, final):
     async with Cluster() as cluster:
-        cluster.behaviour = behaves(db=at_first)
+        cluster.behaviour = states_by_service(db=initial)
         await cluster.start_leader()
         db = job("db") if condition == "completed" else service("db")
-        await cluster.create(db, web := service("web", on=f"db={condition}", replicas=2))
+        await cluster.create(db, web := service("web", depends_on=f"db={condition}", replicas=2))
         await cluster.advance(60)
         assert [State.READY] * 2 == [task.status.state for task in cluster.tasks(web)]
-        cluster.behaviour = behaves(db=then)
+        cluster.behaviour = states_by_service(db=final)
         await cluster.settle()
         assert 2 == len(cluster.running(web))
 
 
-async def test_a_new_leader_waits_on_and_then_goes_on():
+async def test_dependency_wait_survives_leader_change():
     async with Cluster() as cluster:
-        cluster.behaviour = behaves(db=State.STARTING)
-        await cluster.create(service("db"), web := service("web", on="db=healthy"))
+        cluster.behaviour = states_by_service(db=State.STARTING)
+        await cluster.create(service("db"), web := service("web", depends_on="db=healthy"))
         await cluster.start_leader()
         await cluster.start_leader()
         assert [] == cluster.running(web)
         await cluster.stop()
-        cluster.behaviour = behaves()
+        cluster.behaviour = states_by_service()
         await cluster.settle()
         await cluster.start_leader()
         assert 1 == len(cluster.running(web))
@@ -63,10 +63,10 @@ async def test_a_new_leader_waits_on_and_then_goes_on():
 
 async def test_failed_dependency_neither_stops_a_task_nor_blocks_its_restart():
     async with Cluster() as cluster:
-        await cluster.create(db := service("db"), web := service("web", on="db=healthy"))
+        await cluster.create(db := service("db"), web := service("web", depends_on="db=healthy"))
         await cluster.start_leader()
         (first,) = cluster.running(web)
-        cluster.behaviour = behaves(db=State.STARTING)
+        cluster.behaviour = states_by_service(db=State.STARTING)
         await cluster.report(cluster.running(db)[0], State.FAILED)
         await cluster.advance(30)
         assert [first.id] == [task.id for task in cluster.running(web)]
@@ -74,29 +74,29 @@ async def test_failed_dependency_neither_stops_a_task_nor_blocks_its_restart():
         assert 1 == len(cluster.running(web))
 
 
-@pytest.mark.parametrize("gone", [True, False])
-async def test_a_dependency_that_is_removed_or_has_no_replicas_holds_nobody(gone):
+@pytest.mark.parametrize("removed", [True, False])
+async def test_removed_or_empty_dependency_does_not_block(removed):
     async with Cluster() as cluster:
-        cluster.behaviour = behaves(db=State.STARTING)
-        await cluster.create(db := service("db"), web := service("web", on="db=healthy"))
+        cluster.behaviour = states_by_service(db=State.STARTING)
+        await cluster.create(db := service("db"), web := service("web", depends_on="db=healthy"))
         await cluster.start_leader()
         assert [] == cluster.running(web)
-        if gone:
+        if removed:
             await cluster.delete(db)
         else:
             await cluster.update(db, lambda spec: setattr(spec.replicated, "replicas", 0))
         assert 1 == len(cluster.running(web))
 
 
-async def test_an_update_goes_to_dependencies_first_and_old_tasks_run_meanwhile():
+async def test_old_tasks_run_until_dependencies_are_updated():
     async with Cluster() as cluster:
-        cluster.behaviour = behaves(migrate=State.COMPLETE)
+        cluster.behaviour = states_by_service(migrate=State.COMPLETE)
         await cluster.create(
-            migrate := job("migrate"), web := service("web", on="migrate=completed")
+            migrate := job("migrate"), web := service("web", depends_on="migrate=completed")
         )
         await cluster.start_leader()
         (old,) = cluster.running(web)
-        cluster.behaviour = behaves()
+        cluster.behaviour = states_by_service()
 
         def change(spec):
             spec.task.container.env[:] = ["VERSION=2"]
@@ -111,11 +111,11 @@ async def test_an_update_goes_to_dependencies_first_and_old_tasks_run_meanwhile(
         assert ["VERSION=2"] == list(new.spec.container.env)
 
 
-async def test_a_task_starts_when_its_service_depends_on_nobody_any_more():
+async def test_task_starts_when_dependency_label_is_removed():
     async with Cluster() as cluster:
         web = builders.service("web", labels={"swarmd.depends-on": "db=completed"})
         await cluster.create(builders.service("db"), web)
         await cluster.start_leader()
         assert [] == cluster.running(web)
-        await cluster.change(web, lambda own: own.spec.annotations.labels.clear())
+        await cluster.change(web, lambda updated: updated.spec.annotations.labels.clear())
         assert 1 == len(cluster.running(web))

@@ -1,3 +1,5 @@
+"""The orchestrator for global services."""
+
 from functools import partial
 
 from swarmd import api
@@ -20,52 +22,52 @@ def state(value):
     return lambda node: setattr(node.status, "state", value)
 
 
-def places(found):
-    return sorted(task.node_id for task in found)
+def node_ids(tasks):
+    return sorted(task.node_id for task in tasks)
 
 
 async def begin(cluster, *objects):
     await cluster.create(*objects)
-    await cluster.lead()
+    await cluster.start_leader()
 
 
 async def test_each_node_gets_one_task():
     async with Cluster() as cluster:
         web = builders.service(replicas=None)
         await begin(cluster, builders.node(id="a"), builders.node(id="b"), web)
-        assert ["a", "b"] == places(cluster.running(web))
+        assert ["a", "b"] == node_ids(cluster.running(web))
         assert {0} == {task.slot for task in cluster.tasks(web)}
 
 
-async def test_a_node_that_joins_gets_its_task():
+async def test_joining_node_gets_a_task():
     async with Cluster() as cluster:
         await begin(cluster, builders.node(id="a"), web := builders.service(replicas=None))
         await cluster.create(builders.node(id="b"))
         await cluster.settle()
-        assert ["a", "b"] == places(cluster.running(web))
+        assert ["a", "b"] == node_ids(cluster.running(web))
 
 
-async def test_a_node_that_joins_gets_a_task_of_every_global_service():
+async def test_joining_node_gets_a_task_of_every_service():
     async with Cluster() as cluster:
-        one, other = builders.service(replicas=None), builders.service(replicas=None)
-        await begin(cluster, one, other)
+        first, second = builders.service(replicas=None), builders.service(replicas=None)
+        await begin(cluster, first, second)
         await cluster.create(builders.node(id="a"))
         await cluster.settle()
-        assert ["a"] == places(cluster.running(one))
-        assert ["a"] == places(cluster.running(other))
+        assert ["a"] == node_ids(cluster.running(first))
+        assert ["a"] == node_ids(cluster.running(second))
 
 
-async def test_nodes_that_do_not_meet_the_constraints_get_none():
+async def test_constraints_exclude_nodes():
     async with Cluster() as cluster:
         web = builders.service(replicas=None)
         web.spec.task.placement.constraints.append("node.labels.zone==a")
         await begin(cluster, builders.node(id="in", labels={"zone": "a"}), web)
         await cluster.create(builders.node(id="out"))
         await cluster.settle()
-        assert ["in"] == places(cluster.tasks(web))
+        assert ["in"] == node_ids(cluster.tasks(web))
 
 
-async def test_constraints_that_change_move_the_tasks():
+async def test_changed_constraints_evict_tasks():
     async with Cluster() as cluster:
         web = builders.service(replicas=None)
         a, b = builders.node(id="a", labels={"zone": "a"}), builders.node(id="b")
@@ -73,21 +75,21 @@ async def test_constraints_that_change_move_the_tasks():
         await cluster.update(
             web, lambda spec: spec.task.placement.constraints.append("node.labels.zone==a")
         )
-        assert ["a"] == places(cluster.running(web))
-        assert ["a"] == places(cluster.desired(web))
+        assert ["a"] == node_ids(cluster.running(web))
+        assert ["a"] == node_ids(cluster.desired(web))
 
 
-async def test_a_drained_node_loses_its_task_and_gets_it_back():
+async def test_drained_node_regains_task_when_activated():
     async with Cluster() as cluster:
         await begin(cluster, node := builders.node(id="a"), web := builders.service(replicas=None))
         await cluster.change(node, availability(Availability.DRAIN))
         assert [] == cluster.desired(web)
         assert [State.SHUTDOWN] == [task.status.state for task in cluster.tasks(web)]
         await cluster.change(node, availability(Availability.ACTIVE))
-        assert ["a"] == places(cluster.running(web))
+        assert ["a"] == node_ids(cluster.running(web))
 
 
-async def test_a_node_that_is_active_again_waits_for_the_task_that_stops_there_still():
+async def test_reactivated_node_waits_for_old_task_to_stop():
     async with Cluster() as cluster:
         await begin(cluster, node := builders.node(id="a"), web := builders.service(replicas=None))
         cluster.ignores_stop.add(cluster.running(web)[0].id)
@@ -99,7 +101,7 @@ async def test_a_node_that_is_active_again_waits_for_the_task_that_stops_there_s
         assert cluster.desired(web) == cluster.running(web)
 
 
-async def test_a_lost_nodes_task_is_shut_down_and_made_anew_when_it_is_back():
+async def test_task_is_recreated_when_down_node_returns():
     async with Cluster() as cluster:
         await begin(
             cluster,
@@ -109,33 +111,33 @@ async def test_a_lost_nodes_task_is_shut_down_and_made_anew_when_it_is_back():
         await cluster.change(node, state(NodeState.DOWN))
         assert [] == cluster.desired(web)
         await cluster.change(node, state(NodeState.READY))
-        assert ["a"] == places(cluster.running(web))
+        assert ["a"] == node_ids(cluster.running(web))
 
 
-async def test_a_task_that_is_never_restarted_stays_away_when_its_node_is_back():
-    once = api.TaskSpec(container=NGINX)
-    once.restart.condition = api.RestartPolicy.RestartCondition.NONE
+async def test_task_without_restarts_is_not_recreated_when_node_returns():
+    no_restart = api.TaskSpec(container=NGINX)
+    no_restart.restart.condition = api.RestartPolicy.RestartCondition.NONE
     async with Cluster() as cluster:
-        web = builders.service(replicas=None, task_spec=once)
+        web = builders.service(replicas=None, task_spec=no_restart)
         await begin(cluster, node := builders.node(id="a"), web)
         await cluster.change(node, state(NodeState.DOWN))
         await cluster.change(node, state(NodeState.READY))
         assert [] == cluster.desired(web)
         await cluster.update(web, lambda spec: setattr(spec.task, "force_update", 1))
-        assert ["a"] == places(cluster.running(web))
+        assert ["a"] == node_ids(cluster.running(web))
 
 
-async def test_a_paused_node_keeps_its_task_and_gets_no_other():
+async def test_paused_node_keeps_task_but_gets_no_new_ones():
     async with Cluster() as cluster:
         await begin(cluster, node := builders.node(id="a"), web := builders.service(replicas=None))
         await cluster.change(node, availability(Availability.PAUSE))
-        assert ["a"] == places(cluster.running(web))
+        assert ["a"] == node_ids(cluster.running(web))
         await cluster.create(later := builders.service(replicas=None))
         await cluster.settle()
         assert [] == cluster.tasks(later)
 
 
-async def test_a_failed_task_on_a_paused_node_is_not_restarted():
+async def test_failed_task_on_paused_node_is_not_restarted():
     async with Cluster() as cluster:
         await begin(cluster, node := builders.node(id="a"), web := builders.service(replicas=None))
         await cluster.change(node, availability(Availability.PAUSE))
@@ -144,7 +146,7 @@ async def test_a_failed_task_on_a_paused_node_is_not_restarted():
         assert [State.SHUTDOWN] == [task.desired_state for task in cluster.tasks(web)]
 
 
-async def test_a_failed_task_is_restarted_on_its_node_after_the_delay():
+async def test_failed_task_restarts_on_same_node_after_delay():
     async with Cluster() as cluster:
         await begin(
             cluster,
@@ -155,10 +157,10 @@ async def test_a_failed_task_is_restarted_on_its_node_after_the_delay():
         await cluster.advance(4.9)
         assert [] == cluster.running(web)
         await cluster.advance(0.2)
-        assert ["a"] == places(cluster.running(web))
+        assert ["a"] == node_ids(cluster.running(web))
 
 
-async def test_each_nodes_attempts_are_counted_by_themselves():
+async def test_restart_attempts_are_counted_per_node():
     limited = api.TaskSpec(container=builders.container())
     limited.restart.condition = api.RestartPolicy.RestartCondition.ANY
     limited.restart.max_attempts = 1
@@ -168,59 +170,61 @@ async def test_each_nodes_attempts_are_counted_by_themselves():
         cluster.behaviour = lambda task: State.FAILED if task.node_id == "a" else State.RUNNING
         await begin(cluster, builders.node(id="a"), builders.node(id="b"), web)
         await cluster.advance(60)
-        assert ["a", "a", "b"] == places(cluster.tasks(web))
-        assert ["b"] == places(cluster.running(web))
+        assert ["a", "a", "b"] == node_ids(cluster.tasks(web))
+        assert ["b"] == node_ids(cluster.running(web))
 
 
-async def test_a_removed_nodes_tasks_are_forgotten():
+async def test_tasks_of_removed_node_are_deleted():
     async with Cluster() as cluster:
         await begin(cluster, node := builders.node(id="a"), web := builders.service(replicas=None))
         await cluster.delete(node)
         assert [] == cluster.tasks(web)
 
 
-async def test_a_removed_task_is_made_anew():
+async def test_deleted_task_is_recreated():
     async with Cluster() as cluster:
         await begin(cluster, builders.node(id="a"), web := builders.service(replicas=None))
         await cluster.delete(cluster.running(web)[0])
-        assert ["a"] == places(cluster.running(web))
+        assert ["a"] == node_ids(cluster.running(web))
 
 
-async def test_tasks_of_a_removed_service_are_to_be_removed():
+async def test_tasks_of_removed_service_are_marked_for_removal():
     async with Cluster() as cluster:
         await begin(cluster, builders.node(id="a"), web := builders.service(replicas=None))
         await cluster.delete(web)
         assert {State.REMOVE} == {task.desired_state for task in cluster.tasks(web)}
 
 
-async def test_a_new_leader_shuts_down_tasks_on_nodes_that_may_not_have_them():
+async def test_new_leader_evicts_tasks_from_ineligible_nodes():
     async with Cluster() as cluster:
         web = builders.service(replicas=None)
         drained = builders.node(id="a", availability=Availability.DRAIN)
-        there = builders.task(web, slot=0, node_id="a", state=State.RUNNING)
-        nowhere = builders.task(web, slot=0, node_id="gone", state=State.RUNNING)
-        await begin(cluster, web, drained, there, nowhere)
+        on_drained = builders.task(web, slot=0, node_id="a", state=State.RUNNING)
+        on_removed = builders.task(web, slot=0, node_id="gone", state=State.RUNNING)
+        await begin(cluster, web, drained, on_drained, on_removed)
         assert [] == cluster.desired(web)
 
 
-async def test_a_new_leader_leaves_one_task_on_each_node():
+async def test_new_leader_stops_duplicate_tasks():
     async with Cluster() as cluster:
         web = builders.service(replicas=None)
-        twice = [builders.task(web, slot=0, node_id="a", state=State.RUNNING) for _ in range(2)]
-        await begin(cluster, web, builders.node(id="a"), *twice)
-        assert ["a"] == places(cluster.desired(web))
+        duplicates = [
+            builders.task(web, slot=0, node_id="a", state=State.RUNNING) for _ in range(2)
+        ]
+        await begin(cluster, web, builders.node(id="a"), *duplicates)
+        assert ["a"] == node_ids(cluster.desired(web))
 
 
-async def test_a_new_leader_restarts_what_failed_meanwhile():
+async def test_new_leader_restarts_failed_tasks():
     async with Cluster() as cluster:
         web = builders.service(replicas=None)
         failed = builders.task(web, slot=0, node_id="a", state=State.FAILED)
         await begin(cluster, web, builders.node(id="a"), failed)
         await cluster.advance(5.1)
-        assert ["a"] == places(cluster.running(web))
+        assert ["a"] == node_ids(cluster.running(web))
 
 
-async def test_a_node_that_changes_gets_no_second_task_beside_the_updaters():
+async def test_node_change_does_not_duplicate_updated_task():
     async with Cluster() as cluster:
         await begin(cluster, node := builders.node(id="a"), web := builders.service(replicas=None))
         (old,) = cluster.running(web)

@@ -1,4 +1,4 @@
-"""All orchestrators together: whatever happens, and whoever leads, it ends as was asked for."""
+"""The orchestrators converge after any sequence of events and leader changes."""
 
 import asyncio
 
@@ -29,20 +29,20 @@ EVENTS = st.one_of(
 )
 
 
-class World:
-    """A service on two nodes, to which things happen."""
+class Driver:
+    """Applies named events to a service on two nodes."""
 
     def __init__(self, cluster, web):
         self.cluster = cluster
         self.web = web
 
-    async def happen(self, event, value):
+    async def apply(self, event, value):
         await getattr(self, event)(value)
 
     async def scale(self, replicas):
         if self.web.spec.HasField("replicated"):
             await self.cluster.change(
-                self.web, lambda own: setattr(own.spec.replicated, "replicas", replicas)
+                self.web, lambda updated: setattr(updated.spec.replicated, "replicas", replicas)
             )
 
     async def image(self, name):
@@ -50,15 +50,15 @@ class World:
             self.web, lambda spec: setattr(spec.task.container, "image", name)
         )
 
-    async def fail(self, which):
+    async def fail(self, index):
         running = self.cluster.running(self.web)
         if running:
-            await self.cluster.report(running[which % len(running)], State.FAILED)
+            await self.cluster.report(running[index % len(running)], State.FAILED)
 
-    async def remove(self, which):
-        found = self.cluster.tasks(self.web)
-        if found:
-            await self.cluster.delete(found[which % len(found)])
+    async def remove(self, index):
+        tasks = self.cluster.tasks(self.web)
+        if tasks:
+            await self.cluster.delete(tasks[index % len(tasks)])
 
     async def drain(self, name):
         await self._availability(name, Availability.DRAIN)
@@ -67,7 +67,7 @@ class World:
         await self._availability(name, Availability.ACTIVE)
 
     async def lead(self, _):
-        await self.cluster.lead()
+        await self.cluster.start_leader()
 
     async def stop(self, _):
         await self.cluster.stop()
@@ -75,18 +75,20 @@ class World:
     async def wait(self, seconds):
         await self.cluster.advance(seconds)
 
-    async def calm_down(self):
+    async def converge(self):
         for name in "ab":
             await self.activate(name)
-        await self.cluster.lead()
+        await self.cluster.start_leader()
         await self.cluster.advance(1500)
 
     async def _availability(self, name, value):
         node = self.cluster.store.view().nodes.get(name)
-        await self.cluster.change(node, lambda own: setattr(own.spec, "availability", value))
+        await self.cluster.change(
+            node, lambda updated: setattr(updated.spec, "availability", value)
+        )
 
 
-async def watch_direction(store, backward):
+async def record_regressions(store, regressions):
     async with store.watch(Select(api.Task, {Updated})) as watcher:
         async for events in watcher:
             for event in events:
@@ -94,23 +96,23 @@ async def watch_direction(store, backward):
                     continue
                 new, old = event.object, event.old
                 if new.status.state < old.status.state or new.desired_state < old.desired_state:
-                    backward.append((old, new))
+                    regressions.append((old, new))
 
 
-async def live_through(web, events):
-    """The cluster after all of it; and the tasks' changes that went backward."""
-    backward = []
+async def run_events(web, events):
+    """Apply events and return the cluster, service, running tasks and any state regressions."""
+    regressions = []
     async with Cluster() as cluster:
-        watching = asyncio.create_task(watch_direction(cluster.store, backward))
+        watcher = asyncio.create_task(record_regressions(cluster.store, regressions))
         await cluster.create(builders.node(id="a"), builders.node(id="b"), web)
-        world = World(cluster, web)
+        driver = Driver(cluster, web)
         await cluster.start_leader()
         for event, value in events:
-            await world.happen(event, value)
-        await world.calm_down()
-        watching.cancel()
-        await asyncio.gather(watching, return_exceptions=True)
-        return cluster, cluster.get(web), cluster.running(web), backward
+            await driver.apply(event, value)
+        await driver.converge()
+        watcher.cancel()
+        await asyncio.gather(watcher, return_exceptions=True)
+        return cluster, cluster.get(web), cluster.running(web), regressions
 
 
 def config(order, parallelism):
@@ -129,29 +131,29 @@ def config(order, parallelism):
     order=st.sampled_from([Order.STOP_FIRST, Order.START_FIRST]),
     parallelism=st.integers(0, 2),
 )
-def test_a_replicated_service_ends_as_asked_for(events, order, parallelism):
+def test_replicated_service_converges(events, order, parallelism):
     web = builders.service(replicas=3)
     web.spec.update.CopyFrom(config(order, parallelism))
-    cluster, asked, running, backward = asyncio.run(live_through(web, events))
-    assert asked.spec.replicated.replicas == len(running)
+    cluster, service, running, regressions = asyncio.run(run_events(web, events))
+    assert service.spec.replicated.replicas == len(running)
     assert len(running) == len({task.slot for task in running})
-    assert {asked.spec.task.container.image} >= {t.spec.container.image for t in running}
-    assert [] == backward
+    assert {service.spec.task.container.image} >= {t.spec.container.image for t in running}
+    assert [] == regressions
     assert max(cluster.max_running.values(), default=0) <= (1 if order == Order.STOP_FIRST else 2)
 
 
 @settings(max_examples=30)
 @given(events=st.lists(EVENTS, max_size=12), parallelism=st.integers(0, 2))
-def test_a_global_service_ends_as_asked_for(events, parallelism):
+def test_global_service_converges(events, parallelism):
     web = builders.service(replicas=None)
     web.spec.update.CopyFrom(config(Order.STOP_FIRST, parallelism))
-    _, asked, running, backward = asyncio.run(live_through(web, events))
+    _, service, running, regressions = asyncio.run(run_events(web, events))
     assert ["a", "b"] == sorted(task.node_id for task in running)
-    assert {asked.spec.task.container.image} == {t.spec.container.image for t in running}
-    assert [] == backward
+    assert {service.spec.task.container.image} == {t.spec.container.image for t in running}
+    assert [] == regressions
 
 
-async def test_what_the_store_refuses_is_done_once_it_works_again():
+async def test_failed_commits_are_retried():
     async with Cluster() as cluster:
         await cluster.start_leader()
         real, broken = cluster.store.batch, True
@@ -168,7 +170,7 @@ async def test_what_the_store_refuses_is_done_once_it_works_again():
         assert 3 == len(cluster.running(web))
 
 
-async def test_ten_thousand_tasks_take_no_time_to_speak_of():
+async def test_ten_thousand_tasks_are_created():
     async with Cluster(agent=False) as cluster:
         await cluster.start_leader()
         await cluster.create(web := builders.service(replicas=10_000))

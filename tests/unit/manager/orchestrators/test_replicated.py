@@ -1,3 +1,5 @@
+"""The orchestrator for replicated services."""
+
 from itertools import pairwise
 
 import pytest
@@ -25,21 +27,21 @@ def scale(replicas):
     return edit
 
 
-def numbers(found):
-    return [task.slot for task in found]
+def slot_numbers(tasks):
+    return [task.slot for task in tasks]
 
 
-async def test_a_new_service_gets_a_task_in_each_slot():
+async def test_new_service_gets_one_task_per_slot():
     async with Cluster() as cluster:
         await cluster.start_leader()
         web = builders.service("web", replicas=3)
         await cluster.create(web)
         await cluster.settle()
-        assert [1, 2, 3] == numbers(cluster.running(web))
+        assert [1, 2, 3] == slot_numbers(cluster.running(web))
         assert not cluster.get(web).HasField("update_status")
 
 
-async def test_a_service_of_no_replicas_gets_no_task():
+async def test_zero_replicas_creates_no_tasks():
     async with Cluster() as cluster:
         await cluster.start_leader()
         await cluster.create(web := builders.service(replicas=0))
@@ -47,50 +49,50 @@ async def test_a_service_of_no_replicas_gets_no_task():
         assert [] == cluster.tasks(web)
 
 
-async def test_scaling_up_fills_the_free_numbers():
+async def test_scale_up_fills_free_slots():
     async with Cluster() as cluster:
         await cluster.create(web := builders.service(replicas=2))
         await cluster.start_leader()
         await cluster.change(web, scale(4))
-        assert [1, 2, 3, 4] == numbers(cluster.running(web))
+        assert [1, 2, 3, 4] == slot_numbers(cluster.running(web))
 
 
-async def test_scaling_down_removes_the_highest_numbers_first():
+async def test_scale_down_removes_highest_slots():
     async with Cluster() as cluster:
         await cluster.create(web := builders.service(replicas=4))
         await cluster.start_leader()
         await cluster.change(web, scale(1))
-        assert [1] == numbers(cluster.desired(web))
+        assert [1] == slot_numbers(cluster.desired(web))
         removed = [task for task in cluster.tasks(web) if task.desired_state == State.REMOVE]
-        assert [2, 3, 4] == numbers(removed)
+        assert [2, 3, 4] == slot_numbers(removed)
 
 
-async def test_a_slot_that_is_being_removed_still_counts_for_nothing():
+async def test_slot_being_removed_can_be_refilled():
     never = with_restart(condition=api.RestartPolicy.RestartCondition.NONE)
     async with Cluster() as cluster:
         await cluster.create(web := builders.service(replicas=3, task_spec=never))
         await cluster.start_leader()
         await cluster.change(web, scale(1))
         await cluster.change(web, scale(3))
-        assert [1, 2, 3] == numbers(cluster.desired(web))
+        assert [1, 2, 3] == slot_numbers(cluster.desired(web))
 
 
-async def test_a_slot_that_is_scaled_away_is_not_filled_again_by_its_past():
-    once = with_restart(condition=api.RestartPolicy.RestartCondition.NONE)
+async def test_scale_down_removes_slot_history():
+    never = with_restart(condition=api.RestartPolicy.RestartCondition.NONE)
     async with Cluster() as cluster:
-        await cluster.create(web := builders.service(replicas=2, task_spec=once))
+        await cluster.create(web := builders.service(replicas=2, task_spec=never))
         await cluster.start_leader()
         await cluster.update(web, lambda spec: spec.task.container.args.append("new"))
         await cluster.advance(6)
         ended = [task for task in cluster.tasks(web) if task.status.state == State.SHUTDOWN]
-        assert [1, 2] == numbers(ended)
+        assert [1, 2] == slot_numbers(ended)
         await cluster.change(web, scale(1))
         assert {State.REMOVE} == {
             task.desired_state for task in cluster.tasks(web) if task.slot == 2
         }
 
 
-async def test_a_slot_that_comes_back_waits_for_the_task_that_stops_there_still():
+async def test_refilled_slot_waits_for_old_task_to_stop():
     async with Cluster() as cluster:
         await cluster.create(builders.node(id="a"), web := builders.service(replicas=2))
         await cluster.start_leader()
@@ -102,10 +104,10 @@ async def test_a_slot_that_comes_back_waits_for_the_task_that_stops_there_still(
         assert (old.slot, State.READY) == (new.slot, new.desired_state)
         cluster.ignores_stop.clear()
         await cluster.settle()
-        assert [1, 2] == numbers(cluster.running(web))
+        assert [1, 2] == slot_numbers(cluster.running(web))
 
 
-async def test_tasks_of_a_removed_service_are_to_be_removed():
+async def test_tasks_of_removed_service_are_marked_for_removal():
     async with Cluster() as cluster:
         await cluster.create(web := builders.service(replicas=2))
         await cluster.start_leader()
@@ -114,15 +116,15 @@ async def test_tasks_of_a_removed_service_are_to_be_removed():
         assert 2 == len(cluster.tasks(web))
 
 
-async def test_a_removed_task_is_made_anew():
+async def test_deleted_task_is_recreated():
     async with Cluster() as cluster:
         await cluster.create(web := builders.service(replicas=2))
         await cluster.start_leader()
         await cluster.delete(cluster.tasks(web)[0])
-        assert [1, 2] == numbers(cluster.running(web))
+        assert [1, 2] == slot_numbers(cluster.running(web))
 
 
-async def test_a_failed_task_is_replaced_after_its_delay():
+async def test_failed_task_restarts_after_delay():
     async with Cluster() as cluster:
         await cluster.create(web := builders.service(container_spec=NGINX, replicas=1))
         await cluster.start_leader()
@@ -137,7 +139,7 @@ async def test_a_failed_task_is_replaced_after_its_delay():
         assert [new.id] == [task.id for task in cluster.running(web)]
 
 
-async def test_a_replacement_that_fails_while_it_waits_is_not_replaced_before_its_start():
+async def test_rejected_replacement_waits_out_its_delay():
     async with Cluster() as cluster:
         await cluster.create(web := builders.service(container_spec=NGINX, replicas=1))
         await cluster.start_leader()
@@ -148,7 +150,7 @@ async def test_a_replacement_that_fails_while_it_waits_is_not_replaced_before_it
         assert 3 == len(cluster.tasks(web))
 
 
-async def test_a_completed_task_is_not_restarted_on_failure_only():
+async def test_on_failure_does_not_restart_completed_task():
     on_failure = with_restart(condition=api.RestartPolicy.RestartCondition.ON_FAILURE)
     async with Cluster() as cluster:
         await cluster.create(web := builders.service(replicas=2, task_spec=on_failure))
@@ -156,10 +158,10 @@ async def test_a_completed_task_is_not_restarted_on_failure_only():
         await cluster.report(cluster.tasks(web)[0], State.COMPLETE)
         await cluster.report(cluster.tasks(web)[1], State.FAILED)
         await cluster.advance(60)
-        assert [2] == numbers(cluster.running(web))
+        assert [2] == slot_numbers(cluster.running(web))
 
 
-async def test_a_task_that_is_not_restarted_keeps_its_slot_until_an_update():
+async def test_exited_task_occupies_slot_until_update():
     never = with_restart(condition=api.RestartPolicy.RestartCondition.NONE)
     async with Cluster() as cluster:
         await cluster.create(web := builders.service(replicas=1, task_spec=never))
@@ -168,10 +170,10 @@ async def test_a_task_that_is_not_restarted_keeps_its_slot_until_an_update():
         await cluster.start_leader()
         assert 1 == len(cluster.tasks(web))
         await cluster.update(web, lambda spec: setattr(spec.task, "force_update", 1))
-        assert [1] == numbers(cluster.running(web))
+        assert [1] == slot_numbers(cluster.running(web))
 
 
-async def test_a_slot_is_restarted_as_often_as_its_policy_allows():
+async def test_max_attempts_limits_restarts():
     limited = with_restart(
         condition=api.RestartPolicy.RestartCondition.ANY,
         delay=times.duration(1),
@@ -208,14 +210,14 @@ async def test_restarts_before_the_window_do_not_count():
         assert 0 == len(cluster.running(web))
 
 
-async def test_a_crash_looping_slot_waits_longer_each_time_and_says_so():
+async def test_crash_loop_backs_off_and_is_reported():
     async with Cluster() as cluster:
         await cluster.create(web := builders.service(container_spec=NGINX, replicas=1))
         cluster.behaviour = lambda task: State.FAILED
         await cluster.start_leader()
         await cluster.advance(3600)
-        made = sorted(task.meta.created_at.seconds for task in cluster.tasks(web))
-        waits = [later - sooner for sooner, later in pairwise(made)]
+        created = sorted(task.meta.created_at.seconds for task in cluster.tasks(web))
+        waits = [later - earlier for earlier, later in pairwise(created)]
         assert [0, 5, 5] == waits[:3]
         assert sorted(waits[:6]) == waits[:6]
         assert max(waits) <= 300
@@ -226,7 +228,7 @@ async def test_a_crash_looping_slot_waits_longer_each_time_and_says_so():
         )
 
 
-async def test_a_task_that_ran_well_ends_a_crash_loop():
+async def test_stable_task_resets_backoff():
     async with Cluster() as cluster:
         await cluster.create(web := builders.service(replicas=1))
         cluster.behaviour = lambda task: State.FAILED
@@ -234,64 +236,64 @@ async def test_a_task_that_ran_well_ends_a_crash_loop():
         await cluster.advance(100)
         cluster.behaviour = lambda task: State.RUNNING
         await cluster.advance(400)
-        (well,) = cluster.running(web)
-        await cluster.report(well, State.FAILED)
+        (stable,) = cluster.running(web)
+        await cluster.report(stable, State.FAILED)
         assert "pending task scheduling" == cluster.desired(web)[0].status.message
         await cluster.advance(5.1)
         assert 1 == len(cluster.running(web))
 
 
-async def test_tasks_of_a_drained_node_start_elsewhere_once_they_stopped():
+async def test_drained_tasks_move_after_stopping():
     async with Cluster() as cluster:
-        bad, good = builders.node(id="a"), builders.node(id="b")
-        await cluster.create(bad, good, web := builders.service(replicas=4))
+        drained, good = builders.node(id="a"), builders.node(id="b")
+        await cluster.create(drained, good, web := builders.service(replicas=4))
         await cluster.start_leader()
         assert 2 == len([task for task in cluster.running(web) if task.node_id == "a"])
-        await cluster.change(bad, lambda n: setattr(n.spec, "availability", Availability.DRAIN))
+        await cluster.change(drained, lambda n: setattr(n.spec, "availability", Availability.DRAIN))
         assert ["b"] * 4 == [task.node_id for task in cluster.running(web)]
         assert {1} == set(cluster.max_running.values())
 
 
 @pytest.mark.parametrize("grace", [0, 300])
-async def test_a_task_that_does_not_stop_holds_up_the_next_for_its_grace_and_a_minute(grace: int):
+async def test_stuck_task_blocks_replacement_for_grace_period_plus_timeout(grace: int):
     async with Cluster() as cluster:
-        bad = builders.node(id="a")
+        drained = builders.node(id="a")
         spec = with_restart(condition=api.RestartPolicy.RestartCondition.ANY)
         spec.container.stop_grace_period.CopyFrom(times.duration(grace))
-        await cluster.create(bad, web := builders.service(replicas=1, task_spec=spec))
+        await cluster.create(drained, web := builders.service(replicas=1, task_spec=spec))
         await cluster.start_leader()
         cluster.ignores_stop = {cluster.running(web)[0].id}
         await cluster.create(builders.node(id="b"))
-        await cluster.change(bad, lambda n: setattr(n.spec, "availability", Availability.DRAIN))
+        await cluster.change(drained, lambda n: setattr(n.spec, "availability", Availability.DRAIN))
         await cluster.advance(grace + 59)
         assert 1 == len(cluster.running(web))
         await cluster.advance(2)
         assert 2 == len(cluster.running(web))
 
 
-async def test_tasks_of_a_lost_node_start_elsewhere_at_once():
+async def test_tasks_of_down_node_move_immediately():
     async with Cluster() as cluster:
         lost, good = builders.node(id="a"), builders.node(id="b")
         await cluster.create(lost, good, web := builders.service(replicas=2))
         await cluster.start_leader()
-        (there,) = [task for task in cluster.running(web) if task.node_id == "a"]
-        cluster.ignores_stop = {there.id}
+        (lost_task,) = [task for task in cluster.running(web) if task.node_id == "a"]
+        cluster.ignores_stop = {lost_task.id}
         await cluster.change(lost, lambda n: setattr(n.status, "state", NodeState.DOWN))
-        new = [task for task in cluster.desired(web) if task.slot == there.slot]
+        new = [task for task in cluster.desired(web) if task.slot == lost_task.slot]
         assert [State.RUNNING] == [task.desired_state for task in new]
-        assert State.SHUTDOWN == cluster.get(there).desired_state
+        assert State.SHUTDOWN == cluster.get(lost_task).desired_state
 
 
-async def test_tasks_of_a_removed_node_start_elsewhere():
+async def test_tasks_of_removed_node_move():
     async with Cluster() as cluster:
-        gone, good = builders.node(id="a"), builders.node(id="b")
-        await cluster.create(gone, good, web := builders.service(replicas=2))
+        removed, good = builders.node(id="a"), builders.node(id="b")
+        await cluster.create(removed, good, web := builders.service(replicas=2))
         await cluster.start_leader()
-        await cluster.delete(gone)
+        await cluster.delete(removed)
         assert ["b", "b"] == [task.node_id for task in cluster.desired(web)]
 
 
-async def test_a_paused_node_keeps_its_tasks():
+async def test_paused_node_keeps_tasks():
     async with Cluster() as cluster:
         await cluster.create(node := builders.node(id="a"), web := builders.service(replicas=2))
         await cluster.start_leader()
@@ -300,7 +302,7 @@ async def test_a_paused_node_keeps_its_tasks():
         assert before == [task.id for task in cluster.running(web)]
 
 
-async def test_a_new_leader_finds_what_ended_meanwhile():
+async def test_new_leader_restarts_failed_tasks():
     async with Cluster() as cluster:
         await cluster.create(web := builders.service(replicas=2))
         await cluster.start_leader()
@@ -308,10 +310,10 @@ async def test_a_new_leader_finds_what_ended_meanwhile():
         await cluster.report(cluster.tasks(web)[0], State.FAILED)
         await cluster.start_leader()
         await cluster.advance(5.1)
-        assert [1, 2] == numbers(cluster.running(web))
+        assert [1, 2] == slot_numbers(cluster.running(web))
 
 
-async def test_a_new_leader_starts_what_waits_neither_sooner_nor_later():
+async def test_new_leader_preserves_restart_delay():
     async with Cluster() as cluster:
         await cluster.create(web := builders.service(container_spec=NGINX, replicas=1))
         await cluster.start_leader()
@@ -324,7 +326,7 @@ async def test_a_new_leader_starts_what_waits_neither_sooner_nor_later():
         assert 1 == len(cluster.running(web))
 
 
-async def test_a_new_leader_removes_tasks_of_services_that_are_gone():
+async def test_new_leader_removes_tasks_of_deleted_services():
     async with Cluster() as cluster:
         await cluster.create(orphan := builders.task(builders.service()))
         await cluster.create(attachment := builders.task())
@@ -333,15 +335,15 @@ async def test_a_new_leader_removes_tasks_of_services_that_are_gone():
         assert State.RUNNING == cluster.get(attachment).desired_state
 
 
-async def test_a_new_leader_empties_surplus_slots():
+async def test_new_leader_removes_surplus_slots():
     async with Cluster() as cluster:
         web = builders.service(replicas=1)
         await cluster.create(web, builders.task(web, slot=1), builders.task(web, slot=2))
         await cluster.start_leader()
-        assert [1] == numbers(cluster.desired(web))
+        assert [1] == slot_numbers(cluster.desired(web))
 
 
-async def test_the_clusters_log_driver_serves_where_the_service_has_none():
+async def test_cluster_log_driver_is_default():
     async with Cluster() as cluster:
         await cluster.start_leader()
         default = cluster.store.view().clusters.find()[0]
@@ -353,7 +355,7 @@ async def test_the_clusters_log_driver_serves_where_the_service_has_none():
         assert "syslog" == cluster.tasks(web)[0].log_driver.name
 
 
-async def test_a_large_service_lets_others_have_their_tasks_in_between(
+async def test_large_service_does_not_starve_others(
     monkeypatch: pytest.MonkeyPatch,
 ):
     monkeypatch.setattr(batch_loop, "BATCH_SIZE", 10)
@@ -361,12 +363,12 @@ async def test_a_large_service_lets_others_have_their_tasks_in_between(
         await cluster.create(large := builders.service(replicas=1_000))
         await cluster.create(small := builders.service(replicas=3))
         await cluster.start_leader()
-        made = [one.meta.version.index for one in cluster.tasks(large)]
-        assert 1_000 == len(made)
-        assert max(one.meta.version.index for one in cluster.tasks(small)) < max(made)
+        versions = [task.meta.version.index for task in cluster.tasks(large)]
+        assert 1_000 == len(versions)
+        assert max(task.meta.version.index for task in cluster.tasks(small)) < max(versions)
 
 
-async def test_a_large_service_scaled_down_meanwhile_is_filled_no_further(
+async def test_scale_down_cancels_pending_task_creation(
     monkeypatch: pytest.MonkeyPatch,
 ):
     monkeypatch.setattr(batch_loop, "BATCH_SIZE", 10)
@@ -380,12 +382,12 @@ async def test_a_large_service_scaled_down_meanwhile_is_filled_no_further(
         assert len(cluster.tasks(large)) < 500
 
 
-async def test_a_stored_service_that_no_cluster_can_hold_is_set_aside_until_it_is_scaled():
+async def test_service_above_task_limit_waits_until_scaled_down():
     async with Cluster() as cluster:
-        await cluster.create(typo := builders.service(replicas=services.MAX_TASKS + 1))
+        await cluster.create(oversized := builders.service(replicas=services.MAX_TASKS + 1))
         await cluster.create(web := builders.service(replicas=2))
         await cluster.start_leader()
-        assert [] == cluster.tasks(typo)
-        assert [1, 2] == numbers(cluster.running(web))
-        await cluster.change(typo, scale(2))
-        assert [1, 2] == numbers(cluster.running(typo))
+        assert [] == cluster.tasks(oversized)
+        assert [1, 2] == slot_numbers(cluster.running(web))
+        await cluster.change(oversized, scale(2))
+        assert [1, 2] == slot_numbers(cluster.running(oversized))

@@ -1,4 +1,4 @@
-"""A service whose tasks die everywhere alike is held, probed, and let go."""
+"""Opening, probing and closing of circuit breakers."""
 
 import pytest
 
@@ -14,7 +14,7 @@ from workers.manager.orchestrators.restart_breaker import State as BreakerState
 NODES = 3
 
 
-def dies(task: api.Task) -> int:
+def always_fail(task: api.Task) -> int:
     return State.FAILED
 
 
@@ -35,49 +35,49 @@ def breaker(cluster: Cluster, web: api.Service):
     return cluster.store.view().breakers.get(web.id)
 
 
-def is_held(cluster: Cluster, web: api.Service) -> bool:
+def is_open(cluster: Cluster, web: api.Service) -> bool:
     return breakers.is_open(breaker(cluster, web))
 
 
-async def until_held(cluster: Cluster, web: api.Service) -> None:
+async def advance_until_open(cluster: Cluster, web: api.Service) -> None:
     for _ in range(100):
-        if is_held(cluster, web):
+        if is_open(cluster, web):
             return
         await cluster.advance(1)
-    raise AssertionError("it is not held")
+    raise AssertionError("the circuit breaker did not open")
 
 
-async def test_a_service_that_dies_everywhere_is_held_and_says_why():
+async def test_breaker_opens_when_all_slots_fail():
     async with Cluster() as cluster:
-        cluster.behaviour = dies
+        cluster.behaviour = always_fail
         web = service()
         await begin(cluster, web)
-        await until_held(cluster, web)
+        await advance_until_open(cluster, web)
         await cluster.settle()
-        held = breaker(cluster, web)
-        assert BreakerState.OPEN == held.state
-        assert (3, held.failures >= 5) == (held.slots, True)
+        stored = breaker(cluster, web)
+        assert BreakerState.OPEN == stored.state
+        assert (3, stored.failures >= 5) == (stored.slots, True)
         assert [State.READY] * 3 == [task.desired_state for task in cluster.desired(web)]
 
 
-async def test_a_start_that_was_decided_just_before_it_was_held_does_not_happen():
+async def test_pending_start_is_cancelled_when_breaker_opens():
     async with Cluster() as cluster:
-        cluster.behaviour = dies
+        cluster.behaviour = always_fail
         await begin(cluster, web := service())
-        await until_held(cluster, web)
+        await advance_until_open(cluster, web)
         await cluster.settle()
-        late = cluster.desired(web)[0]
+        waiting = cluster.desired(web)[0]
         now = cluster.clock.now()
-        await cluster.store.update(lambda tx: restarts.start_unless_held(tx, late.id, now))
-        assert State.READY == cluster.get(late).desired_state
+        await cluster.store.update(lambda tx: restarts.start_unless_held(tx, waiting.id, now))
+        assert State.READY == cluster.get(waiting).desired_state
 
 
-async def test_while_it_is_held_only_a_probe_starts_now_and_then():
+async def test_only_probes_start_while_open():
     async with Cluster() as cluster:
-        cluster.behaviour = dies
+        cluster.behaviour = always_fail
         web = service(replicas=50)
         await begin(cluster, web)
-        await until_held(cluster, web)
+        await advance_until_open(cluster, web)
         await cluster.settle()
         probes = set()
         for _ in range(600):
@@ -87,72 +87,72 @@ async def test_while_it_is_held_only_a_probe_starts_now_and_then():
         assert breaker(cluster, web).times_opened in range(4, 9)
 
 
-async def test_a_probe_that_runs_lets_all_of_them_go():
+async def test_successful_probe_closes_breaker():
     async with Cluster() as cluster:
-        cluster.behaviour = dies
+        cluster.behaviour = always_fail
         web = service()
         await begin(cluster, web)
-        await until_held(cluster, web)
+        await advance_until_open(cluster, web)
         cluster.behaviour = keep_running
         await cluster.advance(120)
-        held = breaker(cluster, web)
-        assert (BreakerState.CLOSED, restart_governor.RECOVERED) == (held.state, held.reason)
+        stored = breaker(cluster, web)
+        assert (BreakerState.CLOSED, restart_governor.RECOVERED) == (stored.state, stored.reason)
         assert 3 == len(cluster.running(web))
 
 
-async def test_one_slot_that_dies_among_others_that_run_is_no_reason():
+async def test_single_failing_slot_does_not_open_breaker():
     async with Cluster() as cluster:
         cluster.behaviour = lambda task: State.FAILED if task.slot == 2 else State.RUNNING
         web = service()
         await begin(cluster, web)
         await cluster.advance(900)
-        assert not is_held(cluster, web)
+        assert not is_open(cluster, web)
 
 
-async def test_a_global_service_is_held_too():
+async def test_breaker_opens_for_global_service():
     async with Cluster() as cluster:
-        cluster.behaviour = dies
+        cluster.behaviour = always_fail
         web = service(replicas=None)
         await begin(cluster, web)
-        await until_held(cluster, web)
+        await advance_until_open(cluster, web)
         assert NODES == breaker(cluster, web).nodes
 
 
-async def test_an_update_lets_it_go_and_runs_as_any_other():
+async def test_update_closes_breaker():
     async with Cluster() as cluster:
-        cluster.behaviour = dies
+        cluster.behaviour = always_fail
         web = service()
         await begin(cluster, web)
-        await until_held(cluster, web)
+        await advance_until_open(cluster, web)
         cluster.behaviour = keep_running
         web = await cluster.update(web, lambda spec: spec.task.container.env.append("A=1"))
         await cluster.advance(30)
-        assert not is_held(cluster, web)
+        assert not is_open(cluster, web)
         assert restart_governor.UPDATED == breaker(cluster, web).reason
         assert 3 == len(cluster.running(web))
         assert api.UpdateStatus.UpdateState.COMPLETED == cluster.get(web).update_status.state
 
 
-async def test_an_update_that_fails_is_paused_and_not_held():
+async def test_failed_update_pauses_without_opening_breaker():
     async with Cluster() as cluster:
         web = service()
         await begin(cluster, web)
         await cluster.advance(120)
         cluster.behaviour = lambda task: (
-            State.RUNNING if not task.spec.container.env else dies(task)
+            State.RUNNING if not task.spec.container.env else always_fail(task)
         )
         web = await cluster.update(web, lambda spec: spec.task.container.env.append("A=1"))
         await cluster.advance(600)
         assert services.update_paused(cluster.get(web))
-        assert not is_held(cluster, web)
+        assert not is_open(cluster, web)
 
 
-async def test_a_new_leader_holds_on_and_goes_on_counting():
+async def test_open_breaker_survives_leader_change():
     async with Cluster() as cluster:
-        cluster.behaviour = dies
+        cluster.behaviour = always_fail
         web = service()
         await begin(cluster, web)
-        await until_held(cluster, web)
+        await advance_until_open(cluster, web)
         before = breaker(cluster, web)
         await cluster.start_leader()
         assert before == breaker(cluster, web)
@@ -160,28 +160,28 @@ async def test_a_new_leader_holds_on_and_goes_on_counting():
         assert breaker(cluster, web).times_opened > before.times_opened
 
 
-async def test_a_change_of_leader_between_failures_does_not_hide_them():
+async def test_failure_streak_survives_leader_change():
     async with Cluster() as cluster:
-        cluster.behaviour = dies
+        cluster.behaviour = always_fail
         web = service(replicas=1)
         await begin(cluster, web)
         for _ in range(100):
             await cluster.advance(1)
             await cluster.start_leader()
-        assert is_held(cluster, web)
+        assert is_open(cluster, web)
 
 
-async def test_resuming_starts_what_waits_at_once():
+async def test_resume_starts_waiting_tasks_immediately():
     async with Cluster() as cluster:
-        cluster.behaviour = dies
+        cluster.behaviour = always_fail
         web = service()
         await begin(cluster, web)
-        await until_held(cluster, web)
+        await advance_until_open(cluster, web)
         await cluster.settle()
         cluster.behaviour = keep_running
         governor = GovernorApi(cluster.store, cluster.clock)
         listed = await governor.ListBreakers(ListBreakersRequest(), None)
-        assert [web.id] == [one.id for one in listed.breakers]
+        assert [web.id] == [item.id for item in listed.breakers]
         reply = await governor.ResumeService(ResumeServiceRequest(service_id=web.id), None)
         await cluster.settle()
         assert (True, 3) == (reply.was_held, reply.started)
@@ -191,24 +191,24 @@ async def test_resuming_starts_what_waits_at_once():
         assert (False, 0) == (again.was_held, again.started)
 
 
-async def test_tasks_that_are_added_while_it_is_held_wait_as_well():
+async def test_new_tasks_wait_while_open():
     async with Cluster() as cluster:
-        cluster.behaviour = dies
+        cluster.behaviour = always_fail
         web = service()
         await begin(cluster, web)
-        await until_held(cluster, web)
+        await advance_until_open(cluster, web)
         await cluster.settle()
-        gone = cluster.desired(web)[0]
-        await cluster.delete(gone)
+        deleted = cluster.desired(web)[0]
+        await cluster.delete(deleted)
         assert [State.READY] * 3 == [task.desired_state for task in cluster.desired(web)]
 
 
-async def test_a_probe_that_is_taken_away_is_followed_by_another():
+async def test_deleted_probe_is_replaced():
     async with Cluster() as cluster:
-        cluster.behaviour = dies
+        cluster.behaviour = always_fail
         web = service()
         await begin(cluster, web)
-        await until_held(cluster, web)
+        await advance_until_open(cluster, web)
         cluster.behaviour = lambda task: State.STARTING
         await cluster.advance(60)
         assert BreakerState.PROBING == breaker(cluster, web).state
@@ -220,12 +220,12 @@ async def test_a_probe_that_is_taken_away_is_followed_by_another():
         assert first.times_opened == second.times_opened
 
 
-async def test_the_breaker_goes_with_its_service():
+async def test_breaker_is_deleted_with_service():
     async with Cluster() as cluster:
-        cluster.behaviour = dies
+        cluster.behaviour = always_fail
         web = service()
         await begin(cluster, web)
-        await until_held(cluster, web)
+        await advance_until_open(cluster, web)
         await cluster.delete(web)
         assert breaker(cluster, web) is None
 
@@ -233,9 +233,9 @@ async def test_the_breaker_goes_with_its_service():
 @pytest.mark.parametrize("state", [BreakerState.OPEN, BreakerState.PROBING])
 async def test_breaker_closes_after_the_clock_is_set_back(state):
     async with Cluster() as cluster:
-        cluster.behaviour = dies
+        cluster.behaviour = always_fail
         await begin(cluster, web := service())
-        await until_held(cluster, web)
+        await advance_until_open(cluster, web)
         cluster.behaviour = keep_running
         while breaker(cluster, web).state != state:
             await cluster.advance(1)

@@ -1,4 +1,4 @@
-"""Which ends of its tasks an update takes for failures."""
+"""Which task exits count as update failures."""
 
 import pytest
 
@@ -21,18 +21,18 @@ Condition = api.RestartPolicy.RestartCondition
 Update = api.UpdateStatus.UpdateState
 
 
-async def test_a_failure_before_the_next_ones_turn_counts_after_a_short_monitor_period():
+async def test_failure_during_delay_counts_after_monitor_period():
     async with Cluster() as cluster:
         await begin(cluster, web := service(4, config(delay=30, monitor=5)))
         await cluster.update(web, image("new"))
-        (new,) = [one for one in cluster.running(web) if one.spec.container.image == "new"]
+        (new,) = [task for task in cluster.running(web) if task.spec.container.image == "new"]
         await cluster.advance(12)
         await cluster.report(new, State.FAILED)
         await cluster.advance(60)
         assert Update.PAUSED == cluster.get(web).update_status.state
 
 
-async def test_the_only_task_of_a_service_pauses_its_update_too():
+async def test_failure_pauses_single_replica_update():
     async with Cluster() as cluster:
         await begin(cluster, web := builders.service(replicas=1))
         cluster.behaviour = lambda task: (
@@ -42,10 +42,10 @@ async def test_the_only_task_of_a_service_pauses_its_update_too():
         assert Update.PAUSED == cluster.get(web).update_status.state
 
 
-def restarts(condition, most=0):
+def with_restart(condition, max_attempts=0):
     task = api.TaskSpec(container=builders.container())
     task.restart.condition = condition
-    task.restart.max_attempts = most
+    task.restart.max_attempts = max_attempts
     return task
 
 
@@ -57,48 +57,50 @@ def restarts(condition, most=0):
         (Condition.ANY, Update.PAUSED),
     ],
 )
-async def test_a_task_that_did_its_work_is_a_failure_only_where_it_is_to_run_on(condition, state):
+async def test_completion_is_failure_only_with_condition_any(condition, state):
     async with Cluster() as cluster:
         cluster.behaviour = lambda task: State.COMPLETE
-        await begin(cluster, once := service(1, task_spec=restarts(condition)))
-        await cluster.update(once, lambda spec: setattr(spec.task, "force_update", 1))
+        await begin(cluster, oneshot := service(1, task_spec=with_restart(condition)))
+        await cluster.update(oneshot, lambda spec: setattr(spec.task, "force_update", 1))
         await cluster.advance(6)
-        assert state == cluster.get(once).update_status.state
+        assert state == cluster.get(oneshot).update_status.state
 
 
 @pytest.mark.parametrize(("before", "state"), [("ends", "COMPLETED"), ("runs", "PAUSED")])
-async def test_a_program_with_a_few_attempts_may_end_well_if_it_did_so_before(before, state):
+async def test_completion_with_limited_attempts_depends_on_previous_task(before, state):
     async with Cluster() as cluster:
         cluster.behaviour = lambda task: (
             State.RUNNING if before == "runs" and not task.spec.force_update else State.COMPLETE
         )
-        await begin(cluster, once := service(1, task_spec=restarts(Condition.ANY, most=1)))
+        await begin(
+            cluster, oneshot := service(1, task_spec=with_restart(Condition.ANY, max_attempts=1))
+        )
         await cluster.advance(20)
-        await cluster.update(once, lambda spec: setattr(spec.task, "force_update", 1))
+        await cluster.update(oneshot, lambda spec: setattr(spec.task, "force_update", 1))
         await cluster.advance(20)
-        assert Update.Value(state) == cluster.get(once).update_status.state
+        assert Update.Value(state) == cluster.get(oneshot).update_status.state
 
 
-async def test_a_task_that_went_with_its_engine_is_no_failure_of_the_update():
+async def test_engine_loss_is_not_update_failure():
     async with Cluster() as cluster:
         await begin(cluster, web := service(1))
         await cluster.update(web, image("new"))
         (new,) = cluster.running(web)
 
-        def gone(own):
-            own.status.state = State.FAILED
-            own.status.err = tasks.engine_lost_message(own.id, "Docker Engine")
+        def lose_engine(task):
+            task.status.state = State.FAILED
+            task.status.err = tasks.engine_lost_message(task.id, "Docker Engine")
 
-        await cluster.change(new, gone)
+        await cluster.change(new, lose_engine)
         await cluster.advance(20)
         assert ["new"] == images(cluster.running(web))
         assert Update.COMPLETED == cluster.get(web).update_status.state
 
 
-async def test_a_rollback_to_tasks_that_run_still_makes_no_more_of_the_spec_that_failed():
+async def test_rollback_does_not_restart_failed_version():
     async with Cluster() as cluster:
-        back = config(failure_action=Action.ROLLBACK, order=Order.START_FIRST)
-        await begin(cluster, web := service(2, back))
+        update_config = config(failure_action=Action.ROLLBACK, order=Order.START_FIRST)
+        await begin(cluster, web := service(2, update_config))
         before = cluster.running(web)
         cluster.behaviour = fails("bad")
         await cluster.update(web, image("bad"))
@@ -107,7 +109,7 @@ async def test_a_rollback_to_tasks_that_run_still_makes_no_more_of_the_spec_that
         assert ["bad", "host", "host"] == images(cluster.tasks(web))
 
 
-async def test_while_an_update_is_paused_a_slot_that_works_gets_no_second_task():
+async def test_paused_update_does_not_restart_next_to_running_task():
     async with Cluster(agent=False) as cluster:
         web = builders.service("web")
         web.update_status.state = Update.PAUSED
@@ -116,4 +118,4 @@ async def test_while_an_update_is_paused_a_slot_that_works_gets_no_second_task()
         await cluster.start_leader()
         await cluster.report(new, State.FAILED)
         await cluster.advance(60)
-        assert {old.id, new.id} == {one.id for one in cluster.tasks(web)}
+        assert {old.id, new.id} == {task.id for task in cluster.tasks(web)}

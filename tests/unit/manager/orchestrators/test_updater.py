@@ -1,3 +1,5 @@
+"""Rolling updates and rollbacks."""
+
 from swarmd import api
 from swarmd.api import times
 from tests.support import builders
@@ -25,16 +27,16 @@ def image(name):
     return edit
 
 
-def images(found):
-    return sorted(task.spec.container.image for task in found)
+def images(tasks):
+    return sorted(task.spec.container.image for task in tasks)
 
 
 def service(replicas=4, update=None, rollback=None, **fields):
-    built = builders.service(replicas=replicas, **fields)
-    built.spec.update.CopyFrom(update or config())
+    result = builders.service(replicas=replicas, **fields)
+    result.spec.update.CopyFrom(update or config())
     if rollback is not None:
-        built.spec.rollback.CopyFrom(rollback)
-    return built
+        result.spec.rollback.CopyFrom(rollback)
+    return result
 
 
 def fails(name):
@@ -43,10 +45,10 @@ def fails(name):
 
 async def begin(cluster, web):
     await cluster.create(web)
-    await cluster.lead()
+    await cluster.start_leader()
 
 
-async def test_an_update_replaces_every_task_and_tells_of_its_progress():
+async def test_update_replaces_all_tasks_and_reports_status():
     async with Cluster() as cluster:
         await begin(cluster, web := service())
         await cluster.update(web, image("new"))
@@ -58,7 +60,7 @@ async def test_an_update_replaces_every_task_and_tells_of_its_progress():
         assert {1} == set(cluster.max_running.values())
 
 
-async def test_one_slot_at_a_time_with_the_delay_between():
+async def test_delay_applies_between_slots():
     async with Cluster() as cluster:
         await begin(cluster, web := service(3, config(delay=10)))
         await cluster.update(web, image("new"))
@@ -74,7 +76,7 @@ async def test_one_slot_at_a_time_with_the_delay_between():
         assert Update.COMPLETED == cluster.get(web).update_status.state
 
 
-async def test_as_many_slots_at_once_as_the_parallelism_says():
+async def test_parallelism_sets_batch_size():
     async with Cluster() as cluster:
         await begin(cluster, web := service(5, config(parallelism=2, delay=10)))
         await cluster.update(web, image("new"))
@@ -83,14 +85,14 @@ async def test_as_many_slots_at_once_as_the_parallelism_says():
         assert 4 == images(cluster.running(web)).count("new")
 
 
-async def test_a_parallelism_of_zero_is_all_at_once():
+async def test_zero_parallelism_updates_all_slots():
     async with Cluster() as cluster:
         await begin(cluster, web := service(5, config(parallelism=0, delay=100)))
         await cluster.update(web, image("new"))
         assert ["new"] * 5 == images(cluster.running(web))
 
 
-async def test_only_the_end_waits_for_the_monitor_period():
+async def test_monitor_period_delays_only_completion():
     async with Cluster() as cluster:
         await begin(cluster, web := service(3, config(monitor=20)))
         await cluster.update(web, image("new"))
@@ -116,7 +118,7 @@ async def test_start_first_keeps_the_old_task_until_the_new_one_runs():
         assert ["new"] == images(cluster.desired(web))
 
 
-async def test_a_slot_never_has_more_than_two_tasks_however_often_it_starts_first():
+async def test_repeated_start_first_updates_keep_at_most_two_tasks():
     async with Cluster() as cluster:
         cluster.behaviour = lambda task: (
             State.RUNNING if task.spec.container.image == "host" else State.PREPARING
@@ -140,7 +142,7 @@ async def test_stop_first_waits_for_the_old_task_to_stop():
         assert {1} == set(cluster.max_running.values())
 
 
-async def test_a_failure_pauses_the_update_and_names_the_task():
+async def test_failure_pauses_update_and_names_task():
     async with Cluster() as cluster:
         await begin(cluster, web := service(4, config(monitor=5)))
         cluster.behaviour = fails("bad")
@@ -159,7 +161,7 @@ async def test_a_failure_pauses_the_update_and_names_the_task():
         assert 3 == images(cluster.running(web)).count("host")
 
 
-async def test_a_paused_update_goes_on_with_the_next_change():
+async def test_new_update_replaces_paused_update():
     async with Cluster() as cluster:
         await begin(cluster, web := service(2))
         cluster.behaviour = fails("bad")
@@ -169,7 +171,7 @@ async def test_a_paused_update_goes_on_with_the_next_change():
         assert Update.COMPLETED == cluster.get(web).update_status.state
 
 
-async def test_an_update_that_goes_on_replaces_all_in_spite_of_failures():
+async def test_failure_action_continue_completes_update():
     async with Cluster() as cluster:
         await begin(cluster, web := service(3, config(failure_action=Action.CONTINUE)))
         cluster.behaviour = fails("bad")
@@ -191,7 +193,7 @@ async def test_failures_up_to_the_ratio_are_tolerated():
         assert Update.COMPLETED == cluster.get(web).update_status.state
 
 
-async def test_one_failure_more_than_the_ratio_is_not():
+async def test_failures_above_ratio_pause_update():
     async with Cluster() as cluster:
         await begin(cluster, web := service(10, config(max_failure_ratio=0.19)))
         cluster.behaviour = lambda task: (
@@ -203,7 +205,7 @@ async def test_one_failure_more_than_the_ratio_is_not():
         assert Update.PAUSED == cluster.get(web).update_status.state
 
 
-async def test_a_failure_after_the_monitor_period_and_the_delay_does_not_count():
+async def test_failure_after_monitor_period_and_delay_is_ignored():
     async with Cluster() as cluster:
         await begin(cluster, web := service(3, config(delay=30, monitor=5)))
         await cluster.update(web, image("new"))
@@ -213,7 +215,7 @@ async def test_a_failure_after_the_monitor_period_and_the_delay_does_not_count()
         assert Update.UPDATING == cluster.get(web).update_status.state
 
 
-async def test_a_failure_within_the_monitor_period_counts():
+async def test_failure_within_monitor_period_counts():
     async with Cluster() as cluster:
         await begin(cluster, web := service(3, config(delay=30, monitor=5)))
         await cluster.update(web, image("new"))
@@ -223,7 +225,7 @@ async def test_a_failure_within_the_monitor_period_counts():
         assert Update.PAUSED == cluster.get(web).update_status.state
 
 
-async def test_a_failed_update_is_rolled_back_with_the_rollbacks_own_config():
+async def test_rollback_uses_rollback_config():
     async with Cluster() as cluster:
         web = service(
             4,
@@ -233,15 +235,15 @@ async def test_a_failed_update_is_rolled_back_with_the_rollbacks_own_config():
         await begin(cluster, web)
         cluster.behaviour = fails("bad")
         await cluster.update(web, image("bad"))
-        now = cluster.get(web)
+        stored = cluster.get(web)
         assert ["host"] * 4 == images(cluster.running(web))
-        assert Update.ROLLBACK_COMPLETED == now.update_status.state
-        assert "rollback completed" == now.update_status.message
-        assert not now.HasField("previous_spec")
-        assert 1 == now.spec_version.index
+        assert Update.ROLLBACK_COMPLETED == stored.update_status.state
+        assert "rollback completed" == stored.update_status.message
+        assert not stored.HasField("previous_spec")
+        assert 1 == stored.spec_version.index
 
 
-async def test_the_message_of_a_rollback_names_the_task_that_failed():
+async def test_rollback_message_names_failed_task():
     async with Cluster() as cluster:
         web = service(2, config(failure_action=Action.ROLLBACK), config(monitor=60))
         await begin(cluster, web)
@@ -253,10 +255,10 @@ async def test_the_message_of_a_rollback_names_the_task_that_failed():
         assert status.message.startswith(reason)
 
 
-async def test_a_rollback_is_never_rolled_back():
+async def test_rollback_is_never_rolled_back():
     async with Cluster() as cluster:
-        back = config(failure_action=Action.ROLLBACK, monitor=5)
-        await begin(cluster, web := service(4, back, back))
+        rollback = config(failure_action=Action.ROLLBACK, monitor=5)
+        await begin(cluster, web := service(4, rollback, rollback))
         cluster.behaviour = lambda task: State.FAILED if cluster.desired(web) else State.RUNNING
         await cluster.update(web, image("bad"))
         status = cluster.get(web).update_status
@@ -265,18 +267,18 @@ async def test_a_rollback_is_never_rolled_back():
         assert status.message.startswith(reason)
 
 
-async def test_without_a_previous_spec_a_failed_update_is_paused():
+async def test_failed_update_pauses_without_previous_spec():
     async with Cluster() as cluster:
         await begin(cluster, web := service(2, config(failure_action=Action.ROLLBACK)))
         cluster.behaviour = fails("bad")
         await cluster.stop()
         changed = await cluster.update(web, image("bad"))
-        await cluster.change(changed, lambda own: own.ClearField("previous_spec"))
+        await cluster.change(changed, lambda updated: updated.ClearField("previous_spec"))
         await cluster.start_leader()
         assert Update.PAUSED == cluster.get(web).update_status.state
 
 
-async def test_another_leader_goes_on_where_the_first_one_stopped():
+async def test_new_leader_continues_update():
     async with Cluster() as cluster:
         await begin(cluster, web := service(4, config(delay=10, monitor=3)))
         await cluster.update(web, image("new"))
@@ -292,7 +294,7 @@ async def test_another_leader_goes_on_where_the_first_one_stopped():
         assert {1} == set(cluster.max_running.values())
 
 
-async def test_another_leader_counts_the_failures_of_the_first():
+async def test_new_leader_counts_earlier_failures():
     async with Cluster() as cluster:
         await begin(cluster, web := service(10, config(delay=10, max_failure_ratio=0.1)))
         cluster.behaviour = fails("bad")
@@ -303,7 +305,7 @@ async def test_another_leader_counts_the_failures_of_the_first():
         assert Update.PAUSED == cluster.get(web).update_status.state
 
 
-async def test_a_new_update_takes_the_place_of_the_one_under_way():
+async def test_new_update_supersedes_update_in_progress():
     async with Cluster() as cluster:
         await begin(cluster, web := service(3, config(delay=10)))
         await cluster.update(web, image("second"))
@@ -317,27 +319,27 @@ async def test_scaling_down_during_an_update_does_not_bring_tasks_back():
     async with Cluster() as cluster:
         await begin(cluster, web := service(4, config(delay=10)))
         await cluster.update(web, image("new"))
-        await cluster.change(web, lambda own: setattr(own.spec.replicated, "replicas", 2))
+        await cluster.change(web, lambda updated: setattr(updated.spec.replicated, "replicas", 2))
         await cluster.advance(60)
         assert ["new", "new"] == images(cluster.running(web))
         assert ["new", "new"] == images(cluster.desired(web))
 
 
-async def test_tasks_added_by_an_update_that_scales_up_do_not_hold_it_up():
+async def test_pending_scale_up_tasks_do_not_block_update():
     async with Cluster() as cluster:
         await begin(cluster, web := service(2))
         cluster.behaviour = lambda task: State.PENDING if task.slot > 2 else State.RUNNING
 
-        def more(spec):
+        def scale_up(spec):
             spec.task.container.image = "new"
             spec.replicated.replicas = 5
 
-        await cluster.update(web, more)
+        await cluster.update(web, scale_up)
         assert ["new", "new"] == images(cluster.running(web))
         assert Update.COMPLETED == cluster.get(web).update_status.state
 
 
-async def test_what_changes_no_task_replaces_none():
+async def test_label_and_placement_changes_replace_no_tasks():
     async with Cluster() as cluster:
         await cluster.create(builders.node(labels={"zone": "a"}))
         await begin(cluster, web := service(2))
@@ -354,7 +356,7 @@ async def test_what_changes_no_task_replaces_none():
         assert not cluster.get(web).HasField("update_status")
 
 
-async def test_a_forced_update_replaces_tasks_that_are_the_same():
+async def test_forced_update_replaces_unchanged_tasks():
     async with Cluster() as cluster:
         await begin(cluster, web := service(2))
         before = {task.id for task in cluster.running(web)}
@@ -362,7 +364,7 @@ async def test_a_forced_update_replaces_tasks_that_are_the_same():
         assert not before & {task.id for task in cluster.running(web)}
 
 
-async def test_a_task_that_restarts_during_an_update_has_the_new_spec_at_once():
+async def test_restart_during_update_uses_new_spec():
     async with Cluster() as cluster:
         await begin(cluster, web := service(3, config(delay=60)))
         await cluster.update(web, image("new"))
@@ -372,7 +374,7 @@ async def test_a_task_that_restarts_during_an_update_has_the_new_spec_at_once():
         assert ["host", "new", "new"] == images(cluster.running(web))
 
 
-async def test_a_global_service_is_updated_node_by_node():
+async def test_global_service_is_updated_node_by_node():
     async with Cluster() as cluster:
         await cluster.create(*(builders.node(id=name) for name in "abc"))
         await begin(cluster, web := service(None, config(delay=10)))
@@ -384,7 +386,7 @@ async def test_a_global_service_is_updated_node_by_node():
         assert {1} == set(cluster.max_running.values())
 
 
-async def test_a_paused_node_keeps_the_old_task_until_it_is_active_again():
+async def test_paused_node_keeps_old_task_until_activated():
     async with Cluster() as cluster:
         await cluster.create(*(builders.node(id=name) for name in "ab"))
         await begin(cluster, web := service(None, config(delay=10)))

@@ -1,4 +1,4 @@
-"""Which nodes a constraint lets through, and which expressions are none."""
+"""Parsing and matching of placement constraints."""
 
 import pytest
 
@@ -54,7 +54,7 @@ def node() -> api.Node:
         ("node.ip==2001:db8::/32", False),
     ],
 )
-def test_expression_lets_the_right_nodes_through(expression: str, fits: bool) -> None:
+def test_expression_matching(expression: str, fits: bool) -> None:
     assert fits == matches(parse([expression]), node())
 
 
@@ -69,7 +69,7 @@ def test_expression_lets_the_right_nodes_through(expression: str, fits: bool) ->
         "node.ip!=10.0.0.0/33",
     ],
 )
-def test_unknown_key_or_malformed_address_fits_no_node_even_negated(expression: str) -> None:
+def test_unknown_key_or_malformed_address_never_matches(expression: str) -> None:
     assert not matches(parse([expression]), node())
 
 
@@ -78,7 +78,7 @@ def test_all_constraints_must_hold() -> None:
     assert not matches(parse(["node.role==manager", "node.labels.rack==r2"]), node())
 
 
-def test_no_constraints_fit_every_node() -> None:
+def test_empty_constraints_match_every_node() -> None:
     assert matches([], api.Node())
 
 
@@ -95,12 +95,12 @@ def test_undescribed_node_has_empty_values() -> None:
     assert matches(parse(["node.hostname!=web-1"]), api.Node())
 
 
-def test_space_around_operator_is_dropped_and_the_value_keeps_its_inner_space() -> None:
+def test_only_surrounding_whitespace_is_stripped() -> None:
     assert [Constraint("node", equal=True, value="node 1")] == parse([" node ==  node 1 "])
 
 
 @pytest.mark.parametrize(
-    ("expression", "sentence"),
+    ("expression", "message"),
     [
         ("nodeabc", "constraint expected one operator from ==, !="),
         ("node ~ abc", "constraint expected one operator from ==, !="),
@@ -115,13 +115,11 @@ def test_space_around_operator_is_dropped_and_the_value_keeps_its_inner_space() 
         ("node==é", "value 'é' is invalid"),
     ],
 )
-def test_malformed_expression_is_refused_with_the_known_sentence(
-    expression: str, sentence: str
-) -> None:
-    with pytest.raises(InvalidConstraintError) as refused:
+def test_malformed_expression_raises_swarmkit_error(expression: str, message: str) -> None:
+    with pytest.raises(InvalidConstraintError) as caught:
         parse([expression])
-    assert sentence == str(refused.value)
-    assert Status.UNKNOWN == refused.value.status
+    assert message == str(caught.value)
+    assert Status.UNKNOWN == caught.value.status
 
 
 def test_label_of_a_spread_descriptor() -> None:

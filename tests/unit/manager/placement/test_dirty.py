@@ -1,3 +1,5 @@
+"""Which spec changes require a task to be replaced."""
+
 import pytest
 
 from swarmd import api
@@ -13,8 +15,8 @@ def node():
     return builders.node(labels={"zone": "a"})
 
 
-def changed(edit, state=State.RUNNING):
-    """A service after that change, and a task from before."""
+def apply_edit(edit, state=State.RUNNING):
+    """Return the edited service and a task created before the edit."""
     service = builders.service()
     task = new_task.from_template(new_task.template(service, None, 0), "id", slot=1)
     task.status.state = state
@@ -23,14 +25,14 @@ def changed(edit, state=State.RUNNING):
     return service, task
 
 
-def test_the_same_version_is_clean_without_a_look(node):
-    service, task = changed(lambda spec: setattr(spec.task.container, "image", "new"))
+def test_same_spec_version_is_always_clean(node):
+    service, task = apply_edit(lambda spec: setattr(spec.task.container, "image", "new"))
     service.spec_version.CopyFrom(task.spec_version)
     assert not is_dirty(service, task, node)
 
 
-def test_a_version_that_changes_nothing_of_the_task_is_clean(node):
-    assert not is_dirty(*changed(lambda spec: spec.annotations.labels.update(a="b")), node)
+def test_service_label_change_is_clean(node):
+    assert not is_dirty(*apply_edit(lambda spec: spec.annotations.labels.update(a="b")), node)
 
 
 @pytest.mark.parametrize(
@@ -45,8 +47,8 @@ def test_a_version_that_changes_nothing_of_the_task_is_clean(node):
     ],
     ids=["image", "force", "restart", "log driver", "endpoint mode", "unmet constraint"],
 )
-def test_what_an_update_must_replace(edit, node):
-    assert is_dirty(*changed(edit), node)
+def test_changes_that_make_task_dirty(edit, node):
+    assert is_dirty(*apply_edit(edit), node)
 
 
 @pytest.mark.parametrize(
@@ -60,17 +62,17 @@ def test_what_an_update_must_replace(edit, node):
     ],
     ids=["met constraint", "max replicas", "platforms", "preferences", "registry auth"],
 )
-def test_what_replaces_no_task(edit, node):
-    assert not is_dirty(*changed(edit), node)
+def test_changes_that_keep_task_clean(edit, node):
+    assert not is_dirty(*apply_edit(edit), node)
 
 
-def test_a_constraint_is_not_met_on_no_node():
-    edit = changed(lambda spec: spec.task.placement.constraints.append("node.labels.zone==a"))
+def test_constraint_change_makes_unassigned_task_dirty():
+    edit = apply_edit(lambda spec: spec.task.placement.constraints.append("node.labels.zone==a"))
     assert is_dirty(*edit, None)
 
 
-def test_how_to_pull_matters_to_a_task_that_has_not_pulled_yet(node):
-    service, task = changed(
+def test_pull_options_matter_before_image_is_pulled(node):
+    service, task = apply_edit(
         lambda spec: setattr(spec.task.container.pull_options, "registry_auth", "secret"),
         State.PREPARING,
     )

@@ -1,4 +1,4 @@
-"""Each filter's verdict on each node, as the Explain service gives it."""
+"""The per-node filter verdicts of the Explain service."""
 
 import asyncio
 import time
@@ -45,25 +45,29 @@ def host_port(task: api.Task) -> api.Task:
     return task
 
 
-async def refusals(store: Store, task: api.Task, *there: object) -> dict[str, dict[str, str]]:
-    """By node: the filters that refuse, and their details."""
-    await store_helpers.add(store, task, *there)
+async def failed_filters(
+    store: Store, task: api.Task, *objects: object
+) -> dict[str, dict[str, str]]:
+    """Return the details of each failed filter, by node ID and filter name."""
+    await store_helpers.add(store, task, *objects)
     reply = await ExplainApi(store).ExplainTask(ExplainTaskRequest(task_id=task.id), None)
     assert reply.waits
     return {
-        one.node_id: {each.filter: each.detail for each in one.filters if not each.passes}
-        for one in reply.placement.nodes
+        item.node_id: {
+            verdict.filter: verdict.detail for verdict in item.filters if not verdict.passes
+        }
+        for item in reply.placement.nodes
     }
 
 
-def placed(**fields):
+def task_with_placement(**fields):
     (task,) = tasks(1, placement=api.Placement(**fields))
     return task
 
 
-async def test_a_node_that_takes_no_tasks_says_why(store):
+async def test_unavailable_node_reports_its_state(store):
     (task,) = tasks(1)
-    found = await refusals(
+    failures = await failed_filters(
         store,
         task,
         node("ready"),
@@ -77,118 +81,132 @@ async def test_a_node_that_takes_no_tasks_says_why(store):
         "paused": {"ready": "paused"},
         "down": {"ready": "down"},
     }
-    assert expected == found
+    assert expected == failures
 
 
-async def test_resources_are_told_in_numbers(store):
+async def test_resource_detail_has_needed_and_free_amounts(store):
     (task,) = tasks(1, **reserving(nano_cpus=3 * 10**9, memory_bytes=4 << 30))
     (holder,) = tasks(1, service_id="db", **reserving(nano_cpus=10**9, memory_bytes=5 << 30))
-    found = await refusals(store, task, node("a", cpus=4), node("b", cpus=2), running(holder, "a"))
+    failures = await failed_filters(
+        store, task, node("a", cpus=4), node("b", cpus=2), running(holder, "a")
+    )
     memory = "needs 4096 MiB memory, 3072 MiB of 8192 MiB free"
-    assert {"a": {"resources": memory}, "b": {"resources": "needs 3 CPU, 2 of 2 free"}} == found
+    assert {"a": {"resources": memory}, "b": {"resources": "needs 3 CPU, 2 of 2 free"}} == failures
 
 
-async def test_a_constraint_is_named_with_what_the_node_has_instead(store):
-    task = placed(constraints=["node.labels.zone==a", "node.role==worker", "node.color==red"])
-    found = await refusals(store, task, node("n1", labels={"zone": "b"}), node("n2"))
-    unknown = "node.color==red (nobody knows this key)"
+async def test_constraint_detail_has_actual_value(store):
+    task = task_with_placement(
+        constraints=["node.labels.zone==a", "node.role==worker", "node.color==red"]
+    )
+    failures = await failed_filters(store, task, node("n1", labels={"zone": "b"}), node("n2"))
+    unknown = "node.color==red (unknown key)"
     expected = {
         "n1": {"constraint": f"node.labels.zone==a (is b); {unknown}"},
         "n2": {"constraint": f"node.labels.zone==a (is not set); {unknown}"},
     }
-    assert expected == found
+    assert expected == failures
 
 
-async def test_a_platform_is_told_on_both_sides(store):
-    task = placed(platforms=[api.Platform(os="linux", architecture="arm64")])
-    found = await refusals(store, task, node("n1"))
-    assert {"n1": {"platform": "needs linux/arm64, is linux/x86_64"}} == found
+async def test_platform_detail_has_required_and_actual(store):
+    task = task_with_placement(platforms=[api.Platform(os="linux", architecture="arm64")])
+    failures = await failed_filters(store, task, node("n1"))
+    assert {"n1": {"platform": "needs linux/arm64, is linux/x86_64"}} == failures
 
 
-async def test_a_taken_port_names_its_holder(store):
+async def test_port_conflict_names_holder(store):
     (task,), (holder,) = tasks(1), tasks(1, service_id="db")
     db = builders.service("database")
     db.id = "db"
-    found = await refusals(store, host_port(task), db, node("n1"), host_port(running(holder, "n1")))
-    assert {"n1": {"host port": "8080/tcp is held by database, task db-0"}} == found
+    failures = await failed_filters(
+        store, host_port(task), db, node("n1"), host_port(running(holder, "n1"))
+    )
+    assert {"n1": {"host port": "8080/tcp is in use by database, task db-0"}} == failures
 
 
-async def test_the_most_replicas_are_counted(store):
-    task, other = placed(max_replicas=1), placed(max_replicas=1)
-    found = await refusals(store, task, node("n1"), running(other, "n1", "x"), node("n2"))
-    assert {"n1": {"max replicas": "has 1 of at most 1"}, "n2": {}} == found
+async def test_max_replicas_detail_has_count(store):
+    task, other = task_with_placement(max_replicas=1), task_with_placement(max_replicas=1)
+    failures = await failed_filters(store, task, node("n1"), running(other, "n1", "x"), node("n2"))
+    assert {"n1": {"max replicas": "has 1 of at most 1"}, "n2": {}} == failures
 
 
-async def test_engines_and_plugins_that_lack_are_named(store):
+async def test_missing_engines_and_plugins_are_named(store):
     (host,) = tasks(1, image="host", service_id="h")
     mount = api.Mount(type=api.Mount.Type.VOLUME, target="/data")
     mount.volume_options.driver_config.name = "flocker"
     (mounted,) = tasks(1, service_id="m")
     mounted.spec.container.mounts.append(mount)
     docker = node("n1", engines=["docker"])
-    assert {"n1": {"engine": "needs supervisor, has docker"}} == await refusals(store, host, docker)
-    assert {"n1": {"plugin": "lacks Volume flocker"}} == await refusals(store, mounted)
+    assert {"n1": {"engine": "needs supervisor, has docker"}} == await failed_filters(
+        store, host, docker
+    )
+    assert {"n1": {"plugin": "missing Volume flocker"}} == await failed_filters(store, mounted)
 
 
-async def test_all_filters_are_asked_and_the_closest_node_comes_first(
+async def test_all_filters_run_and_closest_node_is_first(
     store,
 ):
-    task = placed(constraints=["node.labels.zone==a"])
+    task = task_with_placement(constraints=["node.labels.zone==a"])
     await store_helpers.add(store, task, node("far", state=api.NodeStatus.State.DOWN), node("near"))
     reply = await ExplainApi(store).ExplainTask(ExplainTaskRequest(task_id=task.id), None)
-    assert ["near", "far"] == [one.hostname for one in reply.placement.nodes]
-    assert [False, True, False] == [each.passes for each in reply.placement.nodes[1].filters]
-    sentence = "1 node not available for new tasks; scheduling constraints not satisfied on 1 node"
-    assert sentence == reply.placement.reason
+    assert ["near", "far"] == [item.hostname for item in reply.placement.nodes]
+    assert [False, True, False] == [verdict.passes for verdict in reply.placement.nodes[1].filters]
+    expected = "1 node not available for new tasks; scheduling constraints not satisfied on 1 node"
+    assert expected == reply.placement.reason
 
 
-async def test_the_sentence_is_the_one_that_the_scheduler_gives():
+async def test_reason_matches_scheduler():
     waiting = tasks(3, placement=api.Placement(constraints=["node.labels.zone==a"]))
-    found = [node(f"n{number}") for number in range(4)]
-    picture = verdicts.build_node_set(found, (), ())
-    question = verdicts.Query(waiting[0], picture.demand(waiting[0]), picture, str)
-    explained = verdicts.explain_placement(question, list(picture), most=2)
-    assert place(picture, waiting, 0.0).reason == explained.reason
+    nodes = [node(f"n{number}") for number in range(4)]
+    node_set = verdicts.build_node_set(nodes, (), ())
+    query = verdicts.Query(waiting[0], node_set.demand(waiting[0]), node_set, str)
+    explained = verdicts.explain_placement(query, list(node_set), limit=2)
+    assert place(node_set, waiting, 0.0).reason == explained.reason
     assert (2, 4) == (len(explained.nodes), explained.node_count)
 
 
-async def test_a_global_services_task_is_told_about_its_own_node_alone(store):
+async def test_global_task_is_explained_only_for_its_node(store):
     (task,) = tasks(1)
     task.node_id = "n2"
-    found = await refusals(store, task, node("n1"), node("n2", state=api.NodeStatus.State.DOWN))
-    assert {"n2": {"ready": "down"}} == found
+    failures = await failed_filters(
+        store, task, node("n1"), node("n2", state=api.NodeStatus.State.DOWN)
+    )
+    assert {"n2": {"ready": "down"}} == failures
 
 
-async def test_a_node_that_cannot_encrypt_says_what_it_lacks(store):
-    lacks, old = node("n1"), node("n2")
-    lacks.description.engine.plugins.add(type=networks.NO_WIREGUARD, name="not installed: x")
-    for one in (lacks, old):
-        one.description.engine.plugins.add(type="Network", name=networks.NODES)
-    found = await refusals(store, encrypted(tasks(1)[0]), lacks, old)
-    upgrade = "its swarmd encrypts no networks: upgrade it"
-    assert {"n1": {"encryption": "not installed: x"}, "n2": {"encryption": upgrade}} == found
+async def test_encryption_detail_names_cause(store):
+    without_tools, old = node("n1"), node("n2")
+    without_tools.description.engine.plugins.add(
+        type=networks.NO_WIREGUARD, name="not installed: x"
+    )
+    for item in (without_tools, old):
+        item.description.engine.plugins.add(type="Network", name=networks.NODES)
+    failures = await failed_filters(store, attach_encrypted(tasks(1)[0]), without_tools, old)
+    upgrade = "swarmd is too old for encrypted networks: upgrade it"
+    assert {"n1": {"encryption": "not installed: x"}, "n2": {"encryption": upgrade}} == failures
 
 
-def encrypted(task: api.Task) -> api.Task:
-    """On an encrypted network of our nodes."""
-    own = task.networks.add().network
-    own.driver_state.name = networks.NODES
-    own.spec.driver_config.options["encrypted"] = ""
+def attach_encrypted(task: api.Task) -> api.Task:
+    """Attach the task to an encrypted native network."""
+    network = task.networks.add().network
+    network.driver_state.name = networks.NODES
+    network.spec.driver_config.options["encrypted"] = ""
     return task
 
 
 async def test_every_filter_has_its_detail():
-    task = host_port(placed(constraints=["a==b"], max_replicas=1, platforms=[api.Platform(os="x")]))
-    encrypted(task)
+    task = host_port(
+        task_with_placement(constraints=["a==b"], max_replicas=1, platforms=[api.Platform(os="x")])
+    )
+    attach_encrypted(task)
     task.spec.container.mounts.add(type=api.Mount.Type.CLUSTER, source="v", target="/v")
     task.spec.log_driver.name = "splunk"
     task.spec.resources.reservations.nano_cpus = 1
-    picture = verdicts.build_node_set([node("n1")], (), ())
-    asked = named_filters(task, picture.demand(task), picture.volumes)
-    assert set(verdicts._DETAILS) == {*asked, "pin", "version"}
+    node_set = verdicts.build_node_set([node("n1")], (), ())
+    filters = named_filters(task, node_set.demand(task), node_set.volumes)
+    assert set(verdicts._DETAILS) == {*filters, "pin", "version"}
 
 
-async def test_ten_thousand_replicas_of_an_impossible_service_are_one_answer(store):
+async def test_identical_pending_tasks_share_one_explanation(store):
     web = builders.service("web", replicas=10_000)
     web.id = "web"
     waiting = tasks(10_000, placement=api.Placement(constraints=["node.labels.zone==a"]))
@@ -196,16 +214,16 @@ async def test_ten_thousand_replicas_of_an_impossible_service_are_one_answer(sto
     for start in range(0, len(waiting), 2_000):
         await store_helpers.add(store, *waiting[start : start + 2_000])
     await store_helpers.add(store, web, *nodes)
-    begun = time.process_time()
+    started = time.process_time()
     reply = await ExplainApi(store).ExplainService(ExplainServiceRequest(service_id="web"), None)
-    assert time.process_time() - begun < 5
-    (kind,) = reply.waiting
-    assert (10_000, 500, 100) == (kind.alike, kind.node_count, len(kind.nodes))
-    assert [10_000] == [one.count for one in reply.counts]
+    assert time.process_time() - started < 5
+    (group,) = reply.waiting
+    assert (10_000, 500, 100) == (group.alike, group.node_count, len(group.nodes))
+    assert [10_000] == [item.count for item in reply.counts]
     assert reply.ByteSize() < 100_000
 
 
-async def test_a_node_tells_its_reservations_and_what_it_could_not_take(store):
+async def test_node_reports_reservations_and_rejected_tasks(store):
     (holder,) = tasks(1, service_id="db", **reserving(nano_cpus=3 * 10**9))
     (waiting,) = tasks(1, **reserving(nano_cpus=2 * 10**9))
     await store_helpers.add(store, node("n1", cpus=4), running(host_port(holder), "n1"), waiting)
@@ -214,11 +232,14 @@ async def test_a_node_tells_its_reservations_and_what_it_could_not_take(store):
     assert [("db", 1, 3 * 10**9)] == [(s.service_id, s.tasks, s.nano_cpus) for s in reply.shares]
     assert ["8080/tcp"] == list(reply.host_ports)
     assert ["needs 2 CPU, 1 of 4 free"] == [
-        each.detail for one in reply.waiting for each in one.nodes[0].filters if not each.passes
+        verdict.detail
+        for item in reply.waiting
+        for verdict in item.nodes[0].filters
+        if not verdict.passes
     ]
 
 
-async def test_what_is_not_there_is_not_found(store):
+async def test_unknown_or_missing_id_is_rejected(store):
     explain = ExplainApi(store)
     with pytest.raises(NotFoundError):
         await explain.ExplainTask(ExplainTaskRequest(task_id="x"), None)

@@ -1,4 +1,4 @@
-"""Where alike tasks go, and what is said of those that go nowhere."""
+"""Placement of task groups, and the reasons reported for tasks that do not fit."""
 
 from typing import Any
 
@@ -17,7 +17,7 @@ DOWN = api.NodeStatus.State.DOWN
 DRAIN = api.NodeSpec.Availability.DRAIN
 
 
-def on_zones(*zones: str) -> Any:
+def nodes_in_zones(*zones: str) -> Any:
     return node_set(*(node(f"n{i}", labels={"zone": zone}) for i, zone in enumerate(zones)))
 
 
@@ -31,11 +31,11 @@ def spread_over(*labels: str) -> dict[str, api.Placement]:
     return placement(preferences=preferences)
 
 
-def test_alike_tasks_are_spread_evenly() -> None:
+def test_tasks_are_spread_evenly() -> None:
     nodes = node_set(node("n1"), node("n2"), node("n3"))
-    got = place(nodes, tasks(7), now=0)
-    assert [2, 2, 3] == sorted(counts(got).values())
-    assert not got.unassigned
+    result = place(nodes, tasks(7), now=0)
+    assert [2, 2, 3] == sorted(counts(result).values())
+    assert not result.unassigned
 
 
 def test_nodes_with_fewer_tasks_of_the_service_come_first() -> None:
@@ -45,13 +45,13 @@ def test_nodes_with_fewer_tasks_of_the_service_come_first() -> None:
     assert {"n2": 1} == counts(place(nodes, tasks(2)[1:], now=0))
 
 
-def test_of_equal_nodes_the_one_with_fewer_tasks_of_any_service_comes_first() -> None:
+def test_total_task_count_breaks_ties() -> None:
     nodes = node_set(node("n1"), node("n2"))
     nodes.add_task(assigned(tasks(1, service_id="other")[0], "n1"))
     assert {"n2": 1} == counts(place(nodes, tasks(1), now=0))
 
 
-def test_task_that_is_to_stop_does_not_count_but_keeps_its_resources() -> None:
+def test_stopping_task_keeps_its_resources() -> None:
     nodes = node_set(node("n1", cpus=1), node("n2", cpus=1))
     spec = reserving(nano_cpus=10**9)
     stopping = assigned(tasks(1, **spec)[0], "n1")
@@ -62,32 +62,32 @@ def test_task_that_is_to_stop_does_not_count_but_keeps_its_resources() -> None:
 
 def test_resources_are_exact() -> None:
     nodes = node_set(node("n1", cpus=2), node("n2", memory_bytes=3 * GIB))
-    got = place(nodes, tasks(9, **reserving(nano_cpus=10**9, memory_bytes=GIB)), now=0)
-    assert {"n1": 2, "n2": 3} == counts(got)
-    assert "insufficient resources on 2 nodes" == got.reason
-    assert 4 == len(got.unassigned)
+    result = place(nodes, tasks(9, **reserving(nano_cpus=10**9, memory_bytes=GIB)), now=0)
+    assert {"n1": 2, "n2": 3} == counts(result)
+    assert "insufficient resources on 2 nodes" == result.reason
+    assert 4 == len(result.unassigned)
 
 
-def test_named_resources_are_given_to_one_task_each() -> None:
+def test_named_resources_are_exclusive() -> None:
     nodes = node_set(with_generic("n1", named("gpu", "a"), named("gpu", "b")))
-    got = place(nodes, tasks(3, **reserving(generic=[discrete("gpu", 1)])), now=0)
-    assert [[named("gpu", "a")], [named("gpu", "b")]] == [list(a.generic) for a in got.assigned]
-    assert 1 == len(got.unassigned)
-    assert nodes.remove_task(got.assigned[0].task.id, "n1")
-    again = place(nodes, got.unassigned, now=0)
+    result = place(nodes, tasks(3, **reserving(generic=[discrete("gpu", 1)])), now=0)
+    assert [[named("gpu", "a")], [named("gpu", "b")]] == [list(a.generic) for a in result.assigned]
+    assert 1 == len(result.unassigned)
+    assert nodes.remove_task(result.assigned[0].task.id, "n1")
+    again = place(nodes, result.unassigned, now=0)
     assert [named("gpu", "a")] == list(again.assigned[0].generic)
 
 
-def test_changed_node_offers_what_its_tasks_leave() -> None:
+def test_node_update_accounts_for_existing_tasks() -> None:
     nodes = node_set(node("n1", cpus=4))
     place(nodes, tasks(2, **reserving(nano_cpus=10**9)), now=0)
     nodes.put(node("n1", cpus=3))
-    got = place(nodes, tasks(9, service_id="next", **reserving(nano_cpus=10**9)), now=0)
-    assert {"n1": 1} == counts(got)
+    result = place(nodes, tasks(9, service_id="next", **reserving(nano_cpus=10**9)), now=0)
+    assert {"n1": 1} == counts(result)
 
 
 @pytest.mark.parametrize(
-    ("sick", "spec", "reason"),
+    ("candidate", "spec", "reason"),
     [
         (node("n1", state=DOWN), {}, "1 node not available for new tasks"),
         (node("n1", availability=DRAIN), {}, "1 node not available for new tasks"),
@@ -112,11 +112,11 @@ def test_changed_node_offers_what_its_tasks_leave() -> None:
         ),
     ],
 )
-def test_reason_names_the_filter(sick: api.Node, spec: dict[str, Any], reason: str) -> None:
-    assert reason == place(node_set(sick), tasks(1, **spec), now=0).reason
+def test_reason_names_the_filter(candidate: api.Node, spec: dict[str, Any], reason: str) -> None:
+    assert reason == place(node_set(candidate), tasks(1, **spec), now=0).reason
 
 
-def test_reasons_are_told_with_the_commonest_first() -> None:
+def test_reasons_are_sorted_by_frequency() -> None:
     ready = node("n1", labels={"zone": "a"}, cpus=1)
     nodes = node_set(ready, node("n2", state=DOWN), node("n3"), node("n4"))
     spec = {**reserving(nano_cpus=2 * 10**9), **placement(constraints=["node.labels.zone==a"])}
@@ -127,7 +127,7 @@ def test_reasons_are_told_with_the_commonest_first() -> None:
     assert expected == place(nodes, tasks(1, **spec), now=0).reason
 
 
-def test_no_nodes_give_no_reason() -> None:
+def test_reason_is_empty_without_nodes() -> None:
     assert "" == place(node_set(), tasks(1), now=0).reason
 
 
@@ -144,8 +144,8 @@ def test_no_nodes_give_no_reason() -> None:
     ],
 )
 def test_image_decides_which_engine_a_node_needs(engines, image: str, fits: bool) -> None:
-    got = place(node_set(node("n1", engines=engines)), tasks(1, image=image), now=0)
-    assert fits == bool(got.assigned)
+    result = place(node_set(node("n1", engines=engines)), tasks(1, image=image), now=0)
+    assert fits == bool(result.assigned)
 
 
 @pytest.mark.parametrize(
@@ -162,45 +162,45 @@ def test_image_decides_which_engine_a_node_needs(engines, image: str, fits: bool
 def test_platforms_match_by_either_name_of_an_architecture(
     os: str, architecture: str, fits: bool
 ) -> None:
-    wanted = api.Platform(os=os, architecture=architecture)
-    got = place(node_set(node("n1")), tasks(1, **placement(platforms=[wanted])), now=0)
-    assert fits == bool(got.assigned)
+    platform = api.Platform(os=os, architecture=architecture)
+    result = place(node_set(node("n1")), tasks(1, **placement(platforms=[platform])), now=0)
+    assert fits == bool(result.assigned)
 
 
-def test_max_replicas_hold_on_each_node() -> None:
+def test_max_replicas_applies_per_node() -> None:
     nodes = node_set(node("n1"), node("n2"))
-    got = place(nodes, tasks(5, **placement(max_replicas=2)), now=0)
-    assert {"n1": 2, "n2": 2} == counts(got)
-    assert "max replicas per node limit exceed" == got.reason
+    result = place(nodes, tasks(5, **placement(max_replicas=2)), now=0)
+    assert {"n1": 2, "n2": 2} == counts(result)
+    assert "max replicas per node limit exceed" == result.reason
 
 
-def test_host_port_is_taken_once_a_node_and_free_again_after_its_task() -> None:
+def test_host_port_is_exclusive_until_released() -> None:
     nodes = node_set(node("n1"), node("n2"))
     group = tasks(3)
     for task in group:
         task.endpoint.ports.add(publish_mode=api.PortConfig.PublishMode.HOST, published_port=80)
-    got = place(nodes, group, now=0)
-    assert {"n1": 1, "n2": 1} == counts(got)
-    assert "host-mode port already in use on 2 nodes" == got.reason
-    nodes.remove_task(got.assigned[1].task.id, "n2")
-    assert {"n2": 1} == counts(place(nodes, got.unassigned, now=0))
+    result = place(nodes, group, now=0)
+    assert {"n1": 1, "n2": 1} == counts(result)
+    assert "host-mode port already in use on 2 nodes" == result.reason
+    nodes.remove_task(result.assigned[1].task.id, "n2")
+    assert {"n2": 1} == counts(place(nodes, result.unassigned, now=0))
 
 
-def test_volume_plugin_must_be_there() -> None:
+def test_volume_plugin_is_required() -> None:
     mount = api.Mount(type=api.Mount.Type.VOLUME, source="v", target="/v")
     mount.volume_options.driver_config.name = "flocker"
     spec = api.ContainerSpec(image="nginx", mounts=[mount])
     group = tasks(2)
     for task in group:
         task.spec.container.CopyFrom(spec)
-    has, lacks = node("has"), node("lacks")
-    has.description.engine.plugins.add(type="Volume", name="flocker:latest")
-    lacks.description.engine.plugins.add(type="Volume", name="local")
-    assert {"has": 2} == counts(place(node_set(has, lacks), group, now=0))
-    assert "missing plugin on 1 node" == place(node_set(lacks), group, now=0).reason
+    with_plugin, without_plugin = node("has"), node("lacks")
+    with_plugin.description.engine.plugins.add(type="Volume", name="flocker:latest")
+    without_plugin.description.engine.plugins.add(type="Volume", name="local")
+    assert {"has": 2} == counts(place(node_set(with_plugin, without_plugin), group, now=0))
+    assert "missing plugin on 1 node" == place(node_set(without_plugin), group, now=0).reason
 
 
-def test_log_driver_must_be_there_unless_the_node_lists_none() -> None:
+def test_log_driver_is_required_unless_node_lists_none() -> None:
     old, new = node("old"), node("new")
     old.description.engine.plugins.add(type="Volume", name="local")
     new.description.engine.plugins.add(type="Log", name="json-file")
@@ -209,7 +209,7 @@ def test_log_driver_must_be_there_unless_the_node_lists_none() -> None:
 
 
 def test_preference_splits_tasks_over_values_not_over_nodes() -> None:
-    nodes = on_zones("a", "a", "a", "b")
+    nodes = nodes_in_zones("a", "a", "a", "b")
     assert {"n0": 1, "n1": 1, "n2": 1, "n3": 3} == counts(
         place(nodes, tasks(6, **spread_over("node.labels.zone")), now=0)
     )
@@ -217,8 +217,8 @@ def test_preference_splits_tasks_over_values_not_over_nodes() -> None:
 
 def test_nodes_without_the_label_are_a_branch() -> None:
     nodes = node_set(node("n0", labels={"zone": "a"}), node("n1"), node("n2"))
-    got = counts(place(nodes, tasks(4, **spread_over("node.labels.zone")), now=0))
-    assert {"n0": 2, "n1": 1, "n2": 1} == got
+    result = counts(place(nodes, tasks(4, **spread_over("node.labels.zone")), now=0))
+    assert {"n0": 2, "n1": 1, "n2": 1} == result
 
 
 def test_preferences_nest() -> None:
@@ -229,11 +229,11 @@ def test_preferences_nest() -> None:
         node("b1", labels={"zone": "b", "rack": "1"}),
     )
     spec = spread_over("node.labels.zone", "node.labels.rack")
-    got = counts(place(nodes, tasks(8, **spec), now=0))
-    assert {"a1": 2, "a2": 1, "a2b": 1, "b1": 4} == got
+    result = counts(place(nodes, tasks(8, **spec), now=0))
+    assert {"a1": 2, "a2": 1, "a2b": 1, "b1": 4} == result
 
 
-def test_full_branch_leaves_its_share_to_the_others() -> None:
+def test_full_branch_overflows_to_others() -> None:
     nodes = node_set(
         node("a", cpus=1, labels={"zone": "a"}), node("b", cpus=9, labels={"zone": "b"})
     )
@@ -242,23 +242,23 @@ def test_full_branch_leaves_its_share_to_the_others() -> None:
 
 
 def test_preference_for_anything_but_a_label_has_no_effect() -> None:
-    nodes = on_zones("a", "a", "a", "b")
-    got = counts(place(nodes, tasks(4, **spread_over("node.hostname")), now=0))
-    assert {"n0": 1, "n1": 1, "n2": 1, "n3": 1} == got
+    nodes = nodes_in_zones("a", "a", "a", "b")
+    result = counts(place(nodes, tasks(4, **spread_over("node.hostname")), now=0))
+    assert {"n0": 1, "n1": 1, "n2": 1, "n3": 1} == result
 
 
-def test_node_where_the_service_failed_five_times_comes_last() -> None:
+def test_node_with_five_failures_is_chosen_last() -> None:
     nodes = node_set(node("n1"), node("n2", cpus=1))
-    sick = nodes.get("n1")
+    candidate = nodes.get("n1")
     group = tasks(3, **reserving(nano_cpus=10**9))
     for _ in range(MAX_FAILURES):
-        sick.record_failure(group_key(group[0]), now=10)
+        candidate.record_failure(group_key(group[0]), now=10)
     assert {"n2": 1} == counts(place(nodes, group[:1], now=11))
     assert {"n1": 1} == counts(place(nodes, group[1:2], now=11))
-    assert 0 == sick.recent_failures(group_key(group[0]), now=10 + FAILURE_WINDOW_SECONDS)
+    assert 0 == candidate.recent_failures(group_key(group[0]), now=10 + FAILURE_WINDOW_SECONDS)
 
 
-def test_four_failures_and_those_of_other_kinds_are_forgiven() -> None:
+def test_few_or_unrelated_failures_are_ignored() -> None:
     nodes = node_set(node("n1"), node("n2"))
     nodes.add_task(assigned(tasks(1)[0], "n2"))
     group = tasks(2)[1:]
@@ -269,7 +269,7 @@ def test_four_failures_and_those_of_other_kinds_are_forgiven() -> None:
     assert {"n1": 1} == counts(place(nodes, group, now=1))
 
 
-def test_global_task_stays_on_its_node_or_says_why_not() -> None:
+def test_global_task_is_placed_only_on_its_node() -> None:
     nodes = node_set(node("n1"), node("n2", cpus=1))
     task = assigned(tasks(1, **reserving(nano_cpus=2 * 10**9))[0], "n2")
     assert "insufficient resources on 1 node" == place_on_node(nodes, task).reason
@@ -277,50 +277,50 @@ def test_global_task_stays_on_its_node_or_says_why_not() -> None:
     assert {"n2": 1} == counts(place_on_node(nodes, task))
 
 
-def test_global_task_of_a_node_that_is_gone_waits_in_silence() -> None:
-    got = place_on_node(node_set(), assigned(tasks(1)[0], "gone"))
-    assert ("", 1) == (got.reason, len(got.unassigned))
+def test_global_task_of_removed_node_has_no_reason() -> None:
+    result = place_on_node(node_set(), assigned(tasks(1)[0], "gone"))
+    assert ("", 1) == (result.reason, len(result.unassigned))
 
 
 @given(
     free=st.lists(st.integers(0, 6), min_size=1, max_size=6),
     groups=st.lists(st.tuples(st.integers(1, 9), st.integers(1, 3)), max_size=5),
-    gone=st.lists(st.integers(0, 50), max_size=10),
+    removals=st.lists(st.integers(0, 50), max_size=10),
 )
-def test_no_node_is_ever_given_more_than_it_has(free, groups, gone) -> None:
+def test_nodes_are_never_overcommitted(free, groups, removals) -> None:
     nodes = node_set(*(node(f"n{i}", cpus=cpus) for i, cpus in enumerate(free)))
-    held = []
+    reservations = []
     for number, (count, cpus) in enumerate(groups):
         spec = reserving(nano_cpus=cpus * 10**9)
-        got = place(nodes, tasks(count, service_id=f"s{number}", **spec), now=0)
-        held += [(each.task.id, each.node.id, cpus) for each in got.assigned]
-        assert count == len(got.assigned) + len(got.unassigned)
-        for each in gone[:number]:
-            if held:
-                task_id, node_id, _ = held.pop(each % len(held))
+        result = place(nodes, tasks(count, service_id=f"s{number}", **spec), now=0)
+        reservations += [(item.task.id, item.node.id, cpus) for item in result.assigned]
+        assert count == len(result.assigned) + len(result.unassigned)
+        for index in removals[:number]:
+            if reservations:
+                task_id, node_id, _ = reservations.pop(index % len(reservations))
                 assert nodes.remove_task(task_id, node_id)
-        for i, cpus_there in enumerate(free):
-            used = sum(c for _, node_id, c in held if node_id == f"n{i}")
-            assert cpus_there >= used
-            assert (cpus_there - used) * 10**9 == nodes.get(f"n{i}").free_cpus
-    for task_id, node_id, _ in held:
+        for i, total_cpus in enumerate(free):
+            used = sum(c for _, node_id, c in reservations if node_id == f"n{i}")
+            assert total_cpus >= used
+            assert (total_cpus - used) * 10**9 == nodes.get(f"n{i}").free_cpus
+    for task_id, node_id, _ in reservations:
         nodes.remove_task(task_id, node_id)
-    assert [cpus * 10**9 for cpus in free] == [each.free_cpus for each in nodes]
-    assert all(not each.by_service and not each.tasks and not each.desired_tasks for each in nodes)
+    assert [cpus * 10**9 for cpus in free] == [info.free_cpus for info in nodes]
+    assert all(not info.by_service and not info.tasks and not info.desired_tasks for info in nodes)
 
 
 @given(old=st.lists(st.integers(0, 4), min_size=1, max_size=6), count=st.integers(1, 20))
-def test_where_all_fit_the_nodes_that_got_tasks_differ_by_one_at_most(old, count: int) -> None:
+def test_chosen_nodes_stay_within_one_task_of_minimum(old, count: int) -> None:
     nodes = node_set(*(node(f"n{i}") for i in range(len(old))))
     before = iter(tasks(100))
-    for i, each in enumerate(old):
-        for _ in range(each):
+    for i, existing in enumerate(old):
+        for _ in range(existing):
             nodes.add_task(assigned(next(before), f"n{i}"))
     group = list(before)[:count]
-    got = counts(place(nodes, group, now=0))
-    assert count == sum(got.values())
-    totals = {each.id: each.by_service.get("web", 0) for each in nodes}
-    assert all(totals[name] <= min(totals.values()) + 1 for name in got)
+    result = counts(place(nodes, group, now=0))
+    assert count == sum(result.values())
+    totals = {info.id: info.by_service.get("web", 0) for info in nodes}
+    assert all(totals[name] <= min(totals.values()) + 1 for name in result)
 
 
 def assigned(task: api.Task, node_id: str) -> api.Task:
@@ -332,6 +332,6 @@ def assigned(task: api.Task, node_id: str) -> api.Task:
 
 
 def with_generic(name: str, *resources: api.GenericResource) -> api.Node:
-    made = node(name)
-    made.description.resources.generic.extend(resources)
-    return made
+    result = node(name)
+    result.description.resources.generic.extend(resources)
+    return result

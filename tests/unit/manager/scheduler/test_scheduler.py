@@ -1,4 +1,4 @@
-"""Pending tasks in the store become assigned ones, and what cannot be assigned says why."""
+"""The scheduler's event loop against a real store."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -19,19 +19,19 @@ Change = Callable[[WriteTx], object]
 
 
 class Cluster:
-    """A store with a scheduler at work on it."""
+    """A store with helpers for changing and awaiting objects."""
 
     def __init__(self, store: Store, clock: FakeClock) -> None:
         self.store = store
         self.clock = clock
 
     async def put(self, *objects: api.Task | api.Node | api.Service) -> None:
-        """Create these, as one transaction for each kind of object."""
+        """Create the objects in one transaction."""
         tables = {api.Task: "tasks", api.Node: "nodes", api.Service: "services"}
 
         def change(tx: WriteTx) -> None:
-            for each in objects:
-                getattr(tx, tables[type(each)]).create(each)
+            for obj in objects:
+                getattr(tx, tables[type(obj)]).create(obj)
 
         await self.store.update(change)
 
@@ -45,16 +45,16 @@ class Cluster:
 
     async def edit_node(self, node_id: str, edit: Callable[[api.Node], object]) -> None:
         def change(tx: WriteTx) -> None:
-            found = tx.nodes.copy(node_id)
-            edit(found)
-            tx.nodes.update(found)
+            stored = tx.nodes.copy(node_id)
+            edit(stored)
+            tx.nodes.update(stored)
 
         await self.store.update(change)
 
     def task(self, task_id: str) -> api.Task:
-        found = self.store.view().tasks.get(task_id)
-        assert found is not None
-        return found
+        stored = self.store.view().tasks.get(task_id)
+        assert stored is not None
+        return stored
 
     async def wait_task(self, task_id: str, condition: Callable[[api.Task], bool]) -> api.Task:
         async with asyncio.timeout(60), self.store.watch(Select(api.Task)) as watcher:
@@ -66,7 +66,7 @@ class Cluster:
         return await self.wait_task(task_id, lambda task: task.status.state == state)
 
     async def settle(self) -> None:
-        """Return when a change made now was seen and acted upon."""
+        """Wait until the scheduler has processed all earlier changes."""
         probe = pending(None)
         await self.put(probe)
         await self.wait_task(probe.id, lambda task: bool(task.status.err or task.node_id))
@@ -82,11 +82,11 @@ async def cluster() -> AsyncIterator[Cluster]:
 @pytest.fixture
 async def running(cluster: Cluster) -> AsyncIterator[Cluster]:
     scheduler = Scheduler(cluster.store, cluster.clock, Random(0))
-    work = asyncio.create_task(scheduler.run())
+    scheduler_task = asyncio.create_task(scheduler.run())
     yield cluster
-    work.cancel()
+    scheduler_task.cancel()
     with pytest.raises(asyncio.CancelledError):
-        await work
+        await scheduler_task
 
 
 def service(**spec: object) -> api.Service:
@@ -104,33 +104,33 @@ async def test_pending_task_is_assigned_to_a_node(running: Cluster) -> None:
     web = service()
     task = pending(web)
     await running.put(web, node("n1"), task)
-    got = await running.wait_state(task.id, ASSIGNED)
-    assert "n1" == got.node_id
-    assert "scheduler assigned task to node" == got.status.message
-    assert int(running.clock.now()) == got.status.timestamp.seconds
+    result = await running.wait_state(task.id, ASSIGNED)
+    assert "n1" == result.node_id
+    assert "scheduler assigned task to node" == result.status.message
+    assert int(running.clock.now()) == result.status.timestamp.seconds
 
 
-async def test_why_a_task_is_not_on_other_nodes_is_told_beside_its_status(running: Cluster) -> None:
+async def test_exclusions_are_reported_in_event_not_status(running: Cluster) -> None:
     web = service(**reserving(nano_cpus=10**9))
     task = pending(web)
     async with running.store.watch(Select(api.Task, {Updated})) as watcher:
         await running.put(web, node("n1"), node("n2", cpus=0.5), task)
         (assigned, _) = await watcher.next()
     assert isinstance(assigned, Updated)
-    assert "not on others: insufficient resources on 1 node" == assigned.reason
+    assert "other nodes excluded: insufficient resources on 1 node" == assigned.reason
     assert "scheduler assigned task to node" == assigned.object.status.message
 
 
-async def test_what_was_pending_before_the_start_is_assigned(cluster: Cluster) -> None:
+async def test_existing_pending_tasks_are_assigned_at_startup(cluster: Cluster) -> None:
     web = service()
     tasks = [pending(web) for _ in range(10)]
     await cluster.put(web, node("n1"), node("n2"), *tasks)
-    work = asyncio.create_task(Scheduler(cluster.store, cluster.clock, Random(0)).run())
+    scheduler_task = asyncio.create_task(Scheduler(cluster.store, cluster.clock, Random(0)).run())
     for task in tasks:
         await cluster.wait_state(task.id, ASSIGNED)
-    work.cancel()
-    on = [cluster.task(task.id).node_id for task in tasks]
-    assert (5, 5) == (on.count("n1"), on.count("n2"))
+    scheduler_task.cancel()
+    node_ids = [cluster.task(task.id).node_id for task in tasks]
+    assert (5, 5) == (node_ids.count("n1"), node_ids.count("n2"))
 
 
 async def test_new_task_is_left_to_the_allocator(running: Cluster) -> None:
@@ -141,35 +141,35 @@ async def test_new_task_is_left_to_the_allocator(running: Cluster) -> None:
     assert api.TaskState.NEW == running.task(task.id).status.state
 
 
-async def test_task_that_fits_nowhere_says_why_and_keeps_its_message(running: Cluster) -> None:
+async def test_unschedulable_task_reports_error_and_keeps_message(running: Cluster) -> None:
     web = service(**reserving(nano_cpus=100 * 10**9))
     task = pending(web)
     await running.put(web, node("n1"), node("n2"), node("n3"), task)
-    got = await running.wait_task(task.id, lambda task: bool(task.status.err))
-    assert "no suitable node (insufficient resources on 3 nodes)" == got.status.err
-    assert "pending task scheduling" == got.status.message
-    assert PENDING == got.status.state
+    result = await running.wait_task(task.id, lambda task: bool(task.status.err))
+    assert "no suitable node (insufficient resources on 3 nodes)" == result.status.err
+    assert "pending task scheduling" == result.status.message
+    assert PENDING == result.status.state
 
 
-async def test_ten_thousand_tasks_that_fit_nowhere_are_told_once_and_placed_when_they_can_be(
+async def test_large_backlog_is_explained_once_and_placed_later(
     running: Cluster,
 ) -> None:
-    web = service(placement=api.Placement(constraints=["node.labels.nobody == x"]))
-    many = [pending(web) for _ in range(10_000)]
+    web = service(placement=api.Placement(constraints=["node.labels.zone == x"]))
+    tasks = [pending(web) for _ in range(10_000)]
     await running.put(web, node("n1"), node("n2"))
-    for some in (many[start : start + 2_000] for start in range(0, 10_000, 2_000)):
-        await running.put(*some)
-    for task in many:
-        got = await running.wait_task(task.id, lambda task: bool(task.status.err))
+    for batch in (tasks[start : start + 2_000] for start in range(0, 10_000, 2_000)):
+        await running.put(*batch)
+    for task in tasks:
+        result = await running.wait_task(task.id, lambda task: bool(task.status.err))
         assert "no suitable node (scheduling constraints not satisfied on 2 nodes)" == (
-            got.status.err
+            result.status.err
         )
-    version = running.task(many[0].id).meta.version.index
+    version = running.task(tasks[0].id).meta.version.index
     await running.edit_node("n1", lambda node: node.spec.annotations.labels.update(other="x"))
     await running.settle()
-    assert version == running.task(many[0].id).meta.version.index  # nothing new was to be said
-    await running.edit_node("n2", lambda node: node.spec.annotations.labels.update(nobody="x"))
-    for task in many:
+    assert version == running.task(tasks[0].id).meta.version.index  # the status was not rewritten
+    await running.edit_node("n2", lambda node: node.spec.annotations.labels.update(zone="x"))
+    for task in tasks:
         assert "n2" == (await running.wait_state(task.id, ASSIGNED)).node_id
 
 
@@ -177,31 +177,31 @@ async def test_cluster_without_nodes_gives_no_reason(running: Cluster) -> None:
     web = service()
     task = pending(web)
     await running.put(web, task)
-    got = await running.wait_task(task.id, lambda task: bool(task.status.err))
-    assert "no suitable node" == got.status.err
+    result = await running.wait_task(task.id, lambda task: bool(task.status.err))
+    assert "no suitable node" == result.status.err
 
 
-async def test_waiting_task_is_assigned_when_a_node_comes(running: Cluster) -> None:
+async def test_pending_task_is_assigned_when_node_joins(running: Cluster) -> None:
     web = service()
     task = pending(web)
     await running.put(web, task)
     await running.wait_task(task.id, lambda task: bool(task.status.err))
     await running.put(node("n1"))
-    got = await running.wait_state(task.id, ASSIGNED)
-    assert "" == got.status.err
+    result = await running.wait_state(task.id, ASSIGNED)
+    assert "" == result.status.err
 
 
-async def test_waiting_task_gets_the_place_of_one_that_ends(running: Cluster) -> None:
+async def test_pending_task_is_assigned_when_another_exits(running: Cluster) -> None:
     web = service(**reserving(nano_cpus=3 * 10**9))
     first, second = pending(web), pending(web)
     await running.put(web, node("n1", cpus=4), first, second)
     await running.wait_state(first.id, ASSIGNED)
     await running.wait_task(second.id, lambda task: bool(task.status.err))
-    await running.edit_task(first.id, shut)
+    await running.edit_task(first.id, shut_down)
     assert "n1" == (await running.wait_state(second.id, ASSIGNED)).node_id
 
 
-async def test_waiting_task_gets_the_place_of_one_that_is_deleted(running: Cluster) -> None:
+async def test_pending_task_is_assigned_when_another_is_deleted(running: Cluster) -> None:
     web = service(**reserving(nano_cpus=3 * 10**9))
     first, second = pending(web), pending(web)
     await running.put(web, node("n1", cpus=4), first, second)
@@ -214,42 +214,42 @@ async def test_drained_node_gets_no_task_until_it_is_active_again(running: Clust
     web = service()
     task = pending(web)
     await running.put(node("n1", availability=api.NodeSpec.Availability.DRAIN), web, task)
-    got = await running.wait_task(task.id, lambda task: bool(task.status.err))
-    assert "no suitable node (1 node not available for new tasks)" == got.status.err
+    result = await running.wait_task(task.id, lambda task: bool(task.status.err))
+    assert "no suitable node (1 node not available for new tasks)" == result.status.err
     active = api.NodeSpec.Availability.ACTIVE
-    await running.edit_node("n1", lambda found: setattr(found.spec, "availability", active))
+    await running.edit_node("n1", lambda stored: setattr(stored.spec, "availability", active))
     await running.wait_state(task.id, ASSIGNED)
 
 
-async def test_node_that_is_gone_gets_no_task(running: Cluster) -> None:
+async def test_removed_node_gets_no_task(running: Cluster) -> None:
     web = service()
-    gone, first, waiting = node("n1"), pending(web), pending(web)
-    await running.put(web, gone, first)
+    removed, first, waiting = node("n1"), pending(web), pending(web)
+    await running.put(web, removed, first)
     await running.wait_state(first.id, ASSIGNED)
-    await running.store.update(lambda tx: tx.nodes.delete(gone.id))
+    await running.store.update(lambda tx: tx.nodes.delete(removed.id))
     await running.put(waiting)
-    got = await running.wait_task(waiting.id, lambda task: bool(task.status.err))
-    assert "no suitable node" == got.status.err
+    result = await running.wait_task(waiting.id, lambda task: bool(task.status.err))
+    assert "no suitable node" == result.status.err
     await running.put(node("n2"))
     assert "n2" == (await running.wait_state(waiting.id, ASSIGNED)).node_id
 
 
-async def test_task_of_a_node_that_is_drained_is_not_confirmed_there(running: Cluster) -> None:
+async def test_preassigned_task_is_not_confirmed_on_drained_node(running: Cluster) -> None:
     host = node("n1", availability=api.NodeSpec.Availability.DRAIN)
     web = service()
     task = pending(web, node_id="n1")
     await running.put(web, host, task)
-    got = await running.wait_task(task.id, lambda task: bool(task.status.err))
-    assert "1 node not available for new tasks" == got.status.err
+    result = await running.wait_task(task.id, lambda task: bool(task.status.err))
+    assert "1 node not available for new tasks" == result.status.err
 
 
 async def test_task_of_a_global_service_is_confirmed_on_its_node(running: Cluster) -> None:
     agent = builders.service(replicas=None, task_spec=service().spec.task)
     task = pending(agent, node_id="n2")
     await running.put(agent, node("n1"), node("n2"), task)
-    got = await running.wait_state(task.id, ASSIGNED)
-    assert "n2" == got.node_id
-    assert "scheduler confirmed task can run on preassigned node" == got.status.message
+    result = await running.wait_state(task.id, ASSIGNED)
+    assert "n2" == result.node_id
+    assert "scheduler confirmed task can run on preassigned node" == result.status.message
 
 
 async def test_task_of_a_global_service_that_does_not_fit_waits_on_its_node(
@@ -259,15 +259,17 @@ async def test_task_of_a_global_service_that_does_not_fit_waits_on_its_node(
     agent = builders.service(replicas=None, task_spec=spec)
     task = pending(agent, node_id="n2")
     await running.put(agent, node("n1"), node("n2", cpus=1), task)
-    got = await running.wait_task(task.id, lambda task: bool(task.status.err))
-    assert ("n2", PENDING) == (got.node_id, got.status.state)
-    assert "insufficient resources on 1 node" == got.status.err
-    more = 9 * 10**9
-    await running.edit_node("n2", lambda n: setattr(n.description.resources, "nano_cpus", more))
+    result = await running.wait_task(task.id, lambda task: bool(task.status.err))
+    assert ("n2", PENDING) == (result.node_id, result.status.state)
+    assert "insufficient resources on 1 node" == result.status.err
+    nano_cpus = 9 * 10**9
+    await running.edit_node(
+        "n2", lambda n: setattr(n.description.resources, "nano_cpus", nano_cpus)
+    )
     await running.wait_state(task.id, ASSIGNED)
 
 
-async def test_task_that_is_wanted_no_more_before_it_was_placed_has_ended(
+async def test_stopped_pending_task_is_shut_down(
     running: Cluster,
 ) -> None:
     web = service()
@@ -275,32 +277,32 @@ async def test_task_that_is_wanted_no_more_before_it_was_placed_has_ended(
     await running.put(web, task)
     await running.wait_task(task.id, lambda task: bool(task.status.err))
     shutdown = api.TaskState.SHUTDOWN
-    await running.edit_task(task.id, lambda found: setattr(found, "desired_state", shutdown))
-    got = await running.wait_state(task.id, shutdown)
-    assert ("", "") == (got.node_id, got.status.err)
+    await running.edit_task(task.id, lambda stored: setattr(stored, "desired_state", shutdown))
+    result = await running.wait_state(task.id, shutdown)
+    assert ("", "") == (result.node_id, result.status.err)
 
 
-async def test_task_of_a_job_is_wanted_although_its_goal_is_complete(running: Cluster) -> None:
+async def test_job_task_is_scheduled(running: Cluster) -> None:
     web = service()
     task = pending(web, desired_state=api.TaskState.COMPLETE)
     await running.put(web, node("n1"), task)
     await running.wait_state(task.id, ASSIGNED)
 
 
-async def test_decision_about_a_node_that_changed_meanwhile_is_made_again(
+async def test_outdated_decision_is_retried(
     cluster: Cluster,
 ) -> None:
     web = service()
     task = pending(web)
     await cluster.put(web, node("n1"), task)
-    work = asyncio.create_task(Scheduler(cluster.store, cluster.clock, Random(0)).run())
-    # Both are queued before the scheduler's first commit: it decides on what is outdated by then.
+    scheduler_task = asyncio.create_task(Scheduler(cluster.store, cluster.clock, Random(0)).run())
+    # This edit commits before the scheduler's first decision, which is then outdated.
     down = api.NodeStatus.State.DOWN
-    await cluster.edit_node("n1", lambda found: setattr(found.status, "state", down))
-    got = await cluster.wait_task(task.id, lambda task: bool(task.status.err))
-    assert "no suitable node (1 node not available for new tasks)" == got.status.err
-    assert "" == got.node_id
-    work.cancel()
+    await cluster.edit_node("n1", lambda stored: setattr(stored.status, "state", down))
+    result = await cluster.wait_task(task.id, lambda task: bool(task.status.err))
+    assert "no suitable node (1 node not available for new tasks)" == result.status.err
+    assert "" == result.node_id
+    scheduler_task.cancel()
 
 
 async def test_failing_node_is_avoided(running: Cluster) -> None:
@@ -319,7 +321,7 @@ async def test_failing_node_is_avoided(running: Cluster) -> None:
     assert "n2" == (await running.wait_state(task.id, ASSIGNED)).node_id
 
 
-async def test_failures_are_forgotten_after_five_minutes(running: Cluster) -> None:
+async def test_failures_expire_after_five_minutes(running: Cluster) -> None:
     web = service()
     busy = pending(web, node_id="n2")
     await running.put(web, node("n1"), node("n2"), busy)
@@ -338,27 +340,27 @@ async def test_failures_are_forgotten_after_five_minutes(running: Cluster) -> No
 async def test_assigned_generic_resources_are_written_to_the_task(running: Cluster) -> None:
     web = service(**reserving(generic=[discrete("gpu", 1)]))
     first, second = pending(web), pending(web)
-    offers = node("n1")
-    offers.description.resources.generic.extend([named("gpu", "a"), named("gpu", "b")])
-    await running.put(web, offers, first, second)
-    got = [await running.wait_state(task.id, ASSIGNED) for task in (first, second)]
-    given = [list(task.assigned_generic_resources) for task in got]
-    assert [[named("gpu", "a")], [named("gpu", "b")]] == given
+    gpu_node = node("n1")
+    gpu_node.description.resources.generic.extend([named("gpu", "a"), named("gpu", "b")])
+    await running.put(web, gpu_node, first, second)
+    result = [await running.wait_state(task.id, ASSIGNED) for task in (first, second)]
+    resources = [list(task.assigned_generic_resources) for task in result]
+    assert [[named("gpu", "a")], [named("gpu", "b")]] == resources
 
 
-async def test_thousand_tasks_are_spread_by_ones(running: Cluster) -> None:
+async def test_thousand_tasks_are_spread_evenly(running: Cluster) -> None:
     web = service()
     tasks = [pending(web) for _ in range(1000)]
     await running.put(web, *(node(f"n{i}") for i in range(30)))
-    await running.store.batch([lambda tx, each=each: tx.tasks.create(each) for each in tasks])
+    await running.store.batch([lambda tx, obj=obj: tx.tasks.create(obj) for obj in tasks])
     for task in tasks:
         await running.wait_state(task.id, ASSIGNED)
-    on = [running.task(task.id).node_id for task in tasks]
-    counts = [on.count(f"n{i}") for i in range(30)]
+    node_ids = [running.task(task.id).node_id for task in tasks]
+    counts = [node_ids.count(f"n{i}") for i in range(30)]
     assert max(counts) - min(counts) <= 1
 
 
-def shut(task: api.Task) -> None:
+def shut_down(task: api.Task) -> None:
     task.status.state = task.desired_state = api.TaskState.SHUTDOWN
 
 
