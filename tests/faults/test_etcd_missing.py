@@ -110,7 +110,7 @@ def test_manager_without_etcd_rejects_second_manager(
     first.stop()
     first.install_etcd()
     first.run_with("--store=sqlite")
-    reason = "this cluster's store belongs to one manager (--store sqlite)"
+    reason = "this cluster is limited to one manager (--store sqlite)"
     assert f"a manager cannot join: {reason}" in other.startup_error()
     assert 1 == first.nodes()
     assert not (first.state_dir / "etcd").exists()
@@ -138,7 +138,7 @@ def test_node_without_etcd_can_join_only_as_worker(first: NodeWithoutEtcd, other
     refused = first.ctl("node", "promote", name)
     assert (1, True) == (
         refused.returncode,
-        "its host has no etcd of 3.4 or newer" in refused.stderr,
+        "its host has no etcd 3.4 or newer" in refused.stderr,
     )
     assert api.NodeRole.WORKER == get_node(first, name).role
     check_promotion_without_etcd(first, other)
@@ -185,7 +185,9 @@ def test_store_option_migrates_to_etcd_but_not_back(first: NodeWithoutEtcd):
     assert sqlite_service in first.services()
     etcd_service = first.create_service("true", replicas=0)
     first.stop()
-    assert "--store sqlite: by" in first.startup_error("--store=sqlite")
+    assert "--store sqlite: this manager's store is in etcd" in first.startup_error(
+        "--store=sqlite"
+    )
     first.remove_etcd()
     assert _MISSING_ERROR in first.startup_error()
     first.install_etcd()

@@ -85,9 +85,7 @@ def test_subprocesses_killed_on_full_disk_recover_when_space_is_freed(
     children = [node.worker_pid(name) for name in ("manager", "agent")]
     for pid in children:
         os.kill(pid, signal.SIGKILL)
-    wait(
-        lambda: node.log.count("no room") + node.log.count("disk is full") >= 1, "a disk-full error"
-    )
+    wait(lambda: "disk is full" in node.log, "a disk-full error")
     assert process.poll() is None
     ballast.unlink()
     node.wait_ready(without=children[0])

@@ -210,7 +210,7 @@ def test_migration_waits_for_disk_space(mount: Callable[[str], Path]):
         second.environment |= {"SWARMD_JOIN_ADDR": first.remote}
         second.environment["SWARMD_JOIN_TOKEN"] = manager_token(first)
         second.spawn()
-        wait(lambda: "left, and etcd takes" in second.log, "the reason")
+        wait(lambda: "not enough disk space" in second.log, "the reason")
         first.create_service("true", replicas=0)
         assert not (first.state_dir / "etcd").exists()
         subprocess.run(["mount", "-o", "remount,size=500m", str(disk)], check=True)

@@ -101,7 +101,7 @@ def test_new_parent_fails_if_orphans_do_not_exit(tmp_path):
         with RunningNode(tmp_path) as second:
             status, lines = second.wait(20)
         assert ExitStatus.FAILED == status
-        assert f"workers that a killed swarmd, pid {first.pid}, left behind" in lines[-1]
+        assert f"still locked by subprocesses of a killed swarmd, pid {first.pid}" in lines[-1]
 
 
 def test_node_exits_if_subprocess_keeps_crashing(tmp_path):

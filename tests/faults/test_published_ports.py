@@ -97,7 +97,7 @@ def test_port_used_by_another_program_is_skipped_and_logged(net: MeshLan):
         wait(lambda: f"(process {pid})" in first.log.read_text(), "the conflict warning", 20)
         # The agent logs each change before it updates the rules.
         wait(lambda: "HTTP" in net.http(net.client, first), "the other program's response")
-    wait(lambda: "free again" in first.log.read_text(), "the conflict to clear", 20)
+    wait(lambda: "available again" in first.log.read_text(), "the conflict to clear", 20)
     wait(lambda: net.client.address == net.probe(net.client, first, count=1)[0][1], "a response")
 
 

@@ -50,7 +50,7 @@ def test_regular_file_at_socket_path_is_preserved(node: RealNode) -> None:
     node.socket.write_text("precious")
     status, line = node.run_until_exit()
     assert ExitStatus.CANNOT_BOOT == status
-    assert f"control socket {node.socket}: it is there, and no socket" in line
+    assert f"control socket {node.socket}: it exists and is not a socket" in line
     assert "precious" == node.socket.read_text()
 
 
@@ -78,7 +78,7 @@ def test_start_under_supervisord_reports_error_in_one_line(node: RealNode) -> No
     assert 1 == len(result.stderr.splitlines())
     assert f"cannot listen on {node.remote}: it is in use" in result.stderr
     log = (node.state_dir / "log" / "swarmd.log").read_text()
-    assert 1 == log.count("node ended")  # supervisord did not retry
+    assert 1 == log.count("node failed")  # supervisord did not retry
     node.start()  # succeeds now that the port is free
 
 
@@ -105,7 +105,7 @@ def test_docker_manager_directory_is_rejected_and_unchanged(
     before = contents(node.state_dir)
     status, line = node.run_until_exit()
     assert ExitStatus.CANNOT_BOOT == status
-    assert f"{node.state_dir / 'raft'} is the store of SwarmKit's own manager" in line
+    assert f"{node.state_dir / 'raft'} is the store of a SwarmKit manager" in line
     assert "swarmd import" in line
     assert before == contents(node.state_dir)
 

@@ -79,7 +79,7 @@ def test_ctrl_c_before_subprocesses_start_exits_cleanly(terminal: Terminal) -> N
 
 
 def test_ctrl_c_during_cluster_creation_exits_cleanly(terminal: Terminal) -> None:
-    terminal.screen.expect("made a new cluster")
+    terminal.screen.expect("created a new cluster")
     terminal.interrupt()
     assert ExitStatus.CLEAN == terminal.wait_exit()[0]
     assert_restarts(terminal.node)

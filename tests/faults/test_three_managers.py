@@ -362,7 +362,7 @@ def test_autolocked_managers_require_unlock_after_restart(managers: DocumentedCl
     message = wait_quorum_error(one)
     assert "2 of the 3 managers cannot be reached" in message
     assert [True, True] == [f"at {node.address}" in message for node in managers.others(one)]
-    assert "unlock those that are locked" in message
+    assert "Start or unlock the missing managers" in message
     for node in managers.others(one):
         node.run_documented("swarmd unlock", stdin=f"{key[0]}\n")
     managers.wait_healthy()
@@ -386,9 +386,9 @@ def test_force_new_cluster_keeps_acknowledged_writes(managers: DocumentedCluster
         load.wait_written()
     load.check()
     output = one.run_documented("swarmd status").stdout
-    assert "forced to go on without" in output
+    assert "forced new cluster without" in output
     assert lost in output
-    assert "others' nodes are workers" in one.log
+    assert "the others were demoted to workers" in one.log
     one.wait_running(managers.service, _TASKS)
 
     two.spawn()

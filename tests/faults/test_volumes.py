@@ -81,7 +81,7 @@ def test_plugin_outage_delays_only_new_tasks(
         "the publish error",
     )
     plugin.kill()
-    wait(lambda: "does not answer at" in task_error(node, late, PREPARING), "the connection error")
+    wait(lambda: "is unavailable at" in task_error(node, late, PREPARING), "the connection error")
     assert running.items() <= node.running().items()
     plugin.configure()
     plugin.start()

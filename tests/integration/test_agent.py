@@ -283,7 +283,7 @@ async def test_removed_node_logs_error_and_retries(dispatcher, node, caplog) -> 
         assert Ready() not in node.messages
         dispatcher.session_error = None
         await dispatcher.wait(lambda: dispatcher.heartbeats > 0)
-    assert "was it removed?" in caplog.text
+    assert "if it was removed, run `swarmd leave`" in caplog.text
 
 
 async def test_foreign_certificate_is_logged(dispatcher, node, caplog) -> None:

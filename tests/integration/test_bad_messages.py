@@ -168,7 +168,7 @@ async def test_invalid_utf8_from_manager_fails_only_the_session():
     await server.start()
     try:
         async with aio.insecure_channel(f"127.0.0.1:{port}") as channel:
-            with pytest.raises(FailedPreconditionError, match="no UTF-8"):
+            with pytest.raises(FailedPreconditionError, match="invalid UTF-8"):
                 await Session(channel, SystemClock()).register(api.NodeDescription(), "")
     finally:
         await server.stop(None)

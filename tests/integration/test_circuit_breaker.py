@@ -12,7 +12,7 @@ from tests.support import builders
 from tests.support.cluster import RealNode, wait
 
 NUMBERS = itertools.count(1)  # for unique service names
-HELD = "tasks in 3 slots on 1 node ended alike (exit code 3)"
+HELD = "tasks in 3 slots on 1 node failed in the same way (exit code 3)"
 
 
 @pytest.fixture(scope="module")
@@ -76,7 +76,7 @@ def test_resume_resets_breaker(node: RealNode):
     bad = f"bad{next(NUMBERS)}"
     service_id = create(node, bad, "sh", "-c", "exit 4")
     wait(lambda: is_held(node, bad), "held")
-    assert f"{bad}: let go" in ctl_output(node, "service", "resume", bad)
+    assert f"{bad}: resumed" in ctl_output(node, "service", "resume", bad)
     node.remove_service(service_id)
 
 

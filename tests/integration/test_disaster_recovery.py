@@ -187,7 +187,7 @@ def test_overwriting_backup_requires_force(shared_manager: RealNode, tmp_path: P
     file = tmp_path / "backup"
     file.write_text("precious")
     result = shared_manager.ctl("backup", str(file))
-    assert (1, f"Error: {file} already exists: give --force to replace it\n") == (
+    assert (1, f"Error: {file} already exists: use --force to replace it\n") == (
         result.returncode,
         result.stderr,
     )

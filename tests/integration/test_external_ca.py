@@ -63,7 +63,7 @@ def test_unreachable_url_falls_back_to_next(fake, root):
 @pytest.mark.parametrize("mode", ["garbage", "error", "trouble"])
 def test_invalid_response_is_retryable(fake, root, mode):
     fake.mode = mode
-    with pytest.raises(ExternalCAError, match="no external CA answers: https://localhost"):
+    with pytest.raises(ExternalCAError, match="no external CA is available: https://localhost"):
         make_client(root, fake.url).sign(new_request()[0], NODE)
 
 
@@ -104,7 +104,11 @@ def test_external_ca_cross_signs_new_root(fake, root):
 
 @pytest.mark.parametrize(
     ("mode", "message"),
-    [("no ca", "its profile CA needs"), ("another", "another root"), ("refuse", "refused")],
+    [
+        ("no ca", 'its "CA" profile needs'),
+        ("another", "does not match the new root"),
+        ("refuse", "refused"),
+    ],
 )
 def test_invalid_cross_signed_certificate_is_rejected(fake, root, mode, message):
     fake.mode = mode
@@ -164,8 +168,8 @@ def test_join_waits_for_failing_external_ca_and_reports_it(fake, root, tmp_path)
                 ]
 
             wait(issuance_errors, "the node's status")
-            assert "no external CA answers" in issuance_errors()[0]
-            assert "no external CA answers" in node.log
+            assert "no external CA is available" in issuance_errors()[0]
+            assert "no external CA is available" in node.log
             fake.mode = "sign"
             wait(worker.is_ready, "ready")
             assert [] == issuance_errors()

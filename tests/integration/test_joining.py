@@ -129,8 +129,8 @@ def test_killed_agent_reconnects(manager, worker):
     ("token", "message"),
     [
         ("SWMTKN-1-short", "the join token is malformed"),
-        ("SWMTKN-1-" + "1" * 50 + "-" + "2" * 25, "another root CA than the one in the join token"),
-        ("{digest}-" + "2" * 25, "refuses the join token: it was rotated"),
+        ("SWMTKN-1-" + "1" * 50 + "-" + "2" * 25, "does not match the join token"),
+        ("{digest}-" + "2" * 25, "rejected the join token: it was rotated"),
     ],
 )
 def test_invalid_token_fails_startup(manager, worker, token, message):
@@ -165,7 +165,7 @@ def test_join_to_closed_port_fails_after_retries(manager, worker):
     worker.environment |= {"SWARMD_JOIN_ADDR": address, "SWARMD_JOIN_TOKEN": get_token(manager)}
     status, line = worker.run_until_exit()
     assert ExitStatus.CANNOT_BOOT == status
-    assert f"cannot join by way of {address}, tried 5 times" in line
+    assert f"cannot join through {address} after 5 attempts" in line
     assert "Connection refused" in line
 
 
@@ -177,7 +177,7 @@ def test_join_to_non_manager_fails_after_retries(manager, worker):
         status, line = worker.run_until_exit()
         listener.shutdown(socket.SHUT_RDWR)
     assert ExitStatus.CANNOT_BOOT == status
-    assert f"no manager answers at {address}" in line
+    assert f"cannot connect to a manager at {address}" in line
 
 
 def _serve_http(listener: socket.socket) -> None:
@@ -198,7 +198,9 @@ def test_removed_node_logs_once_and_can_leave(manager, worker):
     result = worker.swarmd("leave")
     assert (0, "") == (result.returncode, result.stderr)
     assert f"node {node_id} left cluster" in result.stdout
-    assert 1 == worker.log.count("this node was removed from the swarm: `swarmd leave` cleans up")
+    assert 1 == worker.log.count(
+        "this node was removed from the swarm: run `swarmd leave` to clean up"
+    )
     join(worker, manager)
     assert node_id != worker.report["node_id"]
 
@@ -223,7 +225,7 @@ def test_last_manager_requires_force_to_leave():
         node.run()
         refused = node.swarmd("leave")
         assert 1 == refused.returncode
-        assert "without it the cluster is lost" in refused.stderr
+        assert "if it leaves, the cluster is lost" in refused.stderr
         assert node.is_ready()
         assert 0 == node.swarmd("leave", "--force").returncode
         assert not (node.state_dir / "store").exists()
@@ -245,8 +247,8 @@ def test_node_under_supervisord_joins_another_cluster(manager, worker):
     token.write_text(get_token(manager, "manager") + "\n")  # cannot change an existing node's role
     for node, role, change in ((worker, "worker", "promote"), (manager, "manager", "demote")):
         again = node.swarmd("join", *options)
-        message = f"a {role} of that cluster already: `swarmctl node {change} "
-        message += f"{node.report['node_id']}`"
+        message = f"already a {role} of that cluster. To change its role, run "
+        message += f"`swarmctl node {change} {node.report['node_id']}`"
         assert (1, True) == (again.returncode, message in again.stderr)
     assert 0 == worker.swarmd("restart").returncode
     assert "worker" == worker.report["role"]

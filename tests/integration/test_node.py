@@ -306,5 +306,5 @@ def test_node_exits_if_state_directory_is_removed(tmp_path):
         shutil.rmtree(tmp_path / "state")
         status, lines = node.wait()
     assert ExitStatus.CANNOT_BOOT == status
-    assert "is no longer the directory that this node runs in" in lines[-1]
+    assert "was removed, moved or hidden by a mount" in lines[-1]
     assert not any(map(is_alive, pids))

@@ -61,7 +61,7 @@ def test_idle_clients_block_neither_requests_nor_shutdown(
         manager = node.worker_pid("manager")
         os.kill(manager, signal.SIGTERM)
         node.wait_ready(without=manager)
-    assert "a worker hangs" not in node.log
+    assert "killing unresponsive subprocess" not in node.log
 
 
 def test_address_in_use_is_rejected(addresses: list[str]) -> None:

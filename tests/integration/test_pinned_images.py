@@ -81,7 +81,8 @@ def test_tag_is_resolved_again_only_with_image_flag(node: RealNode, registry: Ap
     assert new == service_image(node, "app")
     again = ctl(node, "service", "update", "--detach", "--image", registry.app, "app")
     assert (
-        "app is already as asked: nothing changed; --force starts its tasks anew\n" == again.stderr
+        "app is already up to date: nothing changed; use --force to restart its tasks\n"
+        == again.stderr
     )
     ctl(node, "service", "rollback", "--detach", "app")
     assert old == service_image(node, "app")
@@ -107,7 +108,10 @@ def test_stack_deploy_updates_only_if_digest_changed(
     registry.handler.hangs = True  # the existing digest must be kept
     result = ctl(node, *deploy, "st")
     assert "Unchanged" in result.stdout
-    assert f"{registry.domain} does not answer: {registry.app} stays the one" in result.stderr
+    assert (
+        f"{registry.domain} did not respond: keeping the current digest of {registry.app}"
+        in result.stderr
+    )
 
 
 def test_docker_credentials_are_used_to_resolve_tags(node: RealNode, registry: AppRegistry):
@@ -118,7 +122,7 @@ def test_docker_credentials_are_used_to_resolve_tags(node: RealNode, registry: A
     new = registry.push(NEW)
     create = ("service", "create", "--detach", "--name")
     anonymous = ctl(node, *create, "closed", registry.app)
-    assert f"{registry.domain} wants a login: {registry.app} is not pinned" in anonymous.stderr
+    assert f"{registry.domain} requires a login: {registry.app} is not pinned" in anonymous.stderr
     assert registry.app == service_image(node, "closed")
     auths = {registry.domain: {"auth": LOGIN.removeprefix("Basic ")}}
     (node.root / "config.json").write_text(json.dumps({"auths": auths}))
@@ -131,5 +135,5 @@ def test_unreachable_registry_leaves_image_unpinned(node: RealNode):
     start = time.monotonic()
     result = ctl(node, "service", "create", "--detach", "--name", "mine", image)
     assert 5 > time.monotonic() - start
-    assert f"{image} is not pinned, and each node finds out itself what it means" in result.stderr
+    assert f"{image} is not pinned, so each node resolves the tag independently" in result.stderr
     assert image == service_image(node, "mine")

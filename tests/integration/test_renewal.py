@@ -353,9 +353,13 @@ async def fetch_root(channel) -> bytes:
     return response.certificate
 
 
-@pytest.mark.parametrize(("ahead", "message"), [(2 * 3600.0, "begins"), (-2 * DAY, "ended")])
+@pytest.mark.parametrize(
+    ("ahead", "message"), [(2 * 3600.0, "is not valid until"), (-2 * DAY, "expired at")]
+)
 async def test_larger_clock_skew_is_reported(tmp_path, ahead, message):
     async with run_swarm(SkewedClock(ahead)) as swarm:
         config, state_dir = prepare_join(swarm, tmp_path)
-        with pytest.raises(CannotBootError, match=rf"{message} .* UTC, and this host's clock says"):
+        with pytest.raises(
+            CannotBootError, match=rf"{message} .* UTC, but the time on this host is"
+        ):
             await enroll(config, state_dir, CLOCK, RNG)

@@ -15,10 +15,10 @@ def test_restart_keeps_options_and_switches_to_invoking_version() -> None:
         again = node.swarmd("start", "--label", "zone=a")
         assert "not applied: --label" in again.stderr
         assert ExitStatus.FAILED == again.returncode
-        assert "runs already" in node.swarmd("start").stdout
+        assert "is already running" in node.swarmd("start").stdout
         service = node.create_service("sleep", "1000", replicas=2)
         tasks = node.wait_running(service, 2)
-        assert "2 tasks go on" in node.swarmd("stop").stdout
+        assert "2 tasks are still running" in node.swarmd("stop").stdout
 
         plain_start = [sys.executable, "-m", "swarmd", "start", f"--state-dir={node.state_dir}"]
         started = node._run_command(plain_start)
@@ -36,7 +36,7 @@ def test_restart_keeps_options_and_switches_to_invoking_version() -> None:
         assert tasks == node.wait_running(service, 2)
 
         assert ExitStatus.CLEAN == node.swarmd("stop").returncode
-        assert "2 tasks ended" in node.swarmd("stop", "--tasks").stdout
+        assert "2 tasks stopped" in node.swarmd("stop", "--tasks").stdout
 
 
 def test_node_exits_if_state_directory_is_removed() -> None:
@@ -44,7 +44,7 @@ def test_node_exits_if_state_directory_is_removed() -> None:
         process = node.run()
         shutil.rmtree(node.state_dir, ignore_errors=True)
         assert ExitStatus.CANNOT_BOOT == process.wait(30)
-        assert "is no longer the directory" in node.log
+        assert "was removed, moved or hidden by a mount" in node.log
 
 
 def test_missing_socket_does_not_start_second_supervisord() -> None:
@@ -55,6 +55,6 @@ def test_missing_socket_does_not_start_second_supervisord() -> None:
         (node.state_dir / "supervisord.sock").unlink()
         status = node.swarmd("status")
         assert ExitStatus.DEGRADED == status.returncode
-        assert f"`kill {pid}` ends it" in status.stdout
-        assert f"`kill {pid}` ends it" in node.swarmd("restart").stderr
+        assert f"run `kill {pid}`" in status.stdout
+        assert f"run `kill {pid}`" in node.swarmd("restart").stderr
         assert node.is_ready()

@@ -206,9 +206,9 @@ def test_secret_in_use_cannot_be_removed(node: RealNode):
 @pytest.mark.parametrize(
     ("target", "reason"),
     [
-        ("/etc/key", "secrets: target /etc/key: a host process finds its files below"),
-        ("../key", "secrets: target '../key' is not a name of a file"),
-        ("a//b", "secrets: target 'a//b' is not a name of a file"),
+        ("/etc/key", "secrets: target /etc/key: must be a relative path"),
+        ("../key", "secrets: target '../key' is not a valid file name"),
+        ("a//b", "secrets: target 'a//b' is not a valid file name"),
     ],
 )
 def test_invalid_target_rejects_task(node: RealNode, target, reason):
@@ -232,7 +232,7 @@ def test_secret_data_does_not_leak(node: RealNode):
         configs=[config(node, "wrong", bad, templating=api.Driver(name="golang"))],
     )
     outputs = [wait_rejection(node, failing)]
-    assert "its template cannot be filled in" in outputs[0]
+    assert "template expansion failed" in outputs[0]
     for noun, names in (("secret", ["shown", "wrong"]), ("service", [service, failing])):
         for form in ("table", "json"):
             outputs += [node.ctl(noun, "inspect", name, "--format", form).stdout for name in names]

@@ -96,14 +96,14 @@ def test_cloned_state_directory_is_rejected(net, manager, worker, service, slow_
         shutil.copytree(worker.state_dir, clone.state_dir, ignore=shutil.ignore_patterns("*.sock"))
         before = manager.tasks_by_node(service)
         clone.spawn()
-        message = f"node {worker.id} runs at {worker.host.address} already"
+        message = f"node {worker.id} is already running at {worker.host.address}"
         wait(lambda: message in clone.swarmd("status").stdout, "the rejection")
         assert not clone.task_processes()
         assert before == manager.tasks_by_node(service), manager.log
         status = manager.node(worker.id).status
         assert (READY, worker.host.address) == (status.state, status.addr)
         assert f"{clone.host.address} has a copy" in status.message
-        assert "leave it in the list" in clone.swarmd("leave").stdout
+        assert "do not remove it from the cluster" in clone.swarmd("leave").stdout
 
 
 def test_killed_agent_adopts_its_tasks(manager, worker, service, slow_heartbeats):

@@ -135,7 +135,7 @@ def test_group_assigns_one_volume_per_task_and_reports_shortage(
     wait(lambda: all(plugin.file(f"{name}-{x}", "file").exists() for x in (1, 2)), "one on each")
     expected = (
         "no suitable node (cannot fulfill requested CSI volume mounts on 1 node"
-        f" (none of the 2 volumes of group:{name}: one is in use by another task"
+        f" (none of the 2 volumes in group:{name} is usable: one is in use by another task"
         " and cannot be shared))"
     )
     wait(lambda: expected in [task.status.err for task in node.tasks(service)], "the reason")

@@ -120,7 +120,7 @@ def test_inspect_shows_members_and_prune_keeps_used_networks(manager, engines, f
     assert ["idle"] == manager.ctl("network", "prune", "--force").stdout.split()
     refused = manager.ctl("network", "create", "--subnet=10.0.0.0/8", "large")
     assert "overlaps with" in refused.stderr
-    assert "name another" in refused.stderr
+    assert "use another subnet" in refused.stderr
 
 
 def test_published_port_does_not_break_engines(manager, engines, front):
@@ -174,7 +174,9 @@ def test_manager_crash_keeps_connectivity_and_addresses(manager, engines, front)
 def test_node_check_reports_blocked_port(manager, engines, front):
     check = ("node", "check", "--image=busybox", "--timeout=40")
     result = manager.ctl(*check)
-    assert (0, "all 2 reach each other\n") == (result.returncode, result.stdout), result.stderr
+    assert (0, "all 2 nodes can reach each other\n") == (result.returncode, result.stdout), (
+        result.stderr
+    )
     drop_rule = ("INPUT", "-p", "udp", "--dport", "4789", "-j", "DROP")
     subprocess.run(engines[1].host.enter("iptables", "-I", *drop_rule), check=True)
     try:

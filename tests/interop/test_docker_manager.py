@@ -156,7 +156,7 @@ def test_worker_connects_to_manager_without_http2_alpn(docker, worker, service):
     os.kill(agent, signal.SIGKILL)
     worker.wait_ready(without=agent)
     wait(lambda: docker.node_state(worker.id) == "Ready", "ready with the new root")
-    assert "TLS does not offer HTTP/2" in worker.log
+    assert "does not advertise HTTP/2 over TLS" in worker.log
     assert processes == worker.task_processes()
     assert "exec sleep" in docker.docker("service", "inspect", "web")
     assert 2 == docker.running("web")

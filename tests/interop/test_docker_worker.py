@@ -208,7 +208,7 @@ def test_root_rotation_renews_certificate_and_keeps_tasks(manager, docker, servi
 def test_promotion_is_rejected(manager, docker):
     refused = manager.ctl("node", "promote", docker.node_id)
     assert 1 == refused.returncode
-    assert "it is of another kind, as Docker Engine's are" in refused.stderr
+    assert "it does not run swarmd" in refused.stderr
     assert api.NodeRole.WORKER == manager.node(docker.node_id).spec.desired_role
 
 
@@ -232,7 +232,7 @@ def test_manager_token_is_rejected(manager, engine):
     engine.docker("swarm", "leave", "--force", check=False)
     token, nodes = manager.cluster.root_ca.join_tokens.manager, node_ids(manager)
     refused = engine.docker("swarm", "join", "--token", str(token), manager.address, check=False)
-    assert "a manager of another kind than swarmd's cannot join" in refused
+    assert "only swarmd nodes can join as managers" in refused
     assert "Join with the worker token" in refused
     assert nodes == node_ids(manager), "no node may be created"
     engine.docker("swarm", "leave", "--force", check=False)

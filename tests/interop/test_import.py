@@ -169,7 +169,7 @@ def digests(directory: Path) -> dict[str, str]:
 def test_files_of_running_manager_are_rejected(swarm: Swarm):
     refused = swarm.live["files"]
     assert 1 == refused.returncode
-    assert "is in use: the manager still runs" in refused.stderr
+    assert "is in use: the manager is still running" in refused.stderr
 
 
 def test_file_import_is_complete_and_leaves_source_unchanged(swarm: Swarm, tmp_path: Path):
@@ -180,9 +180,7 @@ def test_file_import_is_complete_and_leaves_source_unchanged(swarm: Swarm, tmp_p
     assert before == digests(swarm.unlocked_files)
     assert EXPECTED_CONTENTS == read_store(into, contents)
     assert "2 nodes, 4 services" in result.stdout
-    assert (
-        "network back: its subnet 10.40.0.0/16 overlaps with that of network front" in result.stdout
-    )
+    assert "network back: subnet 10.40.0.0/16 overlaps with network front" in result.stdout
     assert f"--advertise-remote-api {swarm.manager.manager_address}" in result.stdout
 
 
@@ -229,7 +227,7 @@ def test_mismatched_data_key_is_rejected(swarm: Swarm, tmp_path: Path):
     data_key.ensure_data_keys(path)
     result = run_import("--state-dir", source, "--into", tmp_path / "state")
     assert 78 == result.returncode
-    assert f"does not open with the data key in {path}" in result.stderr
+    assert f"cannot be decrypted with the data key in {path}" in result.stderr
 
 
 def test_non_empty_destination_is_rejected(swarm: Swarm, tmp_path: Path):
@@ -270,8 +268,8 @@ def test_node_starts_from_socket_import(swarm: Swarm, tmp_path: Path):
 def test_socket_import_reports_missing_secret_files(swarm: Swarm):
     result = swarm.live["no secrets"]
     assert 0 == result.returncode, result.stderr
-    assert "secret colour: its data cannot be read there" in result.stdout
-    assert "service web: its tasks are rejected while there is no secret colour" in result.stdout
+    assert "secret colour: cannot be exported" in result.stdout
+    assert "service web: tasks will be rejected because secret colour is missing" in result.stdout
 
 
 @pytest.fixture(scope="module")

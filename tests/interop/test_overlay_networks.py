@@ -32,7 +32,7 @@ from workers.agent.networks.overlay.desired import VXLAN_IDS
 pytestmark = pytest.mark.interop
 
 SERVE = "cd $(mktemp -d); echo $0 >index.html; exec busybox httpd -f -p 80"
-_PLAINTEXT = "not-for-everybody"
+_PLAINTEXT = "confidential-data"
 _RESPONSE_BYTES = 2_000_000
 _SERVE_LARGE = (
     f"cd $(mktemp -d); yes $0 | head -c {_RESPONSE_BYTES} >index.html; exec busybox httpd -f -p 80"
@@ -232,7 +232,7 @@ def test_port_is_published_only_on_requested_address(client, nodes, shop):
 def test_unmatched_publish_address_is_reported(nodes):
     manager, message = (
         nodes[0],
-        "port 82/tcp is open nowhere: no node is on a network with 10.9.9.",
+        "port 82/tcp is not open on any node: no node is on a network with 10.9.9.",
     )
     args = ("--replicas=0", "--publish=10.9.9.9:82:82", "host", "sleep", "1")
     result = manager.ctl("service", "create", "--name=lost", *args)
@@ -260,7 +260,9 @@ def test_containers_on_two_hosts_reach_each_other(nodes, front):
 
 def test_node_check_reports_full_connectivity(nodes, front):
     result = nodes[0].ctl("node", "check", "--image=busybox", "--timeout=40")
-    assert (0, "all 3 reach each other\n") == (result.returncode, result.stdout), result.stderr
+    assert (0, "all 3 nodes can reach each other\n") == (result.returncode, result.stdout), (
+        result.stderr
+    )
 
 
 def test_network_survives_agent_restart(nodes, front):

@@ -7,7 +7,6 @@ gRPC is not fork-safe once in use, so every fork happens before that process use
 import asyncio
 import atexit
 import contextlib
-import ctypes
 import gc
 import importlib
 import json
@@ -26,6 +25,7 @@ from supervisor import rpcinterface, supervisord  # noqa: F401  preload for supe
 from swarmd.supervision import template as template_manager
 from swarmd.supervision import template_process
 from swarmd.supervision.environment import child_environment
+from swarmd.system.libc import LIBC
 from tests.support.fork_client import MAX_REQUEST_BYTES, SOCKET_FD_VARIABLE, ForkedProcess
 from tests.support.namespaces import enter_network_namespace
 from workers import template
@@ -172,7 +172,7 @@ def _set_environment(environment: Mapping[str, str]) -> None:
     os.environ.clear()
     os.environ.update(environment)
     with contextlib.suppress(AttributeError):
-        ctypes.CDLL(None).open_shift()  # defined if shifted_clock.c is preloaded
+        LIBC.open_shift()  # defined if shifted_clock.c is preloaded
     template.overwrite_strings(template.ENVIRONMENT, [f"{k}={v}" for k, v in environment.items()])
 
 

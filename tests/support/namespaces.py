@@ -4,10 +4,12 @@ import ctypes
 from pathlib import Path
 from typing import Final
 
+from swarmd.system.libc import LIBC
+
 _CLONE_NEWNET: Final = 0x40000000
 
 
 def enter_network_namespace(path: str) -> None:
     with Path(path).open("rb") as namespace:
-        if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), _CLONE_NEWNET):
+        if LIBC.setns(namespace.fileno(), _CLONE_NEWNET):
             raise OSError(ctypes.get_errno(), f"cannot enter {path}")

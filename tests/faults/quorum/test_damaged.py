@@ -26,8 +26,12 @@ def test_damaged_or_mismatched_files_are_reported(
     stop(node)
     members, key = node.state_dir / "etcd/quorum.json", StateDir(node.state_dir).node_key
     for path, corrupt, expected in (
-        (members, lambda: members.write_bytes(members.read_bytes()[:40]), "which managers keep"),
-        (key, lambda: data_key.replace_keys(key, [b"x" * 32]), "sealed under another data key"),
+        (
+            members,
+            lambda: members.write_bytes(members.read_bytes()[:40]),
+            "not a valid list of managers",
+        ),
+        (key, lambda: data_key.replace_keys(key, [b"x" * 32]), "encrypted with another data key"),
     ):
         original = path.read_bytes()
         corrupt()

@@ -113,14 +113,14 @@ def test_demotion_that_loses_quorum_requires_force(three: Managers):
     offline.kill_all()
     wait(lambda: not is_reachable(first, offline_id), "an unreachable manager")
     refused = first.ctl("node", "demote", name)
-    assert (1, True) == (refused.returncode, "which is no quorum" in refused.stderr)
+    assert (1, True) == (refused.returncode, "there would be no quorum" in refused.stderr)
     assert get_node(first, name).spec.desired_role == api.NodeRole.MANAGER
 
     forced = first.ctl("node", "demote", "--force", name)
-    assert (0, True) == (forced.returncode, "no call answered until it is back" in forced.stderr)
+    assert (0, True) == (forced.returncode, "the API is unavailable until then" in forced.stderr)
     message = wait_quorum_error(first)
     assert "1 of the 2 managers cannot be reached" in message
-    assert f"at {offline.remote}), and 2 have to run" in message
+    assert f"at {offline.remote}), and 2 must be running" in message
     status = first.swarmd("status")
     assert (4, True) == (
         status.returncode,
@@ -142,5 +142,5 @@ def test_manager_with_hung_process_is_unreachable(three: Managers, part: str):
     with suspend(pids[part]):
         wait(lambda: not is_reachable(first, node_id(hung)), "an unreachable manager")
         refused = first.ctl("node", "demote", node_id(second))
-    assert (1, True) == (refused.returncode, "which is no quorum" in refused.stderr)
+    assert (1, True) == (refused.returncode, "there would be no quorum" in refused.stderr)
     three.wait_healthy()

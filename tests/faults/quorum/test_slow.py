@@ -109,7 +109,7 @@ def test_clock_jump_keeps_leader_and_certificate(managers: QuorumCluster, which:
             managers.clocks[node].shift(seconds)
             load.wait_written(20)
             if seconds == _HOUR:
-                wait(lambda: "this host's clock jumped" in node.log, "the clock warning")
+                wait(lambda: "system clock jumped" in node.log, "the clock warning")
             assert node_id(leader) == managers.leader_id
             if node is leader:
                 assert seconds == pytest.approx(clock_offset(leader), abs=60)

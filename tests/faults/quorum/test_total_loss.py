@@ -25,7 +25,7 @@ def test_follower_backup_restores_all_acknowledged_writes(three: Managers, tmp_p
         node.kill_all()
     stopped = follower.swarmd("store check")
     assert 78 == stopped.returncode
-    assert "keeps the store in etcd with other managers: more than half" in stopped.stderr
+    assert "is in etcd: more than half" in stopped.stderr
 
     with RealNode() as other:
         result = other.swarmd("restore", "--passphrase-file", str(passphrase), str(file))
