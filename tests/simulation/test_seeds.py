@@ -8,6 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.support.paths import ROOT
+from workers.simulation import convergence, scenario
 from workers.simulation.__main__ import main
 from workers.simulation.faults import KINDS
 from workers.simulation.invariants import DESCRIPTIONS
@@ -45,6 +46,14 @@ def test_successful_run_prints_summary_and_exits_zero():
     assert (0, True) == (result.returncode, result.stdout.startswith("2 seeds in "))
     assert "simulated seconds/s" in result.stdout
     assert "events/s" in result.stdout
+
+
+def test_trace_ends_with_the_violation(monkeypatch):
+    monkeypatch.setattr(scenario, "CONVERGENCE_TIMEOUT", 2.0)
+    monkeypatch.setattr(convergence, "find_differences", lambda *_: ["web has no task"])
+    result = CliRunner().invoke(main, ["--seed", "1", "--trace", "--duration=1s", "--faults=none"])
+    assert result.exit_code == 1
+    assert result.output.splitlines()[-1].startswith("seed 1 violates converged: web has no task")
 
 
 def test_help_lists_every_invariant_and_fault():

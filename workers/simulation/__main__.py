@@ -118,6 +118,8 @@ def main(
     started, total = time.monotonic(), Summary()
     if seed is not None and trace:
         outcome = Scenario(seed, plan, click.echo).run()
+        if outcome.violation is not None:
+            click.echo(f"seed {seed} violates {outcome.violation}")
         sys.exit(0 if outcome.violation is None else 1)
     count = 1 if seed is not None else seeds or (None if real is not None else _DEFAULT_SEEDS)
     for part in run_many(
