@@ -131,7 +131,10 @@ def test_autolocked_cluster_is_restored_in_place_and_stays_locked(
         assert 0 == node.ctl("backup", "--passphrase-file", str(passphrase), str(file)).returncode
         restore = ("restore", "--force", "--passphrase-file", str(passphrase), str(file))
         result = node.swarmd(*restore)
-        assert (ExitStatus.FAILED, True) == (result.returncode, "still run" in result.stderr)
+        assert (ExitStatus.FAILED, True) == (
+            result.returncode,
+            "are still running" in result.stderr,
+        )
         process.terminate()
         process.wait(30)
         assert 0 == node.swarmd("stop", "--tasks").returncode

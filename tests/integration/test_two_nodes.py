@@ -77,7 +77,7 @@ def test_worker_reports_address_change_immediately(manager, worker, service):
 def test_drain_moves_tasks_to_other_node(manager, worker, service):
     assert 0 == manager.ctl("node", "drain", worker.id).returncode
     wait(lambda: {manager.id: 4} == manager.task_counts(service), "four on the manager")
-    wait(lambda: not worker.task_processes(), "none on the worker")
+    wait(lambda: not worker.task_processes(), "an empty worker")
     assert 0 == manager.ctl("node", "activate", worker.id).returncode
 
 

@@ -110,7 +110,7 @@ def test_standalone_container_joins_attachable_network(manager, engines, front):
 
 
 def test_inspect_shows_members_and_prune_keeps_used_networks(manager, engines, front):
-    wait(lambda: containers(engines[0], "here"), "a service on it")
+    wait(lambda: containers(engines[0], "here"), "the service")
     output = manager.ctl("network", "inspect", "front").stdout
     assert " of 253 in use" in output
     assert all(
@@ -245,7 +245,7 @@ def test_stack_services_reconnect_after_crashes(manager, engines, tmp_path):
     deployed = manager.ctl("stack", "deploy", "-c", str(file), "--resolve-image=never", "shop")
     assert 0 == deployed.returncode, deployed.stderr
     assert "Creating network shop_default" in deployed.stdout
-    wait(lambda: not unreachable_pairs(engines), "all to reach each other", 60)
+    wait(lambda: not unreachable_pairs(engines), "full connectivity", 60)
     (db,) = containers(engines[0], "shop_db")
     assert "web" in http_get(engines[0], db, "shop.example")
     request = ("curl", "-s", "--max-time", "5", f"http://{engines[1].host.address}:8088/")
@@ -256,6 +256,6 @@ def test_stack_services_reconnect_after_crashes(manager, engines, tmp_path):
     wait(lambda: not manager.is_locked(), "the manager to exit")
     manager.run()
     engines[1].start()
-    wait(lambda: not unreachable_pairs(engines), "all to reach each other again", 120)
+    wait(lambda: not unreachable_pairs(engines), "restored connectivity", 120)
     assert 0 == manager.ctl("stack", "rm", "--detach=false", "shop").returncode
     assert "shop_default" not in manager.ctl("network", "ls").stdout

@@ -338,7 +338,7 @@ def test_tasks_attach_to_two_networks(nodes, front):
     list_addresses = ("ip", "-o", "-4", "address")
     wait(
         lambda: not any(f"{address}/" in manager.sh(*list_addresses) for address in addresses),
-        "its addresses gone",
+        "address removal",
     )
     wait(lambda: 0 == manager.ctl("network", "rm", "back").returncode, "its removal")
     wait(lambda: "back" not in worker.engine.docker("network", "ls"), "Docker network removal")
