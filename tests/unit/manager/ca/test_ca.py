@@ -18,7 +18,7 @@ from swarmd.security.certificates import NodeCertificates, new_request, parse_ch
 from swarmd.security.identity import MANAGER, WORKER, Identity
 from swarmd.security.rejoin import QUORUM_HEADER
 from tests.support import builders
-from tests.unit.manager.ca.helpers import (
+from tests.unit.manager.ca.callers import (
     ANONYMOUS,
     QUORUM_CAPABLE,
     anonymous,

@@ -7,7 +7,7 @@ from swarmd.security.certificates import new_request
 from swarmd.security.identity import WORKER, Identity
 from swarmd.security.rejoin import make_rejoin_request
 from swarmd.security.root_ca import RootCA
-from tests.unit.manager.ca.helpers import ANONYMOUS, JoinedWorker, cluster_of, request, status
+from tests.unit.manager.ca.callers import ANONYMOUS, JoinedWorker, cluster_of, request, status
 from workers.manager.ca.requests import request_renewal
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.unit.manager.log_broker.helpers import BrokerHarness
+from tests.unit.manager.log_broker.harness import BrokerHarness
 
 
 @pytest.fixture

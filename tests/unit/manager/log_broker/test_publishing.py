@@ -6,7 +6,7 @@ import pytest
 
 from swarmd import api
 from swarmd.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
-from tests.unit.manager.log_broker.helpers import BrokerHarness, run_pending
+from tests.unit.manager.log_broker.harness import BrokerHarness, run_pending
 from workers.manager.log_broker.outbox import MAX_BYTES, Outbox
 from workers.manager.log_broker.subscriptions import IncompleteError
 

@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.errors import InvalidArgumentError
-from tests.unit.manager.log_broker.helpers import DOWN, BrokerHarness, run_pending
+from tests.unit.manager.log_broker.harness import DOWN, BrokerHarness, run_pending
 from workers.manager.log_broker.server import RESPONSE_TIMEOUT_SECONDS
 from workers.manager.log_broker.subscriptions import IncompleteError
 
