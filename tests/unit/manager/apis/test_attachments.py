@@ -117,7 +117,7 @@ async def test_unavailable_address_fails_immediately(
     small = builders.network("small", driver_state={"name": "overlay"}, ipam=ipam)
     small.spec.attachable = True
     await store_helpers.add(store, small)
-    with pytest.raises(SwarmError, match=r"address 10\.9\.0\.1 of network small is taken"):
+    with pytest.raises(SwarmError, match=r"address 10\.9\.0\.1 of network small is already in use"):
         await attachments.AttachNetwork(attach("small", "10.9.0.1"), as_node("n1"))
     assert (
         await attachments.AttachNetwork(attach("small", "10.9.0.5"), as_node("n1"))
