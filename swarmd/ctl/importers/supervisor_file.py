@@ -248,7 +248,7 @@ def _program(
             text = _defer(parser.get(section, option), option, defined, first_number)
             parser.set(section, option, text)
     options = ServerOptions()
-    options.from_rlimit, options.environ_expansions = config.directory, parser.expansions
+    options.here, options.environ_expansions = config.directory, parser.expansions
     process = options._processes_from_section(parser, section, group, Process)[0]  # noqa: SLF001
     parser.set(section, "numprocs", str(count))
     name = _name(section)
