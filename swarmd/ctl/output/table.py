@@ -67,7 +67,8 @@ def style_cell(cell: object) -> str:
 def format_for_pipe(titles: Sequence[str], rows: Iterable[Sequence[object]]) -> list[str]:
     """Return the lines of a table with every column at full width."""
     cells = [list(titles), *([printable(str(cell)) for cell in row] for row in rows)]
-    return [_join_cells(row, row, _column_widths(cells)) for row in cells]
+    widths = _column_widths(cells)
+    return [_join_cells(row, row, widths) for row in cells]
 
 
 def format_for_terminal(

@@ -1,12 +1,14 @@
 """Tests for table layout and the escaping of control characters."""
 
 import unicodedata
+from unittest import mock
 
 import click
 from hypothesis import example, given
 from hypothesis import strategies as st
 from rich.cells import cell_len
 
+from swarmd.ctl.output import table
 from swarmd.ctl.output.table import (
     Colored,
     format_for_pipe,
@@ -85,3 +87,10 @@ def test_names_are_never_truncated(rows: list[tuple[str, str, str]], width: int)
     text = "\n".join(lines)
     assert all(name in text for _, name, _ in rows)
     assert all(cell_len(line) <= width or len(line.split()) == 1 for line in lines)
+
+
+def test_piped_table_measures_its_columns_once():
+    with mock.patch.object(table, "_column_widths", wraps=table._column_widths) as measure:
+        lines = format_for_pipe(["ID", "NAME"], [[number, "web"] for number in range(101)])
+    assert ("0    web", "100  web") == (lines[1], lines[-1])
+    assert 1 == measure.call_count
