@@ -44,7 +44,21 @@ class Statuses:
 
     async def flush(self) -> None:
         """Save the recorded statuses and pass them to the reporter."""
+        batch = dict(self._unreported)
         await self._db.flush()
-        unreported, self._unreported = self._unreported, {}
-        for task_id, status in unreported.items():
-            self._reporter.update(task_id, status)
+        while batch := self._report(batch):
+            await self._db.flush()
+
+    def _report(self, saved: dict[str, api.TaskStatus]) -> dict[str, api.TaskStatus]:
+        """Report the saved statuses that are still current, and return those that replaced others.
+
+        A status that was recorded during a write may not be part of it, so it needs another one.
+        """
+        newer = {}
+        for task_id, status in saved.items():
+            current = self._unreported.get(task_id)
+            if current is status:
+                self._reporter.update(task_id, self._unreported.pop(task_id))
+            elif current is not None:
+                newer[task_id] = current
+        return newer

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,14 +16,19 @@ class Disk:
     """A fake task database whose flush blocks until `writable` is set."""
 
     def __init__(self) -> None:
+        self.queued: dict[str, int] = {}
         self.written: dict[str, int] = {}
+        self.writing = asyncio.Event()
         self.writable = asyncio.Event()
 
     def put_status(self, task_id: str, status: api.TaskStatus) -> None:
-        self.written[task_id] = status.state
+        self.queued[task_id] = status.state
 
     async def flush(self) -> None:
+        batch = dict(self.queued)
+        self.writing.set()
         await self.writable.wait()
+        self.written |= batch
 
 
 @pytest.fixture
@@ -53,3 +59,23 @@ async def test_status_is_saved_before_it_is_reported(disk) -> None:
         assert sent.empty()
         for task in running:
             task.cancel()
+
+
+async def test_status_recorded_during_a_write_waits_for_the_next_write(disk) -> None:
+    reported = {}
+
+    def update(task_id: str, status: api.TaskStatus) -> None:
+        assert status.state == disk.written.get(task_id)
+        reported[task_id] = status.state
+
+    statuses = Statuses(disk, SimpleNamespace(update=update))
+    statuses.record("a", api.TaskStatus(state=api.TaskState.RUNNING))
+    flushing = asyncio.create_task(statuses.flush())
+    await disk.writing.wait()
+    statuses.record("a", api.TaskStatus(state=api.TaskState.COMPLETE))
+    statuses.record("b", api.TaskStatus(state=api.TaskState.RUNNING))
+    disk.writable.set()
+    await flushing
+    assert api.TaskState.COMPLETE == reported["a"]
+    await statuses.flush()
+    assert api.TaskState.RUNNING == reported["b"]
