@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Self
 
 from swarmd import api
-from swarmd.api import nodes, tasks
+from swarmd.api import network_addresses, nodes, tasks
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeRequest,
     ExplainNodeResponse,
@@ -25,6 +25,7 @@ from swarmd.api.protos.explain_pb2 import (
 from swarmd.api.protos.explain_pb2_grpc import ExplainServicer
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, Store, by
+from workers.manager.ipam.address_pool import count_used
 from workers.manager.placement import affinity
 from workers.manager.scheduler import verdicts
 from workers.manager.scheduler.node_info import GroupKey, NodeInfo, group_key, is_desired
@@ -47,14 +48,29 @@ class Snapshot:
     services: Sequence[api.Service]
     volumes: Sequence[api.Volume]
     pins: Mapping[str, str]  # node IDs, by affinity.pin_id
+    full_networks: frozenset[str]
 
     @classmethod
     def capture(cls, tx: ReadTx) -> Self:
         pins = {pin.id: pin.node_id for pin in tx.pins.find()}
-        return cls(tx.nodes.find(), tx.tasks.find(), tx.services.find(), tx.volumes.find(), pins)
+        full_networks = frozenset(
+            network.id
+            for network in tx.networks.find()
+            if 0 < network_addresses.size(network) <= count_used(tx, network.id)
+        )
+        return cls(
+            tx.nodes.find(),
+            tx.tasks.find(),
+            tx.services.find(),
+            tx.volumes.find(),
+            pins,
+            full_networks,
+        )
 
     def build_node_set(self, exclude: str = "") -> NodeSet:
-        return verdicts.build_node_set(self.nodes, self.tasks, self.volumes, exclude)
+        return verdicts.build_node_set(
+            self.nodes, self.tasks, self.volumes, exclude, self.full_networks
+        )
 
     def service_name(self, service_id: str) -> str:
         names = (

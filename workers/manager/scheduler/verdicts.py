@@ -39,9 +39,10 @@ def build_node_set(
     all_tasks: Iterable[api.Task],
     volumes: Iterable[api.Volume],
     exclude: str = "",
+    full_networks: frozenset[str] = frozenset(),
 ) -> NodeSet:
     """Build the scheduler's model of the cluster, without the task whose ID is `exclude`."""
-    node_set = NodeSet()
+    node_set = NodeSet(full_networks)
     for node in all_nodes:
         node_set.put(node)
     for volume in volumes:
@@ -54,7 +55,9 @@ def build_node_set(
 
 def explain_placement(query: Query, candidates: Sequence[NodeInfo], limit: int) -> Placement:
     """Return a summary and the verdicts for up to `limit` nodes, fewest failed filters first."""
-    by_name = filters.named_filters(query.task, query.demand, query.nodes.volumes)
+    by_name = filters.named_filters(
+        query.task, query.demand, query.nodes.volumes, query.nodes.full_networks
+    )
     if query.pinned_to:
         by_name["pin"] = Filter(lambda node: node.id == query.pinned_to, "{} excluded by the pin")
     eligible, rejected = filters.apply_filters(candidates, by_name.values())
@@ -204,6 +207,17 @@ def _explain_volume(query: Query, _: NodeInfo) -> str:
     return query.nodes.volumes.explain(query.task) or "no matching volume is available on this node"
 
 
+def _explain_networks(query: Query, node: NodeInfo) -> str:
+    attached = {attachment.network.id for attachment in node.node.attachments}
+    unavailable = query.nodes.full_networks - attached
+    names = sorted(
+        attachment.network.spec.annotations.name
+        for attachment in query.task.networks
+        if attachment.network.id in unavailable
+    )
+    return f"no free address on network {', '.join(names)}"
+
+
 def _explain_encryption(_: Query, node: NodeInfo) -> str:
     return (
         networks.why_no_wireguard(node.node)
@@ -213,7 +227,7 @@ def _explain_encryption(_: Query, node: NodeInfo) -> str:
 
 _DETAILS: Final[Mapping[str, Callable[[Query, NodeInfo], str]]] = {
     "ready": lambda _, node: nodes.why_unavailable(node.node),
-    "pin": lambda _question, _node: "the replica is pinned to another node",
+    "pin": lambda _query, _node: "the replica is pinned to another node",
     "resources": _explain_resources,
     "plugin": _explain_plugins,
     "engine": _explain_engine,
@@ -223,5 +237,6 @@ _DETAILS: Final[Mapping[str, Callable[[Query, NodeInfo], str]]] = {
     "host port": _explain_host_ports,
     "max replicas": _explain_max_replicas,
     "volume": _explain_volume,
+    "network": _explain_networks,
     "encryption": _explain_encryption,
 }

@@ -249,3 +249,24 @@ async def test_unknown_or_missing_id_is_rejected(store):
         await explain.ExplainNode(ExplainNodeRequest(node_id="x"), None)
     with pytest.raises(InvalidArgumentError):
         await asyncio.wait_for(explain.ExplainTask(ExplainTaskRequest(), None), 5)
+
+
+@pytest.mark.parametrize(
+    ("used", "expected"), [(4, {}), (5, {"network": "no free address on network front"})]
+)
+async def test_full_network_rejects_unattached_nodes(store, used: int, expected: dict[str, str]):
+    network = api.Network(
+        id="net",
+        spec={"annotations": {"name": "front"}},
+        driver_state={"name": networks.NODES},
+        ipam={"configs": [{"subnet": "10.0.0.0/29", "gateway": "10.0.0.1"}]},
+    )
+    attached, unattached = node("attached"), node("unattached")
+    for candidate in (attached, unattached):
+        candidate.description.engine.plugins.add(type="Network", name=networks.NODES)
+    attached.attachments.add(network=network, addresses=["10.0.0.2/29"])
+    pending = tasks(used - 1)
+    for number, task in enumerate(pending, start=3):
+        task.networks.add(network=network, addresses=[f"10.0.0.{number}/29"])
+    failures = await failed_filters(store, *pending, network, attached, unattached)
+    assert {"attached": {}, "unattached": expected} == failures
