@@ -270,8 +270,12 @@ async def _update(
     except grpc.aio.AioRpcError as error:
         if not force or error.code() is not grpc.StatusCode.FAILED_PRECONDITION:
             raise
-        click.echo(f"Warning: continuing although {error.details()}", err=True)
         await control.api.UpdateNode(request, metadata=(NO_RECEIVE_LIMIT, FORCE))
+        click.echo(
+            f"Warning: demoting node {changed.id} leaves the cluster with no quorum. The API is"
+            " unavailable until enough managers return, but tasks keep running",
+            err=True,
+        )
 
 
 _nodes_argument = click.argument("names", metavar="NODE|self...", **name_arguments("node"))
