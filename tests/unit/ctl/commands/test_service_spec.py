@@ -327,3 +327,9 @@ def test_relative_workdir_is_resolved_only_for_host_processes(
     for text in ("/srv", "{{.Service.Name}}"):
         assert text == create_host_spec("--dir", text).task.container.dir
     assert "app" == create_host_spec("--image", "nginx", "--dir", "app").task.container.dir
+
+
+@pytest.mark.parametrize("entry", ["net.a", "net.a=1", "net.a=2"])
+def test_sysctl_is_removed_by_key_with_or_without_a_value(entry: str):
+    spec = create_spec("--sysctl", "net.a=1", "--sysctl", "net.b=1", "nginx")
+    assert {"net.b": "1"} == dict(update_spec(spec, "--sysctl-rm", entry).task.container.sysctls)

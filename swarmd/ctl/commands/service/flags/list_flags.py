@@ -27,7 +27,9 @@ def merge_lists(spec: api.ServiceSpec, flags: Flags) -> None:
     container = spec.task.container
     _edit_environment(container, flags)
     edit_map(
-        container.sysctls, flags.get("sysctl_rm", ()), parse_options(flags.get("sysctl_add", ()))
+        container.sysctls,
+        map(_key, flags.get("sysctl_rm", ())),
+        parse_options(flags.get("sysctl_add", ())),
     )
     _edit_preferences(spec.task.placement, flags)
     _edit_ulimits(container, flags)
