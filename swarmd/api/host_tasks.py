@@ -83,7 +83,7 @@ def check_spec(
     if not networked:
         _check_needs_no_network(spec, ports)
     if options.from_labels(of_service, container.labels).auto_port:
-        _check_auto_port(ports)
+        _check_auto_port(ports, networked=networked)
     if not (container.command or container.args):
         raise InvalidArgumentError("command: a host process needs a command or args")
     stop_signal(container.stop_signal)
@@ -140,14 +140,19 @@ def _check_needs_no_network(spec: api.TaskSpec, ports: Iterable[api.PortConfig])
             )
 
 
-def _check_auto_port(ports: Sequence[api.PortConfig]) -> None:
+def _check_auto_port(ports: Sequence[api.PortConfig], *, networked: bool) -> None:
     if len({port.target_port for port in ports}) > 1:
         raise InvalidArgumentError(f"ports: {labels.PORT} gives a process one port, not several")
     fixed = [port for port in ports if port.publish_mode == _HOST and port.published_port]
     if fixed:
+        fix = (
+            "use mode ingress, or omit the published port"
+            if networked
+            else "without a routing mesh, omit either --auto-port or the published port"
+        )
         raise InvalidArgumentError(
             f"ports: host-mode port {fixed[0].published_port} conflicts with {labels.PORT}, which"
-            " assigns a dynamic port: use mode ingress, or omit the published port"
+            f" assigns a dynamic port: {fix}"
         )
 
 

@@ -107,3 +107,11 @@ def test_host_process_occupies_its_target_port() -> None:
     task.spec.container.image = "host"
     task.service_annotations.labels.update(AUTO)
     assert [] == list(host_tasks.taken_ports(task))
+
+
+@pytest.mark.parametrize("networked", [True, False])
+def test_auto_port_conflict_suggests_ingress_only_with_a_routing_mesh(networked: bool) -> None:
+    ports = [api.PortConfig(target_port=80, published_port=8080, publish_mode=HOST)]
+    error = validation_error(builders.container(), ports, AUTO, networked=networked)
+    assert networked == ("use mode ingress" in error)
+    assert networked != ("omit either --auto-port or the published port" in error)
