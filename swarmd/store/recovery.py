@@ -9,7 +9,6 @@ Existing state is untouched until step 3. A crash during step 4 can leave certif
 store. The manager then refuses to start, and the restore must be repeated.
 """
 
-import os
 import shutil
 import time
 from collections.abc import Iterable
@@ -26,7 +25,7 @@ from swarmd.security.backup_format import BackupHeader, read_parts
 from swarmd.security.certificates import BadCertificateError, NodeCertificates
 from swarmd.security.identity import MANAGER, Identity
 from swarmd.security.root_ca import issue_node_certificates
-from swarmd.state.state_dir import PRIVATE_DIR, StateDir
+from swarmd.state.state_dir import PRIVATE_DIR, StateDir, fsync_path
 from swarmd.store.backend import Snapshot
 from swarmd.store.backup import unpack
 from swarmd.store.sqlite import SqliteBackend
@@ -90,7 +89,7 @@ def install_staged(staging: StateDir, state_dir: StateDir) -> Path | None:
             target.rmdir()  # it is empty
         path.rename(target)
     staging.root.rmdir()
-    _fsync_directory(state_dir.root)
+    fsync_path(state_dir.root)
     return archive
 
 
@@ -123,13 +122,5 @@ def _move_aside(paths: Iterable[Path], state_dir: StateDir) -> Path:
     archive.mkdir(mode=PRIVATE_DIR)
     for path in paths:
         path.rename(archive / path.name)
-    _fsync_directory(archive)
+    fsync_path(archive)
     return archive
-
-
-def _fsync_directory(directory: Path) -> None:
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from swarmd.state.state_dir import PRIVATE_FILE
+from swarmd.state.state_dir import PRIVATE_FILE, fsync_path
 from swarmd.store.backend import Row
 
 PLAIN_SCHEMA: Final = 1
@@ -62,7 +62,7 @@ def write_database(path: Path, schema: int, version: int, rows: Iterable[StoredR
         connection.execute("COMMIT")
         connection.execute("PRAGMA journal_mode = WAL")
     temp_path.rename(path)
-    _fsync_directory(path.parent)
+    fsync_path(path.parent)
 
 
 def append_suffix(path: Path, suffix: str) -> Path:
@@ -81,11 +81,3 @@ def checksum(kind: str, object_id: str, version: int, data: bytes) -> int:
 
 def version_checksum(version: int) -> int:
     return zlib.crc32(f"version/{version}".encode())
-
-
-def _fsync_directory(directory: Path) -> None:
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

@@ -19,6 +19,7 @@ from swarmd.errors import UnavailableError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.security import recovery_key
 from swarmd.security.backup_format import PartWriter, SecretKind, encode_passphrase
+from swarmd.state.state_dir import fsync_path
 from swarmd.text import first_line
 
 _STDOUT: Final = Path("-")
@@ -126,11 +127,7 @@ def _open_atomic(file: Path, *, force: bool) -> Iterator[BinaryIO]:
     except BaseException:
         Path(temporary).unlink(missing_ok=True)
         raise
-    directory = os.open(file.parent, os.O_RDONLY)
-    try:
-        os.fsync(directory)
-    finally:
-        os.close(directory)
+    fsync_path(file.parent)
 
 
 async def _write_backup(

@@ -95,3 +95,10 @@ def test_world_writable_state_directory_is_restricted(tmp_path: Path) -> None:
     tmp_path.chmod(0o777)
     StateDir(tmp_path).make()
     assert 0o755 == tmp_path.stat().st_mode & 0o777
+
+
+def test_replace_file_syncs_the_file_and_then_its_directory(tmp_path: Path, monkeypatch) -> None:
+    synced = []
+    monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append(os.fstat(descriptor).st_ino))
+    replace_file(tmp_path / "file", b"data")
+    assert [(tmp_path / "file").stat().st_ino, tmp_path.stat().st_ino] == synced
