@@ -109,11 +109,11 @@ def collect_addresses(ports: Iterable[tuple[api.PortConfig, str]]) -> dict[str, 
     return bindings
 
 
-def set_on(spec: api.ServiceSpec, wanted: Mapping[str, str]) -> None:
+def update_label(spec: api.ServiceSpec, bindings: Mapping[str, str]) -> None:
     """Set the addresses of these ports. Other entries are kept, even if they are invalid."""
     text = spec.annotations.labels.pop(labels.LISTEN, "")
-    kept = [(port, address) for port, address in _entries(text) if port not in wanted]
-    if label := _format_label(wanted, kept):
+    kept = [(port, address) for port, address in _entries(text) if port not in bindings]
+    if label := _format_label(bindings, kept):
         spec.annotations.labels[labels.LISTEN] = label
 
 
@@ -146,6 +146,14 @@ def bind_warnings(spec: api.ServiceSpec, nodes: Iterable[api.Node]) -> Iterator[
 def addresses(where: str, own: Mapping[str, Collection[str]]) -> Iterable[str]:
     """Resolve a bind address or interface name, given the host's addresses by interface."""
     return own.get(where, ()) if _INTERFACE.fullmatch(where) else (where,)
+
+
+def set_on(spec: api.ServiceSpec, wanted: Mapping[str, str]) -> None:
+    """Call `update_label`, then remove unpublished ports. Kept for compatibility with 0.2.0."""
+    update_label(spec, wanted)
+    listed = read(spec.annotations.labels.get(labels.LISTEN, ""))
+    unpublished = set(filter(_is_key, listed)) - set(map(key, spec.endpoint.ports))
+    update_label(spec, dict.fromkeys(unpublished, ""))
 
 
 # Aliases for compatibility with 0.2.0.

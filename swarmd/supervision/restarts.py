@@ -1,6 +1,6 @@
 """The restart policy for subprocesses.
 
-A failed start is an exit before Ready, and an early exit is one within `stable_seconds` after
+A failed start is an exit before Ready, and an early exit is one within `settled_seconds` after
 Ready. A subprocess that was ready restarts immediately the first time, and with backoff after that.
 Too many consecutive failures stop the node, leaving recovery to its process manager.
 """
@@ -13,17 +13,20 @@ from swarmd.backoff import Backoff
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """Supervision timeouts and retry limits, with their production defaults."""
+    """Supervision timeouts and retry limits, with their production defaults.
+
+    The field names are public, because `swarmd.node.node.Dependencies` accepts an instance.
+    """
 
     start_seconds: float = 30.0  # until the first heartbeat, including imports
     alive_seconds: float = 5.0  # between later heartbeats
     alive_period_seconds: float = 0.5
     orphan_seconds: float = 4.0  # to stop after the parent has exited
-    stable_seconds: float = 10.0
+    settled_seconds: float = 10.0  # the uptime after which an exit is not early
     failed_starts: int = 5
-    early_exits: int = 10
+    short_lives: int = 10  # the maximum number of consecutive early exits
     first_backoff_seconds: float = 0.2
-    max_backoff_seconds: float = 30.0
+    longest_backoff_seconds: float = 30.0
 
 
 class RestartTracker:
@@ -31,7 +34,7 @@ class RestartTracker:
 
     def __init__(self, limits: Limits, rng: Random) -> None:
         self._limits = limits
-        self._backoff = Backoff(limits.first_backoff_seconds, limits.max_backoff_seconds, rng)
+        self._backoff = Backoff(limits.first_backoff_seconds, limits.longest_backoff_seconds, rng)
         self._failed_starts = 0
         self._early_exits = 0
 
@@ -48,17 +51,17 @@ class RestartTracker:
 
     def after_optional_exit(self, ready_seconds: float | None) -> float:
         """Return the delay for an optional subprocess, which is retried indefinitely."""
-        if ready_seconds is not None and ready_seconds >= self._limits.stable_seconds:
+        if ready_seconds is not None and ready_seconds >= self._limits.settled_seconds:
             self._backoff.reset()
         return self._backoff.next()
 
     def after_exit(self, ready_seconds: float) -> float | None:
         """Return the delay for a subprocess that was ready, or None to give up."""
         self._failed_starts = 0
-        if ready_seconds >= self._limits.stable_seconds:
+        if ready_seconds >= self._limits.settled_seconds:
             self._early_exits = 0
             self._backoff.reset()
         self._early_exits += 1
-        if self._early_exits >= self._limits.early_exits:
+        if self._early_exits >= self._limits.short_lives:
             return None
         return 0.0 if self._early_exits == 1 else self._backoff.next()

@@ -105,14 +105,14 @@ def test_new_parent_fails_if_orphans_do_not_exit(tmp_path):
 
 
 def test_node_exits_if_subprocess_keeps_crashing(tmp_path):
-    limits = {"early_exits": 3, "first_backoff_seconds": 0.1}
+    limits = {"short_lives": 3, "first_backoff_seconds": 0.1}
     with RunningNode(tmp_path, limits=limits) as node:
         node.wait_ready()
-        for attempt in range(limits["early_exits"]):
+        for attempt in range(limits["short_lives"]):
             eventually(lambda: node.worker("agent")["state"] == "RUNNING")
             pid = node.worker_pid("agent")
             os.kill(pid, signal.SIGKILL)
-            if attempt < limits["early_exits"] - 1:
+            if attempt < limits["short_lives"] - 1:
                 node.wait_restarted("agent", pid)
         status, lines = node.wait()
     assert ExitStatus.FAILED == status

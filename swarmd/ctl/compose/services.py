@@ -374,7 +374,9 @@ def _set_endpoint(
     ports.sort(key=lambda port: (port.target_port, port.published_port, port.protocol))
     if ports:
         spec.endpoint.ports.extend(ports)
-        listening.set_on(spec, {port: address for port, address in addresses.items() if address})
+        listening.update_label(
+            spec, {port: address for port, address in addresses.items() if address}
+        )
     return warnings
 
 

@@ -7,11 +7,11 @@ import pytest
 from swarmd.supervision.restarts import Limits, RestartTracker
 
 LIMITS = Limits(
-    stable_seconds=10,
+    settled_seconds=10,
     failed_starts=5,
-    early_exits=10,
+    short_lives=10,
     first_backoff_seconds=1,
-    max_backoff_seconds=30,
+    longest_backoff_seconds=30,
 )
 
 
@@ -34,7 +34,7 @@ def test_repeated_exits_back_off(restarts):
 def test_stable_run_resets_the_backoff(restarts):
     for _ in range(5):
         restarts.after_exit(0.1)
-    assert 0 == restarts.after_exit(LIMITS.stable_seconds)
+    assert 0 == restarts.after_exit(LIMITS.settled_seconds)
 
 
 def test_stable_runs_restart_indefinitely(restarts):
@@ -58,10 +58,10 @@ def test_successful_start_resets_the_failure_count(restarts):
 
 
 def test_consecutive_early_exits_give_up(restarts):
-    delays = [restarts.after_exit(0.1) for _ in range(LIMITS.early_exits)]
+    delays = [restarts.after_exit(0.1) for _ in range(LIMITS.short_lives)]
     assert [False] * 9 + [True] == [delay is None for delay in delays]
 
 
 def test_backoff_is_capped():
-    restarts = RestartTracker(Limits(early_exits=1000, max_backoff_seconds=3), random.Random(1))
+    restarts = RestartTracker(Limits(short_lives=1000, longest_backoff_seconds=3), random.Random(1))
     assert 3 >= max(restarts.after_exit(0.1) for _ in range(100))

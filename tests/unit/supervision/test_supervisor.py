@@ -26,7 +26,7 @@ from tests.fakes.child import FakeSpawn
 from tests.fakes.clock import FakeClock
 
 GRACE = 10.0
-LIMITS = Limits(start_seconds=30, alive_seconds=5, failed_starts=3, early_exits=4)
+LIMITS = Limits(start_seconds=30, alive_seconds=5, failed_starts=3, short_lives=4)
 CONFIG = (Configure("{}"), LogLevel("info"))
 
 
@@ -89,7 +89,7 @@ class Harness:
     async def skip_backoff(self):
         await self.wait_phase(Phase.BACKOFF)
         await self.clock.wait_sleepers()
-        self.clock.advance(seconds=LIMITS.max_backoff_seconds)
+        self.clock.advance(seconds=LIMITS.longest_backoff_seconds)
 
 
 @pytest.fixture

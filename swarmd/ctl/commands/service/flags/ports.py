@@ -47,7 +47,7 @@ def merge_ports(spec: api.ServiceSpec, flags: Mapping[str, Any]) -> None:
             spec.endpoint.ports.append(port)
     removed = before - set(map(listening.key, spec.endpoint.ports))
     if added or removed:
-        listening.set_on(spec, dict.fromkeys(removed, "") | _bind_addresses(added, flags))
+        listening.update_label(spec, dict.fromkeys(removed, "") | _bind_addresses(added, flags))
 
 
 def _bind_addresses(
