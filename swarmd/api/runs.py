@@ -7,6 +7,7 @@ been processed.
 Functions that modify a service do so in place, so callers must pass their own copy.
 """
 
+import re
 from typing import Final
 
 from swarmd import api
@@ -28,6 +29,26 @@ _TIMING_LABELS: Final = (labels.CRON, labels.CRON_TIMEZONE, labels.CRON_PAUSED)
 _State = api.UpdateStatus.UpdateState
 _SKIPS: Final = "; what is due meanwhile is skipped"
 _QUEUES: Final = "; the next one begins when it ends"
+_BEFORE_SCHEDULE: Final = "before there was a schedule"
+
+# Managers of other releases match on the stored messages, so they are reworded only for display.
+_DISPLAY_TEXT: Final = {
+    f"began {BY_SCHEDULE}": "started on schedule",
+    f"began {BY_COMMAND}": "started manually",
+    f"began {_BEFORE_SCHEDULE}": "started before the schedule was added",
+    _SKIPS: "; overlapping runs are skipped",
+    _QUEUES: "; the next run is queued",
+}
+
+
+def display_message(message: str) -> str:
+    """Return the text to show for a stored run message. Other messages are returned unchanged."""
+    if message == WAITS:
+        return "waiting for the first scheduled run"
+    if re.match(rf"{RUN}\d+ began ", message):
+        for stored, displayed in _DISPLAY_TEXT.items():
+            message = message.replace(stored, displayed)
+    return message
 
 
 def has_schedule(service: api.Service | None) -> bool:
@@ -172,7 +193,7 @@ def _add_schedule(service: api.Service, old: api.Service, now: float) -> None:
     status.Clear()
     status.state = _State.UPDATING
     status.started_at.CopyFrom(old.job_status.last_execution)
-    status.message = f"{RUN}{services.job_iteration(service)} began before there was a schedule"
+    status.message = f"{RUN}{services.job_iteration(service)} began {_BEFORE_SCHEDULE}"
     reset_schedule(service, now)
 
 

@@ -10,6 +10,14 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
+# Display text for values and keys of `swarmd status --json`.
+_QUORUM_STATES: Final = {
+    "leads": "etcd leader",
+    "follows": "etcd follower",
+    "learns": "etcd learner",
+    "none: waits for the other managers": "none: waiting for the other managers",
+}
+_QUORUM_LABELS: Final = {"away": "unreachable"}
 _PIPE_WIDTH: Final = 10_000
 _MEBIBYTE: Final = 1 << 20
 _SHORT_ID: Final = 12
@@ -120,8 +128,9 @@ def _networks(status: str) -> str:
 
 def _quorum(facts: dict[str, str]) -> str:
     """Format the role and health of this manager's etcd member."""
-    details = dict(facts)
-    role = details.pop("quorum", "")
+    details = {_QUORUM_LABELS.get(name, name): value for name, value in facts.items()}
+    state = details.pop("quorum", "")
+    role = _QUORUM_STATES.get(state, state)
     return "; ".join(
         filter(None, (role, *(f"{name} {value}" for name, value in details.items() if value)))
     )

@@ -53,7 +53,7 @@ def test_job_runs_repeatedly_on_schedule(node: RealNode):
     create(node, "often", f"echo x >> {marks}", "@every 1s")
     wait(lambda: marks.exists() and len(marks.read_text()) >= 4, "two runs")
     explanation = node.ctl("explain", "often").stdout
-    assert "began by its schedule" in explanation
+    assert "started on schedule" in explanation
     assert "completed after" in explanation
 
 

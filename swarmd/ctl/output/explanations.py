@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, services, tasks
+from swarmd.api import journal, labels, runs, services, tasks
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeResponse,
@@ -78,7 +78,7 @@ def service_details(
         "Mode": services.mode(service).replace("_", " "),
         "Tasks": ", ".join(_format_counts(explanation)) or "none",
         "Held": blocked_reason.removeprefix("held: "),
-        "Update": update.message if service.HasField("update_status") else "",
+        "Update": runs.display_message(update.message) if service.HasField("update_status") else "",
     }
 
 
@@ -183,7 +183,13 @@ def journal_rows(entries: Sequence[JournalEntry], nodes: NodeNames) -> list[tupl
     """Return the time, event, object and reason of each entry, oldest first."""
     age = format_short_age if is_terminal() else format_age
     return [
-        (age(entry.at), entry.what, _format_subject(entry, nodes), entry.why) for entry in entries
+        (
+            age(entry.at),
+            journal.display_event(entry),
+            _format_subject(entry, nodes),
+            journal.display_reason(entry),
+        )
+        for entry in entries
     ]
 
 

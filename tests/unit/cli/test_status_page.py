@@ -124,3 +124,8 @@ def test_full_disk_degrades_the_node(tmp_path, monkeypatch):
     state, reason = status._state(report, state_dir)
     assert "degraded" == state
     assert "No space left on device" in reason
+
+
+def test_quorum_state_uses_raft_terms():
+    facts = {"quorum": "follows", "lag": "0", "away": "node3"}
+    assert "etcd follower; lag 0; unreachable node3" == status_page._quorum(facts)

@@ -5,7 +5,7 @@ from typing import Any
 import click
 
 from swarmd import api
-from swarmd.api import services
+from swarmd.api import runs, services
 from swarmd.api.enums import enum_name
 from swarmd.api.times import seconds
 from swarmd.ctl.click_extensions import SwarmCommand
@@ -113,7 +113,7 @@ def _update_status_section(service: api.Service) -> dict[str, Any] | None:
         "State": color_state(enum_name(_State, status.state)),
         "Started": format_age(status.started_at),
         "Completed": format_age(status.completed_at),
-        "Message": status.message,
+        "Message": runs.display_message(status.message),
     }
 
 

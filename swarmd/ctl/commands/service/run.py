@@ -63,7 +63,7 @@ def _check_runnable(service: api.Service, schedule: Schedule | None) -> None:
     replaces = schedule is not None and schedule.overlap is Overlap.REPLACE
     if runs.has_schedule(service) and runs.is_running(service) and not replaces:
         raise FailedPreconditionError(
-            f"{name} is already running: {service.update_status.message}; "
+            f"{name} is already running: {runs.display_message(service.update_status.message)}; "
             f"see `swarmctl service ps {name}`"
         )
 
