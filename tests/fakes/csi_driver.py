@@ -239,7 +239,7 @@ class CsiDriver(
         fault = faults.get(method, faults.get("*", {}))
         await asyncio.sleep(fault.get("hangs", 0))
         if fault.get("fails"):
-            await context.abort(grpc.StatusCode[fault["fails"]], "told to fail")
+            await context.abort(grpc.StatusCode[fault["fails"]], "injected failure")
 
     async def _get_volume(self, volume_id: str, context: Any) -> dict[str, Any]:
         volume = self.volumes.get(volume_id)

@@ -25,7 +25,7 @@ async def main(link: ParentLink) -> None:
     # Block the event loop, so that the process neither sends nor receives messages.
     asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, time.sleep, 60)
     if "refuse" in BEHAVIOUR:
-        raise CannotBootError("the flag --listen-remote-api does not parse")
+        raise CannotBootError("invalid --listen-remote-api")
     if "corrupt" in BEHAVIOUR:
         await raise_in_group(CorruptStateError("tasks.db is corrupt"))
     if "lose-etcd" in BEHAVIOUR:
@@ -34,17 +34,17 @@ async def main(link: ParentLink) -> None:
         child = await asyncio.create_subprocess_exec("sleep", "60", stdout=2)
         (Path(link.config.state_dir) / "child").write_text(str(child.pid))
     if "fail" in BEHAVIOUR:
-        raise RuntimeError("no such luck")
+        raise RuntimeError("injected failure")
     if "late-ready" in BEHAVIOUR:
         await asyncio.sleep(0.5)
     role = next((option[5:] for option in BEHAVIOUR if option.startswith("role=")), "manager")
     addr = "127.0.0.1:4242" if NAME == "manager" else ""
     link.report(NodeChanged("node-1", "cluster-1", role, addr))
     link.report(Ready())
-    link.report(Status({"level": "as told"}))
+    link.report(Status({"level": "configured"}))
     try:
         async for update in link.updates():
-            record(journal, f"heard {update}" if isinstance(update, Managers) else "heard")
+            record(journal, f"received {update}" if isinstance(update, Managers) else "received")
         await asyncio.Event().wait()
     finally:
         if "slow-stop" in BEHAVIOUR:

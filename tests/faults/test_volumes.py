@@ -77,7 +77,7 @@ def test_plugin_outage_delays_only_new_tasks(
     plugin.configure(NodePublishVolume={"fails": "INTERNAL"})
     late = create_service(node, f"{name}-2", tmp_path / "b")
     wait(
-        lambda: "refused NodePublishVolume: told to fail" in task_error(node, late, PREPARING),
+        lambda: "refused NodePublishVolume: injected failure" in task_error(node, late, PREPARING),
         "the publish error",
     )
     plugin.kill()

@@ -119,7 +119,7 @@ def test_reports_permanent_startup_error(tmp_path):
     with Child(tmp_path, "refuse") as child:
         child.configure()
         failed = child.wait_for(Failed)
-        assert Failed("the flag --listen-remote-api does not parse", cannot_boot=True) == failed
+        assert Failed("invalid --listen-remote-api", cannot_boot=True) == failed
         assert ExitStatus.CANNOT_BOOT == child.wait_exit()
 
 
@@ -133,7 +133,7 @@ def test_corrupt_state_in_task_group_is_permanent_error(tmp_path):
 def test_unexpected_error_is_reported_with_traceback(tmp_path):
     with Child(tmp_path, "fail") as child:
         child.configure()
-        assert Failed("RuntimeError: no such luck") == child.wait_for(Failed)
+        assert Failed("RuntimeError: injected failure") == child.wait_for(Failed)
         assert ExitStatus.FAILED == child.wait_exit()
         assert "Traceback" in child.stderr
 
@@ -178,7 +178,7 @@ def test_unknown_messages_and_values_are_ignored(tmp_path):
         child.wait_for(Ready)
         child.send(LogLevel("loud"), Managers(("a:1",)))
         journal = tmp_path / "journal"
-        eventually(lambda: "heard Managers(addrs=('a:1',))" in journal.read_text())
+        eventually(lambda: "received Managers(addrs=('a:1',))" in journal.read_text())
 
 
 def test_grandchild_inherits_no_pipes_or_lock(tmp_path):

@@ -44,7 +44,7 @@ async def test_errors_include_plugin_message_and_status(tmp_path: Path) -> None:
     driver = Driver("d", tmp_path / "s")
     async with CsiDriver(tmp_path, tmp_path / "s") as plugin:
         plugin.set_faults(DeleteVolume={"fails": "OUT_OF_RANGE"})
-        with pytest.raises(DriverError, match="plugin d refused DeleteVolume: told") as caught:
+        with pytest.raises(DriverError, match="plugin d refused DeleteVolume: injected") as caught:
             await driver.call_controller("DeleteVolume", csi.DeleteVolumeRequest(volume_id="v"))
         assert Status.OUT_OF_RANGE == caught.value.status
         plugin.set_faults(NodeGetInfo={"hangs": 5})

@@ -105,7 +105,7 @@ async def test_write_buffer_is_bounded(endpoints, monkeypatch):
 async def test_writing_to_a_closed_pipe_is_ignored(endpoints):
     recorder, writer = endpoints
     recorder.reader.close()
-    writer.write(b"anybody there?\n")
+    writer.write(b"ping\n")
     writer.write(b"no?\n")
     assert not writer.has_pending
 

@@ -137,7 +137,7 @@ async def test_plugin_error_is_reported_and_retried(node: Node) -> None:
     async with node.running() as volumes:
         volumes.apply(make_changes(data))
         await wait(lambda: node.changes)
-        expected = "CSI plugin dirs refused NodePublishVolume: told to fail"
+        expected = "CSI plugin dirs refused NodePublishVolume: injected failure"
         with pytest.raises(TemporaryError, match=expected):
             volumes.for_task(task_with("data"))
         node.driver.set_faults()

@@ -131,7 +131,7 @@ async def test_failures_are_recorded_and_retried(env: Cluster) -> None:
     async with env.leading():
         await env.wait(lambda: bool(env.failure(data)))
         assert (
-            "error creating volume: CSI plugin dirs refused CreateVolume: told to fail"
+            "error creating volume: CSI plugin dirs refused CreateVolume: injected failure"
             == env.failure(data)
         )
         env.driver.set_faults(ControllerPublishVolume={"fails": "INTERNAL"})
