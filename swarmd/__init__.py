@@ -3,7 +3,7 @@
 The public API consists of `Node` and `NodeConfig`, which embed a node in another program, and the
 `swarmd.api` package. Everything else may move between releases.
 
-The subpackages form layers that only import downwards; docs/architecture.md describes them. The
+The subpackages form layers that only import downwards (docs/development/architecture.md). The
 modules directly in this package are the lowest layer and never import gRPC.
 """
 

@@ -41,3 +41,8 @@ def test_links_resolve():
 def test_index_lists_every_page():
     index = INDEX.read_text()
     assert [page for page in PAGES if f"({page.relative_to(INDEX.parent)})" not in index] == []
+
+
+def test_command_reference_includes_simulation_flags_and_aliases():
+    assert "--seeds" in generate.render("swarmd.md")
+    assert "| `--memory-limit` | `--limit-memory` |" in generate.render("swarmctl.md")
