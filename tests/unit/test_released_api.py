@@ -6,6 +6,7 @@ from random import Random
 from swarmd import api
 from swarmd.api import labels, listening
 from swarmd.node.node import Means
+from swarmd.state_dir import StateDir
 from swarmd.supervision.restarts import Limits, RestartTracker
 
 
@@ -26,6 +27,4 @@ def test_limits_keep_their_field_names():
 
 
 def test_state_dir_is_importable_from_its_old_module():
-    from swarmd.state_dir import StateDir  # noqa: PLC0415 - the import is under test
-
     assert Path("/state/tasks") == StateDir(Path("/state")).tasks

@@ -272,8 +272,8 @@ async def _update(
             raise
         await control.api.UpdateNode(request, metadata=(NO_RECEIVE_LIMIT, FORCE))
         click.echo(
-            f"Warning: demoting node {changed.id} leaves the cluster with no quorum. The API is"
-            " unavailable until enough managers return, but tasks keep running",
+            f"Warning: demoting node {changed.id} leaves the cluster with no quorum. Restore"
+            " another manager: the API is unavailable until then, but tasks keep running",
             err=True,
         )
 
