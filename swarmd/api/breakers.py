@@ -22,7 +22,7 @@ def suspends(breaker: Breaker | None, service: api.Service) -> bool:
         breaker is not None
         and breaker.state != State.CLOSED
         and breaker.spec_version == service.spec_version.index
-        and not services.update_under_way(service)
+        and not services.update_in_progress(service)
     )
 
 

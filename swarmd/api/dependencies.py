@@ -31,19 +31,22 @@ def is_met(condition: Condition, one: api.Service | None, found: Iterable[api.Ta
 
     A service that is missing, scaled to zero or scheduled never blocks its dependents.
     """
-    if one is None or runs.has_schedule(one):
+    service, service_tasks = one, found  # the parameter names are public
+    if service is None or runs.has_schedule(service):
         return True
-    if services.is_replicated(one) and not one.spec.replicated.replicas:
+    if services.is_replicated(service) and not service.spec.replicated.replicas:
         return True
     if condition is Condition.COMPLETED:
-        return _has_completed(one, [task for task in found if _is_current(task, one)])
+        return _has_completed(
+            service, [task for task in service_tasks if _is_current(task, service)]
+        )
     states = _STARTED if condition is Condition.STARTED else (_RUNNING, _COMPLETE)
     return any(
         task.status.state in states
         and not tasks.was_interrupted(task)
         and not tasks.is_unreachable(task)
-        and (tasks.is_running(task) or _is_current(task, one))
-        for task in found
+        and (tasks.is_running(task) or _is_current(task, service))
+        for task in service_tasks
     )
 
 

@@ -18,7 +18,7 @@ _PROTOCOLS: Final = {number: name.lower() for name, number in api.PortConfig.Pro
 _KEY: Final = re.compile(rf"(0|[1-9][0-9]{{0,4}})/(?:{'|'.join(_PROTOCOLS.values())})")
 _MAX_PORT: Final = 65535
 LOOPBACK: Final = "127.0.0.1"
-EVERYWHERE: Final = ("", "0.0.0.0")  # noqa: S104  nothing is bound here
+WILDCARD_ADDRESSES: Final = ("", "0.0.0.0")  # noqa: S104  nothing is bound here
 
 
 def key(port: api.PortConfig) -> str:
@@ -53,7 +53,7 @@ def bind_address(text: str, port: api.PortConfig) -> str:
     """
     bindings = read(text)
     address = bindings.get(key(port), "" if all(map(_is_key, bindings)) else LOOPBACK)
-    return "" if address in EVERYWHERE else address
+    return "" if address in WILDCARD_ADDRESSES else address
 
 
 def effective_label(service: api.Service) -> str:
@@ -84,7 +84,7 @@ def _is_key(text: str) -> bool:
 
 def _format_label(bindings: Mapping[str, str], kept: Iterable[tuple[str, str]] = ()) -> str:
     restricted = [
-        (port, address) for port, address in bindings.items() if address not in EVERYWHERE
+        (port, address) for port, address in bindings.items() if address not in WILDCARD_ADDRESSES
     ]
     return ",".join(f"{port}={address}" for port, address in sorted([*kept, *restricted]))
 
@@ -103,7 +103,7 @@ def collect_addresses(ports: Iterable[tuple[api.PortConfig, str]]) -> dict[str, 
     bindings: dict[str, str] = {}
     for port, address in ports:
         other = bindings.setdefault(key(port), address)
-        if other != address and not (other in EVERYWHERE and address in EVERYWHERE):
+        if other != address and not (other in WILDCARD_ADDRESSES and address in WILDCARD_ADDRESSES):
             subject = f"port {key(port)}" if port.published_port else "dynamically assigned ports"
             raise ValueError(f"{subject} can only be bound to one address or interface")
     return bindings
@@ -131,7 +131,7 @@ def bind_warnings(spec: api.ServiceSpec, nodes: Iterable[api.Node]) -> Iterator[
     ]
     has_engines = any(map(networks.has_docker_overlay, node_list))
     for port, binding in read(spec.annotations.labels.get(labels.LISTEN, "")).items():
-        if binding in EVERYWHERE:
+        if binding in WILDCARD_ADDRESSES:
             continue
         if has_engines and not images.is_host(spec.task.container.image):
             yield f"Docker Engine nodes open port {port} on all addresses, not only on {binding}"
@@ -144,7 +144,7 @@ def bind_warnings(spec: api.ServiceSpec, nodes: Iterable[api.Node]) -> Iterator[
 
 
 def addresses(where: str, own: Mapping[str, Collection[str]]) -> Iterable[str]:
-    """Resolve a bind address or interface name, given the host's addresses by interface."""
+    """Resolve the bind address or interface `where`; `own` maps local interfaces to addresses."""
     return own.get(where, ()) if _INTERFACE.fullmatch(where) else (where,)
 
 
@@ -157,5 +157,6 @@ def set_on(spec: api.ServiceSpec, wanted: Mapping[str, str]) -> None:
 
 
 # Aliases for compatibility with 0.2.0.
+EVERYWHERE = WILDCARD_ADDRESSES
 is_place = is_bind_address
 nowhere = bind_warnings

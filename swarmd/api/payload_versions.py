@@ -15,23 +15,23 @@ from swarmd.api.labels import VERSION_OF
 _NUMBERED: Final = re.compile(r"(.+)\.([1-9][0-9]{0,8})", re.ASCII)
 
 
-def number(one: Any) -> int:
+def version_number(one: Any) -> int:
     """Return the version number of a secret or config, starting at 1."""
     match = _NUMBERED.fullmatch(one.spec.annotations.name)
     return int(match[2]) if match and VERSION_OF in one.spec.annotations.labels else 1
 
 
-def family(one: Any) -> str:
+def base_name(one: Any) -> str:
     """Return the base name that all versions of the object share."""
     annotations = one.spec.annotations
     return str(annotations.labels.get(VERSION_OF, annotations.name))
 
 
-def following(spec: Any, last: Any, taken: Iterable[str]) -> Any:
+def next_version(spec: Any, last: Any, taken: Iterable[str]) -> Any:
     """Return a copy of the spec, named as the first unused version after `last`."""
-    result, name = type(spec)(), family(last)
+    result, name = type(spec)(), base_name(last)
     result.CopyFrom(spec)
-    count, names = number(last) + 1, {taken_name.lower() for taken_name in taken}
+    count, names = version_number(last) + 1, {taken_name.lower() for taken_name in taken}
     while f"{name}.{count}".lower() in names:
         count += 1
     result.annotations.name = f"{name}.{count}"
@@ -39,7 +39,7 @@ def following(spec: Any, last: Any, taken: Iterable[str]) -> Any:
     return result
 
 
-def move(spec: api.ServiceSpec, kind: str, older: Iterable[str], to: Any) -> bool:
+def update_references(spec: api.ServiceSpec, kind: str, older: Iterable[str], to: Any) -> bool:
     """Point references to the `older` IDs at a new version, and return whether any changed.
 
     The target file names stay the same.
@@ -51,3 +51,10 @@ def move(spec: api.ServiceSpec, kind: str, older: Iterable[str], to: Any) -> boo
             setattr(reference, f"{kind}_name", to.spec.annotations.name)
             changed = True
     return changed
+
+
+# Aliases for compatibility with 0.2.0.
+following = next_version
+move = update_references
+family = base_name
+number = version_number

@@ -2,13 +2,18 @@
 
 from typing import Final
 
-TOO_MANY_BYTES: Final = {"secret": 500 * 1024, "config": 1000 * 1024}
+SIZE_LIMITS: Final = {"secret": 500 * 1024, "config": 1000 * 1024}
 """SwarmKit's exclusive limits. A task's secrets and configs are sent in a single message."""
 
 
-def size_fault(kind: str, count: int) -> str:
+def size_error(kind: str, count: int) -> str:
     """Return the error message for an invalid size, or "" if the size is valid."""
-    limit = TOO_MANY_BYTES[kind]
+    limit = SIZE_LIMITS[kind]
     if 0 < count < limit:
         return ""
     return f"{kind} data must be larger than 0 and less than {limit} bytes"
+
+
+# Aliases for compatibility with 0.2.0.
+size_fault = size_error
+TOO_MANY_BYTES = SIZE_LIMITS

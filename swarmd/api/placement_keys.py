@@ -24,13 +24,17 @@ def find_mistakes(placement: api.Placement) -> Iterator[tuple[str, int, str]]:
     for index, expression in enumerate(placement.constraints):
         (constraint,) = parse([expression])
         if not _is_label(constraint.key) and constraint.key not in KEYS:
-            yield "constraints", index, f"no node fits {expression}: {_suggest_key(constraint.key)}"
+            yield (
+                "constraints",
+                index,
+                f"no node matches {expression}: {_suggest_key(constraint.key)}",
+            )
         elif (
             constraint.key == "node.role"
             and constraint.equal
             and constraint.value.lower() not in _ROLES
         ):
-            yield "constraints", index, f"no node fits {expression}: a role is manager or worker"
+            yield "constraints", index, f"no node matches {expression}: a role is manager or worker"
     for index, preference in enumerate(placement.preferences):
         key = preference.spread.spread_descriptor
         if not _is_label(key):
@@ -50,7 +54,7 @@ def unmet(placement: api.Placement, nodes: Iterable[api.Node]) -> Iterator[str]:
         if constraint.equal and (lookup := _lookup_for(constraint)):
             value_of, hint = lookup
             if not any(constraint.holds(value_of(node)) for node in node_list):
-                yield f"no node fits {expression} yet{hint}"
+                yield f"no node matches {expression} yet{hint}"
 
 
 def _lookup_for(constraint: Constraint) -> tuple[Callable[[api.Node], str], str] | None:

@@ -34,7 +34,7 @@ def should_restart(task: api.Task, attempts: int) -> bool:
     if condition == _Condition.NONE:
         return False
     completed = task.status.state == api.TaskState.COMPLETE
-    if completed and (condition == _Condition.ON_FAILURE or tasks.is_of_job(task)):
+    if completed and (condition == _Condition.ON_FAILURE or tasks.belongs_to_job(task)):
         return False
     max_attempts = task.spec.restart.max_attempts
     return max_attempts == 0 or attempts < max_attempts
@@ -78,7 +78,7 @@ def _base_delay(task: api.Task, failures: int, uptime: float) -> float:
 
 
 def _restarts_immediately(task: api.Task) -> bool:
-    return defaults.restarts_immediately(task.spec) and not tasks.is_of_job(task)
+    return defaults.restarts_immediately(task.spec) and not tasks.belongs_to_job(task)
 
 
 def attempts_used(task: api.Task) -> int:

@@ -170,7 +170,7 @@ def reset_schedule(service: api.Service, now: float) -> None:
             timestamp.CopyFrom(times.timestamp(now))
 
 
-def take_spec(service: api.Service, old: api.Service, now: float) -> None:
+def apply_spec_change(service: api.Service, old: api.Service, now: float) -> None:
     """Update the run state after a spec change.
 
     A forced update starts a run, as for any job. Other updates wait for the schedule.
@@ -215,3 +215,4 @@ rests = is_idle
 say_busy = report_overlap
 begin_anew = reset_schedule
 WRONG_SECONDS = CLOCK_JUMP_SECONDS
+take_spec = apply_spec_change

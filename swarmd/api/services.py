@@ -60,18 +60,18 @@ def update_paused(service: api.Service) -> bool:
     return service.update_status.state in _PAUSED
 
 
-def update_under_way(service: api.Service) -> bool:
+def update_in_progress(service: api.Service) -> bool:
     """Return whether an update or rollback is in progress, possibly from a previous leader."""
     return service.update_status.state in _IN_PROGRESS
 
 
-def update_watches(service: api.Service) -> str:
+def monitoring_step(service: api.Service) -> str:
     """Return the update's monitoring step, such as "watching web.1 for 5 s", or "" if none."""
     _, watching, detail = service.update_status.message.partition(WATCHING)
-    return f"watching {detail}" if watching and update_under_way(service) else ""
+    return f"watching {detail}" if watching and update_in_progress(service) else ""
 
 
-def update_ended(service: api.Service) -> bool:
+def update_completed(service: api.Service) -> bool:
     """Return whether the last update or rollback completed."""
     return service.update_status.state in _COMPLETED
 
@@ -88,3 +88,6 @@ def needs_allocation(service: api.Service) -> bool:
 
 # Aliases for compatibility with 0.2.0.
 MOST_TASKS = MAX_TASKS
+update_under_way = update_in_progress
+update_watches = monitoring_step
+update_ended = update_completed

@@ -138,7 +138,7 @@ def has_started(task: api.Task) -> bool:
 
 def cannot_move(task: api.Task) -> bool:
     """Return whether a replacement for this task can only run on the same node."""
-    is_global = is_of_service(task) and not is_of_job(task) and task.slot == 0
+    is_global = belongs_to_service(task) and not belongs_to_job(task) and task.slot == 0
     return is_global or is_pinned(task)
 
 
@@ -163,12 +163,12 @@ def is_removable(task: api.Task) -> bool:
     return ended and task.desired_state == _REMOVE
 
 
-def is_of_job(task: api.Task) -> bool:
+def belongs_to_job(task: api.Task) -> bool:
     """Return whether the task belongs to a job. Only such tasks have an iteration."""
     return task.HasField("job_iteration")
 
 
-def is_of_service(task: api.Task) -> bool:
+def belongs_to_service(task: api.Task) -> bool:
     """Return whether the task belongs to a service. Network attachment tasks do not."""
     return task.service_id != ""
 
@@ -190,7 +190,7 @@ def start_time(task: api.Task) -> float:
     return created(task) + float(task.annotations.labels.get(labels.RESTART_DELAY, 0))
 
 
-def lived_seconds(task: api.Task) -> float:
+def uptime_seconds(task: api.Task) -> float:
     """Return the seconds from the task's earliest start to its last state change.
 
     A rejected task never ran, so its result is 0 even if it spent a long time pulling an image.
@@ -218,3 +218,6 @@ def state_name(state: int) -> str:
 # Aliases for compatibility with 0.2.0.
 gone = engine_lost_message
 went_with_its_engine = lost_engine
+is_of_job = belongs_to_job
+is_of_service = belongs_to_service
+lived_seconds = uptime_seconds

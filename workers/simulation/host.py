@@ -180,7 +180,7 @@ def _always_restarts(task: api.Task) -> bool:
         defaults.restart_condition(spec) == api.RestartPolicy.NONE or spec.restart.max_attempts
     )
     return not (
-        is_limited or tasks.is_of_job(task) or spec.container.secrets or spec.container.configs
+        is_limited or tasks.belongs_to_job(task) or spec.container.secrets or spec.container.configs
     )
 
 

@@ -7,7 +7,7 @@ from typing import Any, BinaryIO
 import click
 
 from swarmd import api
-from swarmd.api.payloads import TOO_MANY_BYTES, size_fault
+from swarmd.api.payloads import SIZE_LIMITS, size_error
 from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control, with_control
@@ -164,8 +164,8 @@ def _build_group(kind: str) -> click.Group:  # noqa: C901 - defines five command
 
 def _read_data(kind: str, stream: BinaryIO) -> bytes:
     """Read the data, stopping at the size limit so that a huge file is rejected immediately."""
-    data = stream.read(TOO_MANY_BYTES[kind])
-    if reason := size_fault(kind, len(data)):
+    data = stream.read(SIZE_LIMITS[kind])
+    if reason := size_error(kind, len(data)):
         source = "standard input" if stream.name == "<stdin>" else stream.name
         raise click.ClickException(f"{source}: {reason}")
     return data

@@ -69,9 +69,9 @@ class ProgressDisplay:
 def summarize(service: api.Service, progress: Progress) -> str:
     """Format the converged and desired task counts, plus the updated count during an update."""
     text = f"{progress.converged} of {progress.desired} {progress.goal}"
-    if services.update_under_way(service):
+    if services.update_in_progress(service):
         text += f", {progress.updated} of {progress.desired} updated"
-        if monitoring := services.update_watches(service):
+        if monitoring := services.monitoring_step(service):
             text += f", {monitoring}"
     return text
 

@@ -110,7 +110,7 @@ def evaluate(
     elif breaker_reasons:
         verdict, is_final, reasons = Verdict.FAILED, True, (*breaker_reasons, *reasons)
         failed_task = failed_task or _last_failure(service_tasks)
-    elif services.update_under_way(service):
+    elif services.update_in_progress(service):
         verdict = Verdict.WAITING  # the manager enforces the update's failure threshold
     elif failed:
         verdict, is_final = Verdict.FAILED, any(_is_current(service, slot.last) for slot in failed)
@@ -146,7 +146,7 @@ def _desired_count(service: api.Service, slots: Sequence[_Slot]) -> int:
 
 def _is_convergence_final(service: api.Service, converged: Sequence[_Slot]) -> bool:
     """Return whether convergence can be reported without waiting for the monitor period."""
-    if services.is_replicated_job(service) or services.update_ended(service):
+    if services.is_replicated_job(service) or services.update_completed(service):
         return True  # the job has completed, or the manager has already monitored the update
     if services.is_replicated(service) and not converged:
         return True
@@ -238,7 +238,7 @@ def _is_crash_loop(service: api.Service, exited: Sequence[api.Task], successor: 
 
 
 def _exited_within(seconds: float, task: api.Task) -> bool:
-    return tasks.lived_seconds(task) < seconds and not tasks.lost_engine(task)
+    return tasks.uptime_seconds(task) < seconds and not tasks.lost_engine(task)
 
 
 def _has_long_delay(service: api.Service, successor: api.Task) -> bool:

@@ -21,7 +21,7 @@ from workers.manager.placement import constraints
 )
 def test_impossible_constraint_is_reported(expression: str, hint: str):
     placement = api.Placement(constraints=["node.role==worker", expression])
-    assert [("constraints", 1, f"no node fits {expression}: {hint}")] == list(
+    assert [("constraints", 1, f"no node matches {expression}: {hint}")] == list(
         find_mistakes(placement)
     )
 
@@ -53,6 +53,6 @@ def test_missing_label_is_reported_with_a_fix():
     ]
     placement = api.Placement(constraints=[*expressions, "node.hostname==vm", "node.hostname==vm2"])
     assert [
-        "no node fits node.labels.disk==ssd yet: swarmctl node update --label-add disk=ssd NODE",
-        "no node fits node.hostname==vm2 yet",
+        "no node matches node.labels.disk==ssd yet: swarmctl node update --label-add disk=ssd NODE",
+        "no node matches node.hostname==vm2 yet",
     ] == list(unmet(placement, [node]))

@@ -30,10 +30,10 @@ def test_paused_update_is_not_in_progress():
     paused = builders.service(update_status={"state": State.PAUSED})
     rolling_back = builders.service(update_status={"state": State.ROLLBACK_STARTED})
     assert services.update_paused(paused)
-    assert not services.update_under_way(paused)
-    assert services.update_under_way(rolling_back)
+    assert not services.update_in_progress(paused)
+    assert services.update_in_progress(rolling_back)
     assert services.rolling_back(rolling_back)
-    assert not services.update_under_way(builders.service())
+    assert not services.update_in_progress(builders.service())
 
 
 def test_predicates_do_not_modify_the_service():

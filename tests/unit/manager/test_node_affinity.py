@@ -183,7 +183,7 @@ async def test_skipped_node_does_not_fail_an_update(plane):
     await plane.update(db, next_release)
     await plane.wait(10)
     assert plane.nodes_of(db) == ["b"]
-    assert services.update_ended(plane.get(db))
+    assert services.update_completed(plane.get(db))
     assert plane.max_running[db.id, 1, ""] == 1
 
 
@@ -198,7 +198,7 @@ async def test_old_task_keeps_running_if_its_replacement_is_rejected(plane, acti
     await plane.update(db, next_release)
     await plane.wait(30)
     assert plane.running(db) == before
-    assert not services.update_under_way(plane.get(db))
+    assert not services.update_in_progress(plane.get(db))
 
 
 async def test_node_that_would_ignore_an_option_is_not_used(plane):

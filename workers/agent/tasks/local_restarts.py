@@ -102,7 +102,7 @@ class LocalRestarts:
         if not manager.should_run:
             return
         task = manager.snapshot()
-        if tasks.is_of_job(task) and not tasks.cannot_move(task):
+        if tasks.belongs_to_job(task) and not tasks.cannot_move(task):
             return  # another node may already have completed it
         history = self._histories.setdefault(task.id, _History())
         if not restarts.should_restart(task, _attempts(task, history)):
@@ -220,7 +220,7 @@ class LocalRestarts:
         any_waiting = False
         for manager in self._managers.values():
             task = manager.task
-            if manager.desired_state != api.TaskState.READY or tasks.is_of_job(task):
+            if manager.desired_state != api.TaskState.READY or tasks.belongs_to_job(task):
                 continue
             previous = _predecessor(task, self._managers.values())
             if previous is None or self.may_have_moved(task):
@@ -244,7 +244,7 @@ class LocalRestarts:
 def same_replica(task: api.Task, other: api.Task) -> bool:
     """Return whether two different tasks on this node belong to the same slot of a service."""
     same_slot = task.service_id == other.service_id and task.slot == other.slot
-    return same_slot and task.id != other.id and tasks.is_of_service(task)
+    return same_slot and task.id != other.id and tasks.belongs_to_service(task)
 
 
 def _predecessor(task: api.Task, managers: Iterable[TaskManager]) -> TaskManager | None:

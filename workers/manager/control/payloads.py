@@ -9,7 +9,7 @@ Spec = api.SecretSpec | api.ConfigSpec
 
 def check_size(kind: str, data: bytes) -> None:
     """Reject data that is empty or too large for a task assignment."""
-    if problem := payloads.size_fault(kind, len(data)):
+    if problem := payloads.size_error(kind, len(data)):
         raise InvalidArgumentError(problem)
 
 

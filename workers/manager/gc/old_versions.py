@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from swarmd.api import tasks, times
 from swarmd.api.labels import VERSION_OF
-from swarmd.api.payload_versions import family, number
+from swarmd.api.payload_versions import base_name, version_number
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
@@ -62,12 +62,12 @@ def find_unused(tx: ReadTx, kind: str, now: float) -> list[Any]:
     table: Any = getattr(tx, f"{kind}s")
     newest: dict[str, int] = {}
     for version in table.find():
-        newest[family(version)] = max(newest.get(family(version), 0), number(version))
+        newest[base_name(version)] = max(newest.get(base_name(version), 0), version_number(version))
     old = [
         version
         for version in table.find()
         if VERSION_OF in version.spec.annotations.labels
-        and number(version) < newest[family(version)]
+        and version_number(version) < newest[base_name(version)]
         and now - times.seconds(version.meta.created_at) > MIN_AGE_SECONDS
     ]
     referenced = set(_service_references(tx, kind)) if old else set()

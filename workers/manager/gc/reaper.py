@@ -94,7 +94,7 @@ class Reaper:
     def _enqueue(self, task: api.Task, *, new: bool) -> None:
         if is_dead(task):
             self._dead[task.id] = None
-        elif new and tasks.is_of_service(task):
+        elif new and tasks.belongs_to_service(task):
             self._dirty[_slot(self._store.view(), task)] = None
 
     def _wake(self) -> None:
@@ -191,7 +191,7 @@ def history_limit(tx: ReadTx, service: api.Service | None) -> int:
 
 def is_dead(task: api.Task) -> bool:
     """Return whether the task is removed and stopped, or is an orphan without a service."""
-    orphan = task.status.state >= api.TaskState.ORPHANED and not tasks.is_of_service(task)
+    orphan = task.status.state >= api.TaskState.ORPHANED and not tasks.belongs_to_service(task)
     return orphan or tasks.is_removable(task)
 
 

@@ -45,7 +45,7 @@ def is_job_task_exit(event: Any) -> bool:
     Tasks that were shut down count too, because their node may have become eligible again.
     """
     task: api.Task = event.object
-    if not tasks.is_of_job(task):
+    if not tasks.belongs_to_job(task):
         return False
     if isinstance(event, Updated) and tasks.is_terminal(task) and not tasks.is_terminal(event.old):
         return True

@@ -135,7 +135,7 @@ def _failure_reason(slot: Slot) -> str:
 def _split_iterations(service: api.Service, job_tasks: Sequence[api.Task]) -> tuple[Slot, JobPlan]:
     iteration = services.job_iteration(service)
     run_tasks = [
-        task for task in job_tasks if tasks.is_of_job(task) and not runs.is_failure_hook(task)
+        task for task in job_tasks if tasks.belongs_to_job(task) and not runs.is_failure_hook(task)
     ]
     old = [task for task in run_tasks if task.job_iteration.index != iteration]
     current = [task for task in run_tasks if task.job_iteration.index == iteration]

@@ -20,7 +20,7 @@ async def find_abandoned(tx: ReadTx) -> list[api.Task]:
     return [
         task
         async for task in iter_cooperatively(tx.tasks.find())
-        if tasks.is_of_service(task)
+        if tasks.belongs_to_service(task)
         and task.desired_state < api.TaskState.REMOVE
         and tx.services.get(task.service_id) is None
     ]

@@ -156,14 +156,14 @@ def counts_as_failure(task: api.Task, service: api.Service) -> bool:
         and not tasks.is_excused(task)
         and task.status.HasField("applied_at")
         and task.spec_version.index == service.spec_version.index
-        and not services.update_under_way(service)
+        and not services.update_in_progress(service)
         and not is_exempt(service)
     )
 
 
 def early_failure(task: api.Task, service: api.Service) -> Failure | None:
     """Return the Failure for a failed task, or None if the task had been stable."""
-    uptime = tasks.lived_seconds(task)
+    uptime = tasks.uptime_seconds(task)
     if restarts.was_stable(task, uptime, restart_policy.read_restart(task).delay_seconds):
         return None
     signature = failure_signature(task.status)

@@ -133,7 +133,7 @@ class RestartGovernor(TimedLoop):
         current = streak is not None and streak.spec_version == service.spec_version.index
         if streak is None or not current or not streak.reached_threshold:
             return []
-        if services.update_under_way(service) or restart_breaker.is_exempt(service):
+        if services.update_in_progress(service) or restart_breaker.is_exempt(service):
             return []
         replicas = service.spec.replicated.replicas  # 0 for a global service
         if len(streak.slots) < restart_breaker.min_failing_slots(replicas):

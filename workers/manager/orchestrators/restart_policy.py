@@ -76,7 +76,7 @@ def next_restart(
     same = task.spec_version.index == successor.spec_version.index
     before = read_restart(task) if same else Restart()
     attempts = restarts.attempts_used(task) if same else 0
-    uptime = tasks.lived_seconds(task)
+    uptime = tasks.uptime_seconds(task)
     failures = restarts.count_failures(
         task, before.failures, uptime, read_restart(task).delay_seconds
     )

@@ -145,7 +145,7 @@ def _is_updating(tx: ReadTx, service: api.Service) -> bool:
     """Return whether an update is in progress or about to start. A paused one does not count."""
     if services.is_job(service) or services.update_paused(service):
         return False
-    return services.update_under_way(service) or any(
+    return services.update_in_progress(service) or any(
         task.desired_state <= api.TaskState.RUNNING
         and not tasks.is_unreachable(task)
         and dirty.is_dirty(service, task, tx.nodes.get(task.node_id))

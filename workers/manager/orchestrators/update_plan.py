@@ -161,7 +161,7 @@ class Rollout:
             return False
         if services.update_paused(self.service):
             return True
-        return not self._dirty and not services.update_under_way(self.service)
+        return not self._dirty and not services.update_in_progress(self.service)
 
     def _clear(self, key: Key) -> None:
         self._dirty.pop(key, None)
@@ -221,7 +221,7 @@ class Rollout:
     def _check_failures(self) -> Verdict | None:
         involved = len(self._dirty.keys() | self._in_progress | self._settled.keys())
         action = self._config.failure_action
-        if action == Action.CONTINUE or not self._failed or services.update_ended(self.service):
+        if action == Action.CONTINUE or not self._failed or services.update_completed(self.service):
             return None
         if not _exceeds(len(self._failed), involved, self._config.max_failure_ratio):
             return None
@@ -268,7 +268,7 @@ class Rollout:
         return Verdict(UpdateState.UPDATING, message)
 
     def _complete(self, step: Step, now: float) -> None:
-        if not services.update_under_way(self.service):
+        if not services.update_in_progress(self.service):
             return
         last = max(self._settled.values(), default=None)
         done_at = 0.0 if last is None else max(last, self._observing_since) + self._monitor

@@ -13,7 +13,7 @@ from grpc import aio
 from swarmd import api
 from swarmd.api import dependencies, networks, service_warnings
 from swarmd.api.labels import STACK, VERSION_OF
-from swarmd.api.payload_versions import family, number
+from swarmd.api.payload_versions import base_name, version_number
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.image_digests import keep_digest, pin_images
@@ -127,9 +127,9 @@ async def _latest_versions(control: Control, kind: str, names: Iterable[str]) ->
     """Fetch the latest version of each existing secret or config, by its name in the stack."""
     objects = await list_named(control, kind, names)
     versions = await list_labelled(control, kind, {VERSION_OF: ""}) if objects else []
-    for obj in sorted(versions, key=number):
-        if family(obj) in objects:
-            objects[family(obj)] = obj
+    for obj in sorted(versions, key=version_number):
+        if base_name(obj) in objects:
+            objects[base_name(obj)] = obj
     return objects
 
 
@@ -141,7 +141,7 @@ async def _update_payload(
     desired.CopyFrom(spec)
     desired.annotations.name = current.spec.annotations.name
     if VERSION_OF in current.spec.annotations.labels:
-        desired.annotations.labels[VERSION_OF] = family(current)
+        desired.annotations.labels[VERSION_OF] = base_name(current)
     if current.spec == desired:
         return
     try:

@@ -67,7 +67,7 @@ def test_misspelled_constraint_is_reported_with_line():
     """)
     key_path = "services.web.deploy.placement.constraints[0]"
     assert (
-        f"0.yml:5: {key_path}: no node fits node.hostame==a: did you mean node.hostname?",
+        f"0.yml:5: {key_path}: no node matches node.hostame==a: did you mean node.hostname?",
     ) == result.notices
 
 
