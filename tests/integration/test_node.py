@@ -60,7 +60,7 @@ def test_subprocess_is_killed_after_grace_period(tmp_path):
 @pytest.mark.parametrize(
     ("behaviour", "limits", "status", "reason"),
     [
-        ("refuse", {}, ExitStatus.CANNOT_BOOT, "manager cannot boot: the flag --listen-remote-api"),
+        ("refuse", {}, ExitStatus.CANNOT_BOOT, "manager cannot boot: invalid --listen-remote-api"),
         ("fail", {"failed_starts": 2}, ExitStatus.FAILED, "manager cannot be kept running"),
     ],
 )

@@ -202,7 +202,9 @@ async def test_every_filter_has_its_detail():
     task.spec.log_driver.name = "splunk"
     task.spec.resources.reservations.nano_cpus = 1
     node_set = verdicts.build_node_set([node("n1")], (), ())
-    filters = named_filters(task, node_set.demand(task), node_set.volumes)
+    filters = named_filters(
+        task, node_set.demand(task), node_set.volumes, {task.networks[0].network.id}
+    )
     assert set(verdicts._DETAILS) == {*filters, "pin", "version"}
 
 
