@@ -121,10 +121,10 @@ def measure_backends(runs: int, count: int, load: int) -> dict[str, Figures]:
     for _ in range(runs):
         memory = MemoryBackend()
         samples["memory"].append(asyncio.run(measure(partial(_identity, memory), count, load)))
-        for name, sealer in (("sqlite", None), ("sealed", RecordCipher(bytes(32), Path("bench")))):
+        for name, cipher in (("sqlite", None), ("sealed", RecordCipher(bytes(32), Path("bench")))):
             with tempfile.TemporaryDirectory(prefix="swarmd-bench") as directory:
                 path = Path(directory) / "swarm.db"
-                run = measure(partial(SqliteBackend, path, sealer), count, load)
+                run = measure(partial(SqliteBackend, path, cipher), count, load)
                 samples[name].append(asyncio.run(run))
     return {
         name: {key: statistics.median(run[key] for run in all_runs) for key in all_runs[0]}

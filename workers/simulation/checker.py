@@ -21,6 +21,7 @@ NO_TASK: Final = -1
 _EXIT_STATES: Final = frozenset(
     {api.TaskState.COMPLETE, api.TaskState.SHUTDOWN, api.TaskState.FAILED}
 )
+_UNASSIGNED_STATES: Final = frozenset({api.TaskState.NEW, api.TaskState.PENDING})
 _MISSING_DEPENDENCY: Final = "not assigned to this node: "  # from the agent's error message
 _KINDS: Final = (api.Task, api.Service, api.Node, api.Network, Breaker, Pin)
 Transition = tuple[str, int, int]
@@ -47,7 +48,7 @@ class Checker:
         """Task state transitions, counted by (actor, old state, new state). See NO_TASK."""
         self.violated: asyncio.Future[Violation] = asyncio.get_running_loop().create_future()
         self.commits = 0
-        self.holds = 0
+        self.breaker_openings = 0
         """The number of times that a circuit breaker opened."""
         self._disk = disk
         self._trace = trace
@@ -74,7 +75,7 @@ class Checker:
     def on_load(self, store: Store) -> None:
         """Compare a new manager's store with the model. Only the last commit may differ."""
         self._actors.clear()
-        self.cluster.runs.disturb(self.now)
+        self.cluster.runs.mark_unstable(self.now)
         view = store.view()
         durable: dict[tuple[str, str], Any] = {
             (type(obj).DESCRIPTOR.name.lower(), obj.id): obj
@@ -172,7 +173,7 @@ class Checker:
         message = breakers.describe(breaker, times.seconds(breaker.meta.updated_at))
         self._trace(f"{actor}: {breaker.id[:6]}: {message or f'breaker closed: {breaker.reason}'}")
         before = self.cluster.breakers.get(breaker.id)
-        self.holds += breakers.is_open(breaker) and not breakers.is_open(before)
+        self.breaker_openings += breakers.is_open(breaker) and not breakers.is_open(before)
         self.cluster.breakers[breaker.id] = breaker
 
     def _apply_task(self, event: Any, task: api.Task, actor: str) -> None:
@@ -215,7 +216,7 @@ class Checker:
             )
         if task.id in self._local_attempts:
             return  # the report may be about an earlier run
-        if task.id in self._running and task.status.state in (*_EXIT_STATES, 0, 64):
+        if task.id in self._running and task.status.state in _EXIT_STATES | _UNASSIGNED_STATES:
             self.report_violation(
                 "ended", f"{describe_task(task)} is {action} while its process is running"
             )
@@ -255,7 +256,7 @@ class Checker:
                     invariants.check_start(self.cluster, task_or_none, self.now, since)
                 )
                 if observed:
-                    self._report_all(invariants.check_held_start(self.cluster, task_or_none))
+                    self._report_all(invariants.check_breaker(self.cluster, task_or_none))
 
     def _report_all(self, violations: Violations) -> None:
         for invariant, message in violations:

@@ -133,7 +133,7 @@ def check_commit(cluster: ClusterModel, task: api.Task) -> Violations:
         yield "history", f"slot {cluster.slot_key(task)} holds more than {MAX_TASKS_PER_SLOT} tasks"
 
 
-def check_held_start(cluster: ClusterModel, task: api.Task) -> Violations:
+def check_breaker(cluster: ClusterModel, task: api.Task) -> Violations:
     """Check that the circuit breaker, as of the same commit, allows the task to start."""
     service, breaker = cluster.services.get(task.service_id), cluster.breakers.get(task.service_id)
     if service is None or breaker is None or task.id == breaker.probe_task_id:

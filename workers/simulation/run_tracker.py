@@ -36,7 +36,7 @@ class RunTracker:
     """The simulated time since which there has been no leader change or clock jump."""
     _clock_offset: float = 0.0
 
-    def disturb(self, now: float, seconds: float = 0.0) -> None:
+    def mark_unstable(self, now: float, seconds: float = 0.0) -> None:
         """Record that the leader may be unable to start runs for the next `seconds`."""
         self.stable_since = max(self.stable_since, now + seconds)
 
@@ -48,7 +48,7 @@ class RunTracker:
         clock = times.seconds(new.meta.updated_at)
         if abs(clock - now - self._clock_offset) > _MIN_CLOCK_JUMP_SECONDS:
             self._clock_offset = clock - now
-            self.disturb(now, _CLOCK_DETECTION_SECONDS)
+            self.mark_unstable(now, _CLOCK_DETECTION_SECONDS)
         progress = self.jobs.get(new.id)
         if progress is None or old is None or _schedule_labels(new) != _schedule_labels(old):
             self.jobs[new.id] = _Progress(_last_execution(new) or clock)

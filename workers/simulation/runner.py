@@ -28,7 +28,7 @@ class Summary:
     calls: int = 0
     commits: int = 0
     manager_starts: int = 0
-    holds: int = 0
+    breaker_openings: int = 0
     transitions: Counter[Transition] = field(default_factory=Counter)
 
     def add(self, other: "Summary") -> None:
@@ -38,7 +38,7 @@ class Summary:
         self.calls += other.calls
         self.commits += other.commits
         self.manager_starts += other.manager_starts
-        self.holds += other.holds
+        self.breaker_openings += other.breaker_openings
         self.transitions += other.transitions
 
     @property
@@ -59,7 +59,7 @@ def run_batch(seeds: range, plan: Plan) -> Summary:
         summary.calls += outcome.calls
         summary.commits += outcome.commits
         summary.manager_starts += outcome.manager_starts
-        summary.holds += outcome.holds
+        summary.breaker_openings += outcome.breaker_openings
         summary.transitions += outcome.transitions
     return summary
 

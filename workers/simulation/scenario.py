@@ -50,7 +50,7 @@ class Outcome:
     calls: int = 0
     commits: int = 0
     manager_starts: int = 0
-    holds: int = 0
+    breaker_openings: int = 0
     transitions: Counter[Transition] = field(default_factory=Counter)
 
 
@@ -151,7 +151,7 @@ class Scenario:
         violation = checker.violated.result() if checker.violated.done() else script.result()
         script.cancel()
         outcome.commits, outcome.manager_starts = checker.commits, manager.starts
-        outcome.holds = checker.holds
+        outcome.breaker_openings = checker.breaker_openings
         outcome.transitions = checker.transitions
         manager.crash()
         for host in hosts.values():

@@ -148,7 +148,8 @@ class EtcdLease:
                 self._ttl_factor = min(2 * self._ttl_factor, _MAX_TTL_FACTOR)
                 delay = backoff.next()
                 log.warning(
-                    "cannot stand for election yet", extra=fields(reason=error, retry_seconds=delay)
+                    "leader election failed: retrying",
+                    extra=fields(reason=error, retry_seconds=delay),
                 )
                 await self._clock.sleep(delay)
 
