@@ -152,18 +152,19 @@ def test_restarts_keep_id_secrets_and_logs_while_the_manager_is_stopped(cluster:
 def test_crash_is_restarted_while_the_manager_hangs(cluster: Cluster):
     for image in IMAGES:
         cluster.create(image, image)
-    pids = (cluster.manager.pid, cluster.manager.worker_pid("manager"))
+    parent_pid, manager_pid = cluster.manager.pid, cluster.manager.worker_pid("manager")
     try:
-        for pid in pids:
+        for pid in (parent_pid, manager_pid):
             os.kill(pid, signal.SIGSTOP)
         for name in IMAGES:
             cluster.crash(name)
         for name in IMAGES:
             cluster.wait_runs(name, 2)
     finally:
-        for pid in reversed(pids):
-            os.kill(pid, signal.SIGCONT)
-    cluster.manager.wait_ready()
+        # The parent may kill the unresponsive manager as soon as it resumes. Avoid that race.
+        os.kill(manager_pid, signal.SIGKILL)
+        os.kill(parent_pid, signal.SIGCONT)
+    cluster.manager.wait_ready(without=manager_pid)
     cluster.wait_converged(2)
 
 

@@ -153,7 +153,9 @@ def test_long_partition_replaces_tasks_and_stops_originals(cluster):
         )
         assert lost < cluster.processes()
     after = cluster.wait_converged()
-    assert not lost & after.keys()
+    # A global host process cannot move to another node, so it keeps running.
+    services = {task.id: task.service_annotations.name for task in cluster.manager.tasks()}
+    assert [services[task_id] for task_id in lost & after.keys()] == ["watcher"]
 
 
 def test_each_node_can_be_drained_and_activated(cluster):

@@ -56,11 +56,10 @@ def check_writes_fail(managers: Managers, full: Sequence[RealNode]) -> None:
 
     wait(write_fails, "a failed write")
     free_space(managers, ballast)
-    stored = {
-        config.id
-        for config in managers.leader.call("ListConfigs", api.ListConfigsRequest()).configs
-    }
-    assert set() == {config_id for config_id in config_ids if config_id} - stored
+    # Together, the configs can exceed the size limit of a list response.
+    for config_id in filter(None, config_ids):
+        reply = managers.leader.call("GetConfig", api.GetConfigRequest(config_id=config_id))
+        assert len(reply.config.spec.data) == _CONFIG_BYTES
     remove(managers, config_ids)
 
 
