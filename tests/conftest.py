@@ -1,7 +1,8 @@
-"""What every test stands on."""
+"""Test environment, skip policy and scheduling."""
 
 import gc
 import os
+import re
 import signal
 from operator import itemgetter
 from pathlib import Path
@@ -11,71 +12,98 @@ import pytest
 from hypothesis import HealthCheck, settings
 from xdist.scheduler import LoadFileScheduling
 
-# A busy machine can take any time over an example: that says nothing about the code.
-settings.register_profile("patient", deadline=None, suppress_health_check=[HealthCheck.too_slow])
-settings.load_profile("patient")
+# Property tests are seeded, and must not fail because the machine is busy.
+settings.register_profile(
+    "swarmd", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
+)
+settings.load_profile("swarmd")
 
-# Terminals are made by a fork, which gRPC's own handlers can hold up for ever.
+# Terminal tests fork, and gRPC's fork handlers can block a fork indefinitely.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
-# The settings of a node that this shell uses, as quickstart's `env` makes them, are no test's.
-for name in [one for one in os.environ if one.startswith(("SWARMD_", "SWARM_"))]:
-    if name not in {"SWARMD_KILLING_SECONDS", "SWARMD_TEST_JOBS"}:
+# Ignore the settings of any node that the calling shell uses.
+for name in set(os.environ) - {"SWARMD_KILLING_SECONDS", "SWARMD_TEST_JOBS"}:
+    if name.startswith(("SWARMD_", "SWARM_")):
         del os.environ[name]
 
-# Nodes of the tests start as installed ones do: with byte code that was kept, in half the time.
+# Cached bytecode halves the start time of a node.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
-# A shell that starts the tests in the background has them ignore Ctrl+C, and all that they start:
-# nothing could be shown of what an interrupt does.
+# A background job inherits an ignored SIGINT, which would break the Ctrl+C tests.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-_HERE = Path(__file__).parent
-_TOGETHER = ("faults/quorum", "simulation")  # folders whose files share a cluster, or its runs
-# Long ones begin, so that no process is left alone with one at the end.
-_FIRST = (
+_TESTS = Path(__file__).parent
+# Directories whose files share a cluster or simulation results, and so run in one process.
+_SHARED_DIRECTORIES = ("faults/quorum", "simulation")
+# The longest groups start first, so that none of them runs alone at the end.
+_START_FIRST = (
     "faults/quorum",
     "faults/test_three_managers.py",
     "integration/test_two_nodes.py",
     "simulation",
 )
-_DONE_BY = {"faults": 0.8, "interop": 0.7}  # of the run: their files take longer than the others
+# The fraction of the run by which all files of a slow suite have started.
+_STARTED_BY = {"faults": 0.8, "interop": 0.7}
+# Skip reasons that depend on the kernel or the checkout, which deploy/test cannot change.
+_UNAVOIDABLE_SKIP = re.compile(
+    r"cgroup|pids|OOM score|PID namespace|checkout|commit", re.IGNORECASE
+)
 
 
-class ByCluster(LoadFileScheduling):
-    """The tests of a file run in one process, and those of a folder that shares a cluster."""
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--require-programs",
+        action="store_true",
+        help="fail a test instead of skipping it if a program is missing or does not start",
+    )
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item):
+    """Turn skips into failures, so that a broken Docker or etcd installation cannot pass CI."""
+    report = yield
+    if report.skipped and item.config.getoption("--require-programs"):
+        _, _, reason = report.longrepr
+        if not _UNAVOIDABLE_SKIP.search(reason):
+            report.outcome = "failed"
+            report.longrepr = f"{reason} (an error with --require-programs)"
+    return report
+
+
+class GroupScheduling(LoadFileScheduling):
+    """Runs all tests of a group in the same process."""
 
     def _split_scope(self, nodeid: str) -> str:
-        return _unit(nodeid.partition("::")[0].removeprefix(f"{_HERE.name}/"))
+        return _group_of(nodeid.partition("::")[0].removeprefix(f"{_TESTS.name}/"))
 
 
 @pytest.hookimpl(optionalhook=True)
-def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> ByCluster:
-    """Whatever --dist says; in the order that is made below."""
+def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> GroupScheduling:
+    """Schedule groups in collection order, regardless of --dist."""
     config.option.loadscopereorder = False
-    return ByCluster(config, log)
+    return GroupScheduling(config, log)
 
 
 def pytest_collection_finish() -> None:
-    """Modules and tests stay to the end: the garbage collector need not keep walking them."""
+    """Exclude modules and test items from garbage collection, because they are never freed."""
     gc.freeze()
 
 
-def _unit(file: str) -> str:
-    """What a file's tests stay together with: its folder, or they are by themselves."""
-    return next((folder for folder in _TOGETHER if file.startswith(f"{folder}/")), file)
+def _group_of(file: str) -> str:
+    """Return the shared directory that contains the file, or else the file itself."""
+    return next((path for path in _SHARED_DIRECTORIES if file.startswith(f"{path}/")), file)
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mix the rooms: several files with whole clusters at once would starve each other."""
-    rooms: dict[str, dict[str, list[pytest.Item]]] = {}
+    """Interleave the suites, so that large clusters do not compete for the CPU."""
+    suites: dict[str, dict[str, list[pytest.Item]]] = {}
     for item in items:
-        unit = _unit(item.path.relative_to(_HERE).as_posix())
-        rooms.setdefault(unit.partition("/")[0], {}).setdefault(unit, []).append(item)
-    placed = [
-        (unit not in _FIRST, _DONE_BY.get(room, 1) * number / len(units), unit, found)
-        for room, units in rooms.items()
-        for number, (unit, found) in enumerate(units.items())
+        group = _group_of(item.path.relative_to(_TESTS).as_posix())
+        suites.setdefault(group.partition("/")[0], {}).setdefault(group, []).append(item)
+    ranked = [
+        (group not in _START_FIRST, _STARTED_BY.get(suite, 1) * index / len(groups), group, tests)
+        for suite, groups in suites.items()
+        for index, (group, tests) in enumerate(groups.items())
     ]
-    items[:] = [item for *_, found in sorted(placed, key=itemgetter(0, 1, 2)) for item in found]
+    items[:] = [item for *_, tests in sorted(ranked, key=itemgetter(0, 1, 2)) for item in tests]
