@@ -260,7 +260,7 @@ ERRORS = {
     "stack ls --format proto": "use json",
     "stack config -c ''": "the file name is empty",
     **{
-        f"service create {flag} host true": "a host process"
+        f"service create {flag} host true": "host process"
         for flag in (
             "--hostname x",
             "--tty",
