@@ -168,7 +168,10 @@ class FoundService(_message.Message):
 
         ID_FIELD_NUMBER: _builtins.int
         ALIASES_FIELD_NUMBER: _builtins.int
+        VIRTUAL_IP_FIELD_NUMBER: _builtins.int
         id: _builtins.str
+        virtual_ip: _builtins.str
+        """The service's virtual IP on this network, without a prefix length. Empty in dnsrr mode."""
         @_builtins.property
         def aliases(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
             """Additional DNS names of the service on this network."""
@@ -178,10 +181,11 @@ class FoundService(_message.Message):
             *,
             id: _builtins.str = ...,
             aliases: _abc.Iterable[_builtins.str] | None = ...,
+            virtual_ip: _builtins.str = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["aliases", b"aliases", "id", b"id"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["aliases", b"aliases", "id", b"id", "virtual_ip", b"virtual_ip"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -96,14 +96,17 @@ def _uses_swarmd_driver(network: api.Network) -> bool:
 
 def _service_networks(tx: ReadTx, service: api.Service) -> Iterator[FoundService.Network]:
     spec = service.spec
+    vips = {vip.network_id: vip.addr.partition("/")[0] for vip in service.endpoint.virtual_ips}
     if networks.has_ingress_port(spec):
         ingress = drivers.choose_ingress(tx, service)
         if ingress is not None and _uses_swarmd_driver(ingress):
-            yield FoundService.Network(id=ingress.id)
+            yield FoundService.Network(id=ingress.id, virtual_ip=vips.get(ingress.id))
     for attachment in spec.task.networks or spec.networks:
         network = tx.networks.get(attachment.target)
         if network is not None and _uses_swarmd_driver(network):
-            yield FoundService.Network(id=network.id, aliases=attachment.aliases)
+            yield FoundService.Network(
+                id=network.id, aliases=attachment.aliases, virtual_ip=vips.get(network.id)
+            )
 
 
 def _node_host(node: api.Node) -> str:

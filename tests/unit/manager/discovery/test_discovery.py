@@ -161,6 +161,16 @@ async def test_service_appears_once_its_network_is_allocated(harness):
     assert {front.id, web.id} == subscriber.records.keys()
 
 
+async def test_service_record_includes_virtual_ip(harness):
+    front, web = network(), builders.service("web")
+    web.spec.task.networks.add(target=front.id)
+    web.endpoint.virtual_ips.add(network_id=front.id, addr="10.0.1.9/24")
+    await harness.add("networks", front)
+    await harness.add("services", web)
+    subscriber = await harness.follow()
+    assert "10.0.1.9" == subscriber.records[web.id].networks[0].virtual_ip
+
+
 async def test_task_record_includes_dynamic_ports(harness):
     front, web = network(), builders.service("web")
     task = running_task(web, 1, front)
