@@ -16,6 +16,12 @@ CARRIER: Final = "swarmd.carrier"
 """The driver option that selects swarmd's or Docker Engine's overlay implementation."""
 HOST_SUBNET: Final = "HostSubnet"
 """The plugin type that advertises the subnets of a node's host."""
+HOST_ROUTE: Final = "HostRoute"
+"""The plugin type that advertises the other ranges to which a node's host has a route."""
+HOST_ADDRESS: Final = "HostAddress"
+"""The plugin type that advertises the addresses from which a node may send overlay traffic."""
+DATA_PATH: Final = "DataPathAddress"
+"""The plugin type that advertises a node's --data-path-addr."""
 ENCRYPTED: Final = "encrypted"
 """The driver option that enables encryption between hosts."""
 WIREGUARD: Final = "WireGuard"
@@ -82,11 +88,23 @@ def why_no_wireguard(node: api.Node) -> str:
     return _plugin_name(node, NO_WIREGUARD)
 
 
+def data_path_address(node: api.Node) -> str:
+    """Return the address that the node has chosen for overlay traffic, or "" for the default."""
+    return _plugin_name(node, DATA_PATH)
+
+
+def source_addresses(node: api.Node) -> list[str]:
+    """Return the possible sources of a node's overlay traffic. 0.2.0 reports only its subnets."""
+    return _plugin_names(node, HOST_ADDRESS) or _plugin_names(node, HOST_SUBNET)
+
+
+def _plugin_names(node: api.Node, kind: str) -> list[str]:
+    return [plugin.name for plugin in node.description.engine.plugins if plugin.type == kind]
+
+
 def _plugin_name(node: api.Node, kind: str) -> str:
     """Return the name of the node's plugin of this type, or "" if it has none."""
-    return next(
-        (plugin.name for plugin in node.description.engine.plugins if plugin.type == kind), ""
-    )
+    return next(iter(_plugin_names(node, kind)), "")
 
 
 def has_docker_overlay(node: api.Node) -> bool:
