@@ -1,14 +1,21 @@
 """The service discovery record of a task, as built by managers and, during an outage, by agents."""
 
 from collections.abc import Iterable
+from typing import Final
 
 from swarmd import api
-from swarmd.api import networks, tasks
+from swarmd.api import networks, tasks, templates
 from swarmd.api.protos.discovery_pb2 import FoundTask
 
+_SHORT_ID_LENGTH: Final = 12
+_MAX_HOSTNAME_LENGTH: Final = 253
 
-def of_task(task: api.Task) -> FoundTask | None:
-    """Return the task's record, or None if it is not on any of swarmd's overlay networks."""
+
+def of_task(task: api.Task, node: api.Node | None = None) -> FoundTask | None:
+    """Return the task's record, or None if it is not on any of swarmd's overlay networks.
+
+    A hostname that is a template is included only if the task's node is given.
+    """
     task_addresses = addresses(task.networks)
     if not task_addresses:
         return None
@@ -21,7 +28,31 @@ def of_task(task: api.Task) -> FoundTask | None:
         node_id=task.node_id,
         addresses=task_addresses,
         chosen_ports={port.target_port: port.published_port for port in ports},
+        names=filter(None, _names(task, node)),
+        starting=task.status.state < api.TaskState.RUNNING,
     )
+
+
+def _names(task: api.Task, node: api.Node | None) -> list[str]:
+    if task.spec.HasField("attachment"):  # a standalone container on an attachable network
+        aliases = [alias for attachment in task.networks for alias in attachment.aliases]
+        return [task.spec.attachment.container_id[:_SHORT_ID_LENGTH], *aliases]
+    container_id = "" if tasks.is_host_process(task) else task.status.container.container_id
+    return [tasks.name(task), _hostname(task, node), container_id[:_SHORT_ID_LENGTH]]
+
+
+def _hostname(task: api.Task, node: api.Node | None) -> str:
+    hostname = task.spec.container.hostname
+    if "{{" in hostname:
+        if node is None:
+            return ""
+        # Managers expand this for every task, so the budget is much smaller than an agent's.
+        budget = templates.Budget(steps=500, characters=10_000)
+        try:
+            hostname = templates.expand(hostname, templates.context(task, node), budget=budget)
+        except templates.TemplateError:
+            return ""
+    return hostname if hostname.isascii() and len(hostname) <= _MAX_HOSTNAME_LENGTH else ""
 
 
 def addresses(attachments: Iterable[api.NetworkAttachment]) -> dict[str, str]:

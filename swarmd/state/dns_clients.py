@@ -1,7 +1,7 @@
 """Map IP addresses to the local tasks that send DNS queries.
 
 The agent registers each task while preparing it, and the DNS server looks it up. Service discovery
-cannot be used for this: it only lists healthy tasks, and tasks resolve names earlier. The record is
+cannot be used for this: a task may send queries before the node receives an update. The record is
 stored in the task's directory and deleted with it. Each address is a symlink to the record:
 
     worker/names/10.20.0.7      a container, by the source address of its queries
@@ -31,6 +31,8 @@ class DnsClient:
 
     stack: str = ""
     networks: Sequence[str] = ()
+    is_internal: bool = False
+    """All of the task's networks are internal, so its queries must not be forwarded."""
 
 
 class DnsClients:
@@ -66,7 +68,8 @@ class DnsClients:
         try:
             with open(f"{self._directory}/{address}", "rb", buffering=0) as file:  # noqa: PTH123 - hot path
                 record = json.loads(file.read())
-            return DnsClient(str(record["stack"]), [str(network) for network in record["networks"]])
+            networks = [str(network) for network in record["networks"]]
+            return DnsClient(str(record["stack"]), networks, bool(record.get("is_internal")))
         except (OSError, ValueError, KeyError, TypeError):
             return None
 

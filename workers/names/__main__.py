@@ -18,6 +18,7 @@ from workers.names.forwarder import Forwarder
 from workers.names.redirect import Redirect, remove
 from workers.names.resolver import Resolver
 from workers.names.server import Server
+from workers.names.shared_address import SHARED_ADDRESS, SharedAddress, is_used_by_host
 from workers.names.snapshots import Snapshot
 from workers.names.state_files import read_discovery, watch_file
 from workers.program import run_worker
@@ -40,16 +41,20 @@ async def _serve(link: ParentLink, state_dir: StateDir) -> None:
         clock, random.SystemRandom(), lambda: resolver.snapshot.network_by_address
     )
     resolver = Resolver(_load_snapshot(state_dir), DnsClients(state_dir.dns_clients), forwarder)
-    async with Server(resolver) as server, asyncio.TaskGroup() as group:
+    shared_address = SharedAddress(state_dir.tasks)
+    async with (
+        Server(resolver, shared_address=shared_address) as server,
+        asyncio.TaskGroup() as group,
+    ):
         redirect = Redirect(server.port, clock)
         dynamic_ports = DynamicPorts(state_dir.dynamic_ports)
 
         def reload() -> None:
             resolver.snapshot = _load_snapshot(state_dir, resolver.snapshot)
-            redirect.update(
-                resolver.snapshot.network_by_address,
-                resolver.snapshot.dynamic_ports(dynamic_ports.all),
-            )
+            addresses = set(resolver.snapshot.network_by_address)
+            if addresses and not is_used_by_host():
+                addresses.add(SHARED_ADDRESS)
+            redirect.update(addresses, resolver.snapshot.dynamic_ports(dynamic_ports.all))
 
         with watch_file(state_dir.discovery, reload), watch_file(state_dir.dynamic_ports, reload):
             reload()  # the files may have changed before the watches were set up

@@ -6,8 +6,10 @@ The following names are supported:
     db.NETWORK         the same, in one of the client's networks
     db.shop.swarm      the service db of the stack shop, from any network
     shop_db.swarm      any service by its full name, from any network
-    tasks.NAME         the same as NAME, for compatibility with Docker
+    tasks.NAME         the healthy tasks, instead of the virtual IP
+    all-tasks.NAME     the same, including tasks that are not healthy yet
     2.NAME             the task in slot 2
+    TASK[.NETWORK]     a task, by its name, hostname or short container ID
     _http._tcp.NAME    SRV records, by port name, well-known service name or port number
 
 If the client shares no network with a service, the name resolves to the local node, which serves
@@ -18,7 +20,7 @@ import re
 import socket
 import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Final
 
@@ -32,7 +34,9 @@ from workers.names.snapshots import Snapshot, short_name, task_label
 ZONE: Final = "swarm"
 _REVERSE: Final = ".in-addr.arpa"
 _SRV_NAME: Final = re.compile(r"(?:_([^.]+)\.)?_(tcp|udp|sctp)\.(.+)")
-_TASK_NAME: Final = re.compile(r"([0-9]{1,10}|[a-z0-9]{25})\.(.+)")
+_HEALTHY_TASKS: Final = "tasks"
+_ALL_TASKS: Final = "all-tasks"
+_TASK_NAME: Final = re.compile(r"(tasks|all-tasks|[0-9]{1,10}|[a-z0-9]{25})\.(.+)")
 _INGRESS: Final = api.PortConfig.PublishMode.INGRESS
 _SRV_FIELDS: Final = struct.Struct("!3H")
 _SOA_TIMERS: Final = struct.pack("!5I", 1, 3600, 600, 86400, DNS_TTL_SECONDS)
@@ -46,7 +50,7 @@ Shuffle = Callable[[list[Record]], None]
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """An address of a service: either a task's, or this node's for its published ports."""
+    """An address of a service: its virtual IP, a task's, or this node's for published ports."""
 
     service: FoundService
     address: str
@@ -55,10 +59,10 @@ class Endpoint:
 
 @dataclass(frozen=True, slots=True)
 class _Selection:
-    """The services that a name refers to, and optionally the slot or ID of one task."""
+    """The services that a name refers to, and the prefix that selects their tasks, if any."""
 
     services: Sequence[FoundService]
-    task: str = ""
+    prefix: str = ""
 
 
 def answer_query(
@@ -83,26 +87,28 @@ def _resolve(
     port = _SRV_NAME.fullmatch(query.name)
     selection = _find(port[3] if port else query.name, client, snapshot)
     if selection is None:
+        if addresses := _find_task_addresses(query.name, client, snapshot):
+            return _answer_addresses(query, addresses, shuffle)
         return _answer_unknown(query.name, snapshot)
+    if query.type == Type.SRV and not selection.prefix:
+        selection = replace(selection, prefix=_HEALTHY_TASKS)
     endpoints = [
         endpoint
         for service in selection.services
-        for endpoint in _list_endpoints(service, client, snapshot)
+        for endpoint in _list_endpoints(service, selection.prefix, client, snapshot)
     ]
-    if selection.task:
-        endpoints = [
-            endpoint
-            for endpoint in endpoints
-            if endpoint.task and task_label(endpoint.task) == selection.task
-        ]
     # _tcp.NAME has no records, but it exists because the names below it do (RFC 8020).
     if query.type == Type.SRV and (not port or port[1]):
         return _answer_srv(endpoints, port)
-    if port or query.type not in (Type.A, Type.ANY):
+    if port:
         return Answer()
-    records = [
-        _a_record(address) for address in dict.fromkeys(endpoint.address for endpoint in endpoints)
-    ]
+    return _answer_addresses(query, (endpoint.address for endpoint in endpoints), shuffle)
+
+
+def _answer_addresses(query: Query, addresses: Iterable[str], shuffle: Shuffle) -> Answer:
+    if query.type not in (Type.A, Type.ANY):
+        return Answer()
+    records = [_a_record(address) for address in dict.fromkeys(addresses)]
     shuffle(records)
     return Answer(records=records)
 
@@ -123,9 +129,32 @@ def _find(name: str, client: DnsClient, snapshot: Snapshot) -> _Selection | None
     task_name = _TASK_NAME.fullmatch(name)
     if task_name and (services := find(task_name[2], client, snapshot)):
         return _Selection(services, task_name[1])
-    if name.startswith("tasks.") and (services := find(name[6:], client, snapshot)):
-        return _Selection(services)
     return None
+
+
+def _find_task_addresses(name: str, client: DnsClient, snapshot: Snapshot) -> list[str]:
+    """Search the client's networks for tasks with this name, which may end in a network name."""
+    candidates = [(network, name) for network in client.networks]
+    host, _, suffix = name.rpartition(".")
+    if snapshot.networks.get(suffix) in client.networks:
+        candidates.append((snapshot.networks[suffix], host))
+    for network, task_name in candidates:
+        if tasks := snapshot.find_named_tasks(network, task_name):
+            return [task.addresses[network] for task in _prefer_healthy(tasks)]
+    return []
+
+
+def _prefer_healthy(tasks: Sequence[FoundTask]) -> Sequence[FoundTask]:
+    """Keep a name pointed at the old task until its start-first replacement is healthy."""
+    return [task for task in tasks if not task.starting] or tasks
+
+
+def _select_tasks(tasks: Sequence[FoundTask], prefix: str) -> Sequence[FoundTask]:
+    if prefix == _ALL_TASKS:
+        return tasks
+    if prefix in ("", _HEALTHY_TASKS):
+        return [task for task in tasks if not task.starting]
+    return _prefer_healthy([task for task in tasks if task_label(task) == prefix])
 
 
 def _find_in_zone(name: str, _client: DnsClient, snapshot: Snapshot) -> Sequence[FoundService]:
@@ -147,12 +176,15 @@ def _find_in_networks(name: str, client: DnsClient, snapshot: Snapshot) -> Seque
 
 
 def _list_endpoints(
-    service: FoundService, client: DnsClient, snapshot: Snapshot
+    service: FoundService, prefix: str, client: DnsClient, snapshot: Snapshot
 ) -> Iterator[Endpoint]:
-    """Yield the tasks on the first shared network, or else this node for published ports."""
-    service_networks = {network.id for network in service.networks}
-    shared = [network_id for network_id in client.networks if network_id in service_networks]
-    tasks = snapshot.tasks(service)
+    """Yield the virtual IP or tasks on the first shared network, or else this node's address."""
+    virtual_ips = {network.id: network.virtual_ip for network in service.networks}
+    shared = [network_id for network_id in client.networks if network_id in virtual_ips]
+    if shared and not prefix and virtual_ips[shared[0]]:
+        yield Endpoint(service, virtual_ips[shared[0]])
+        return
+    tasks = _select_tasks(snapshot.tasks(service), prefix)
     for network in shared:
         attached = [(task, task.addresses[network]) for task in tasks if network in task.addresses]
         if attached:
@@ -162,6 +194,8 @@ def _list_endpoints(
     if shared or not tasks:
         return
     if is_published:
+        if prefix not in ("", _HEALTHY_TASKS):
+            return  # a published port cannot select a task
         node_addresses = [
             snapshot.node_addresses[network_id]
             for network_id in client.networks
@@ -174,7 +208,7 @@ def _list_endpoints(
     elif snapshot.node_addresses and not client.networks:
         # A program on the host can reach every network that this node is attached to.
         yield from _list_endpoints(
-            service, DnsClient(networks=list(snapshot.node_addresses)), snapshot
+            service, prefix, DnsClient(networks=list(snapshot.node_addresses)), snapshot
         )
 
 
@@ -219,7 +253,7 @@ def _well_known_port(name: str, protocol: str) -> int:
 def _answer_reverse(query: Query, snapshot: Snapshot) -> Answer | None:
     address = ".".join(reversed(query.name.removesuffix(_REVERSE).split(".")))
     task = snapshot.find_task(address)
-    service = snapshot.services.get(task.service_id) if task else None
+    service = snapshot.services.get(task.service_id) if task else snapshot.find_virtual_ip(address)
     if service is None:
         return None
     if query.type not in (Type.PTR, Type.ANY):

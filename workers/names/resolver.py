@@ -10,9 +10,11 @@ from workers.names.messages import (
     MAX_TCP_BYTES,
     MAX_UDP_BYTES,
     BadQueryError,
+    Code,
     NotAQueryError,
     read_query,
     write_answer,
+    write_error,
 )
 from workers.names.snapshots import Snapshot
 
@@ -42,10 +44,11 @@ class Resolver:
             return error.response
         if self._forwarder.detect_loop(query.name):
             return b""
-        answer = answer_query(
-            query, self._find_client(source, destination), self.snapshot, self._shuffle
-        )
+        client = self._find_client(source, destination)
+        answer = answer_query(query, client, self.snapshot, self._shuffle)
         if answer is None:
+            if client.is_internal:  # a forwarded query could carry data out of the network
+                return write_error(query, Code.SERVFAIL)
             return await self._forwarder.forward(
                 query, packet, self.identify(source, destination), tcp=is_tcp
             )
@@ -64,10 +67,11 @@ class Resolver:
 
     def _find_client(self, source: str, destination: str) -> DnsClient:
         """Return the scope of the task with either address, or else of the network queried."""
-        registered = self._clients.find(destination) or self._clients.find(source)
+        registered = self._clients.find(source) or self._clients.find(destination)
         if registered:
             return registered
         network = self.snapshot.network_by_address.get(destination, "")
         return DnsClient(
-            networks=[network] if network and network not in self.snapshot.ingress else []
+            networks=[network] if network and network not in self.snapshot.ingress else [],
+            is_internal=network in self.snapshot.internal,
         )

@@ -16,6 +16,7 @@ from workers.budgets import ConnectionTable, Limit, OverBudgetError, Slot
 from workers.names.exchange import LENGTH
 from workers.names.messages import MAX_QUERY_BYTES
 from workers.names.resolver import Resolver
+from workers.names.shared_address import SHARED_ADDRESS, SharedAddress
 
 log = get_logger(__name__)
 PORT: Final = 25353
@@ -32,7 +33,10 @@ _IDLE_SECONDS: Final = 10.0
 class Server:
     """A DNS server for `async with`. It prefers a fixed port, so redirects survive a restart."""
 
-    def __init__(self, resolver: Resolver, port: int = PORT) -> None:
+    def __init__(
+        self, resolver: Resolver, port: int = PORT, shared_address: SharedAddress | None = None
+    ) -> None:
+        self._shared_address = shared_address
         self._resolver = resolver
         self._connections = ConnectionTable(TCP_CONNECTIONS)
         self._preferred_port = port
@@ -82,13 +86,20 @@ class Server:
     async def _answer_packet(
         self, packet: bytes, client: tuple[str, int], destination: bytes
     ) -> None:
-        response = await self._resolver.answer(
-            packet, client[0], socket.inet_ntoa(destination), False
-        )
+        addresses = self._addresses(socket.IPPROTO_UDP, client, socket.inet_ntoa(destination))
+        response = await self._resolver.answer(packet, *addresses, False)
         if response:
             source = [(socket.IPPROTO_IP, _IP_PKTINFO, _PKTINFO.pack(0, destination, bytes(4)))]
             with contextlib.suppress(OSError):  # the client is unreachable
                 self._udp.sendmsg([response], source, 0, client)
+
+    def _addresses(
+        self, protocol: int, client: tuple[str, int], destination: str
+    ) -> tuple[str, str]:
+        """Return the source and destination addresses that identify a client."""
+        if destination == SHARED_ADDRESS and self._shared_address:
+            return client[0], self._shared_address.translate(protocol, client)
+        return client[0], destination
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
@@ -100,7 +111,9 @@ class Server:
             # Python 3.11 logs a traceback if a connection handler ends by cancellation.
             with contextlib.suppress(OSError, OverBudgetError, asyncio.CancelledError):
                 tcp = writer.get_extra_info("socket")
-                addresses = tcp.getpeername()[0], tcp.getsockname()[0]
+                addresses = self._addresses(
+                    socket.IPPROTO_TCP, tcp.getpeername(), tcp.getsockname()[0]
+                )
                 slot = self._connections.add(self._resolver.identify(*addresses), task.cancel)
                 cleanup.callback(self._connections.discard, slot)
                 await self._answer_all(reader, writer, addresses, slot)

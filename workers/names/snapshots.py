@@ -27,6 +27,10 @@ class Snapshot:
         return frozenset(network.id for network in self.discovery.networks if network.ingress)
 
     @cached_property
+    def internal(self) -> frozenset[str]:
+        return frozenset(network.id for network in self.discovery.networks if network.internal)
+
+    @cached_property
     def networks(self) -> dict[str, str]:
         """Network IDs by lowercase name."""
         return {network.name.lower(): network.id for network in self.discovery.networks}
@@ -39,10 +43,14 @@ class Snapshot:
     def dynamic_ports(self, recorded: PortMappings) -> PortMappings:
         """Map the address and target port of each local task to the port that it listens on.
 
-        `recorded` covers tasks that are starting or stopping. Its entries are ignored if a task in
-        the snapshot has the same address.
+        `recorded` covers tasks that are starting or stopping. Its entries are ignored if a healthy
+        task has the same address.
         """
-        unlisted = {key: port for key, port in recorded.items() if self.find_task(key[0]) is None}
+        unlisted = {
+            key: port
+            for key, port in recorded.items()
+            if (owner := self.find_task(key[0])) is None or owner.starting
+        }
         return unlisted | {
             (address, target_port): port
             for task in self.discovery.tasks
@@ -70,12 +78,41 @@ class Snapshot:
         return self._by_full_name.get(name)
 
     def tasks(self, service: FoundService) -> Sequence[FoundTask]:
-        """Return the tasks of a service that accept connections."""
+        """Return the starting and healthy tasks of a service."""
         return self._tasks.get(service.id, ())
 
     def find_task(self, address: str) -> FoundTask | None:
         """Return the task that has this address on any network."""
         return self._by_address.get(address)
+
+    def find_named_tasks(self, network: str, name: str) -> Sequence[FoundTask]:
+        """Return the tasks on a network that have this name, hostname or container ID."""
+        return [task for task in self._by_task_name.get(name, ()) if network in task.addresses]
+
+    def find_virtual_ip(self, address: str) -> FoundService | None:
+        """Return the service that has this virtual IP."""
+        return self._by_virtual_ip.get(address)
+
+    @cached_property
+    def _all_tasks(self) -> Sequence[FoundTask]:
+        return [*self.discovery.starting_tasks, *self.discovery.tasks]
+
+    @cached_property
+    def _by_task_name(self) -> dict[str, list[FoundTask]]:
+        index: dict[str, list[FoundTask]] = defaultdict(list)
+        for task in self._all_tasks:
+            for name in task.names:
+                index[name.lower()].append(task)
+        return index
+
+    @cached_property
+    def _by_virtual_ip(self) -> dict[str, FoundService]:
+        return {
+            network.virtual_ip: service
+            for service in self.discovery.services
+            for network in service.networks
+            if network.virtual_ip
+        }
 
     @cached_property
     def _by_full_name(self) -> dict[str, FoundService]:
@@ -94,15 +131,13 @@ class Snapshot:
     @cached_property
     def _tasks(self) -> dict[str, list[FoundTask]]:
         index: dict[str, list[FoundTask]] = defaultdict(list)
-        for task in self.discovery.tasks:
+        for task in self._all_tasks:
             index[task.service_id].append(task)
         return index
 
     @cached_property
     def _by_address(self) -> dict[str, FoundTask]:
-        return {
-            address: task for task in self.discovery.tasks for address in task.addresses.values()
-        }
+        return {address: task for task in self._all_tasks for address in task.addresses.values()}
 
 
 def short_name(service: FoundService) -> str:

@@ -45,6 +45,7 @@ class FollowResponse(_message.Message):
     TASKS_FIELD_NUMBER: _builtins.int
     REMOVED_FIELD_NUMBER: _builtins.int
     MORE_FIELD_NUMBER: _builtins.int
+    STARTING_TASKS_FIELD_NUMBER: _builtins.int
     complete: _builtins.bool
     """This is a snapshot that replaces all earlier state."""
     more: _builtins.bool
@@ -61,6 +62,10 @@ class FollowResponse(_message.Message):
     def removed(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The IDs of removed objects of any kind."""
 
+    @_builtins.property
+    def starting_tasks(self) -> _containers.RepeatedCompositeFieldContainer[Global___FoundTask]:
+        """Tasks that are not healthy yet. They are separate from `tasks` so that older nodes ignore them."""
+
     def __init__(
         self,
         *,
@@ -71,10 +76,11 @@ class FollowResponse(_message.Message):
         tasks: _abc.Iterable[Global___FoundTask] | None = ...,
         removed: _abc.Iterable[_builtins.str] | None = ...,
         more: _builtins.bool = ...,
+        starting_tasks: _abc.Iterable[Global___FoundTask] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["complete", b"complete", "more", b"more", "networks", b"networks", "nodes", b"nodes", "removed", b"removed", "services", b"services", "tasks", b"tasks"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["complete", b"complete", "more", b"more", "networks", b"networks", "nodes", b"nodes", "removed", b"removed", "services", b"services", "starting_tasks", b"starting_tasks", "tasks", b"tasks"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -87,19 +93,22 @@ class FoundNetwork(_message.Message):
     ID_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
     INGRESS_FIELD_NUMBER: _builtins.int
+    INTERNAL_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     name: _builtins.str
     ingress: _builtins.bool
+    internal: _builtins.bool
     def __init__(
         self,
         *,
         id: _builtins.str = ...,
         name: _builtins.str = ...,
         ingress: _builtins.bool = ...,
+        internal: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "ingress", b"ingress", "name", b"name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "ingress", b"ingress", "internal", b"internal", "name", b"name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -229,7 +238,7 @@ Global___FoundService: _TypeAlias = FoundService  # noqa: Y015
 
 @_typing.final
 class FoundTask(_message.Message):
-    """A healthy, running task that is not being shut down."""
+    """A task that is assigned to a node and is not being shut down."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -279,10 +288,14 @@ class FoundTask(_message.Message):
     NODE_ID_FIELD_NUMBER: _builtins.int
     ADDRESSES_FIELD_NUMBER: _builtins.int
     CHOSEN_PORTS_FIELD_NUMBER: _builtins.int
+    NAMES_FIELD_NUMBER: _builtins.int
+    STARTING_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     service_id: _builtins.str
     slot: _builtins.int
     node_id: _builtins.str
+    starting: _builtins.bool
+    """The task is not healthy yet and must not receive load-balanced connections."""
     @_builtins.property
     def addresses(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """The task's IP address on each network, without a prefix length."""
@@ -290,6 +303,10 @@ class FoundTask(_message.Message):
     @_builtins.property
     def chosen_ports(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]:
         """Maps the service's target ports to the dynamic ports that the task listens on."""
+
+    @_builtins.property
+    def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The task's own DNS names, such as its name, hostname and short container ID."""
 
     def __init__(
         self,
@@ -300,10 +317,12 @@ class FoundTask(_message.Message):
         node_id: _builtins.str = ...,
         addresses: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         chosen_ports: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
+        names: _abc.Iterable[_builtins.str] | None = ...,
+        starting: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "chosen_ports", b"chosen_ports", "id", b"id", "node_id", b"node_id", "service_id", b"service_id", "slot", b"slot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "chosen_ports", b"chosen_ports", "id", b"id", "names", b"names", "node_id", b"node_id", "service_id", b"service_id", "slot", b"slot", "starting", b"starting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

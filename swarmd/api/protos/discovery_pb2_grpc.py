@@ -46,7 +46,7 @@ class DiscoveryServicer:
 
     def Follow(self, request, context):
         """Streams a snapshot, followed by batches of changes. It covers swarmd's overlay networks, the
-        nodes and services attached to them, and the tasks that accept connections.
+        nodes and services attached to them, and their starting and running tasks.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -33,7 +33,7 @@ class DiscoveryStub:
     def __new__(cls, channel: _aio.Channel) -> DiscoveryAsyncStub: ...
     Follow: _grpc.UnaryStreamMultiCallable[_discovery_pb2.FollowRequest, _discovery_pb2.FollowResponse]
     """Streams a snapshot, followed by batches of changes. It covers swarmd's overlay networks, the
-    nodes and services attached to them, and the tasks that accept connections.
+    nodes and services attached to them, and their starting and running tasks.
     """
 
 @_typing.type_check_only
@@ -41,7 +41,7 @@ class DiscoveryAsyncStub(DiscoveryStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     Follow: _aio.UnaryStreamMultiCallable[_discovery_pb2.FollowRequest, _discovery_pb2.FollowResponse]  # type: ignore[assignment]
     """Streams a snapshot, followed by batches of changes. It covers swarmd's overlay networks, the
-    nodes and services attached to them, and the tasks that accept connections.
+    nodes and services attached to them, and their starting and running tasks.
     """
 
 class DiscoveryServicer(metaclass=_abc_1.ABCMeta):
@@ -52,7 +52,7 @@ class DiscoveryServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_discovery_pb2.FollowResponse], _abc.AsyncIterator[_discovery_pb2.FollowResponse]]:
         """Streams a snapshot, followed by batches of changes. It covers swarmd's overlay networks, the
-        nodes and services attached to them, and the tasks that accept connections.
+        nodes and services attached to them, and their starting and running tasks.
         """
 
 def add_DiscoveryServicer_to_server(servicer: DiscoveryServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

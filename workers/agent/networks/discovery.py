@@ -54,6 +54,7 @@ class Discovery:
         self.nodes: dict[str, FoundNode] = {}
         self.services: dict[str, FoundService] = {}
         self.tasks: dict[str, FoundTask] = {}
+        self.starting_tasks: dict[str, FoundTask] = {}
         self._tasks_by_service: dict[str, dict[str, FoundTask]] = defaultdict(dict)
         self._path = path
         self._clock = clock
@@ -116,6 +117,7 @@ class Discovery:
             nodes=self.nodes.values(),
             services=self.services.values(),
             tasks=self.tasks.values(),
+            starting_tasks=self.starting_tasks.values(),
         )
         try:
             async with self._save_lock:
@@ -131,18 +133,23 @@ class Discovery:
             if message.complete:
                 for records in (self.networks, self.nodes, self.services, self.tasks):
                     records.clear()
+                self.starting_tasks.clear()
                 self._tasks_by_service.clear()
             for key in message.removed:
                 self._remove(key)
             self.networks |= {network.id: network for network in message.networks}
             self.nodes |= {node.id: node for node in message.nodes}
             self.services |= {service.id: service for service in message.services}
+            for task in message.starting_tasks:
+                self._remove(task.id)
+                self.starting_tasks[task.id] = task
             for task in message.tasks:
+                self.starting_tasks.pop(task.id, None)
                 self.tasks[task.id] = self._tasks_by_service[task.service_id][task.id] = task
         node_addresses.replace_loopback_hosts(self.nodes.values(), self._manager_address)
 
     def _remove(self, key: str) -> None:
-        for records in (self.networks, self.nodes, self.services):
+        for records in (self.networks, self.nodes, self.services, self.starting_tasks):
             records.pop(key, None)
         if task := self.tasks.pop(key, None):
             del self._tasks_by_service[task.service_id][key]

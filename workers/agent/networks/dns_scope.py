@@ -14,4 +14,5 @@ def dns_client_for(task: api.Task) -> DnsClient | None:
         and not networks.is_ingress(attachment.network)
     ]
     stack = task.service_annotations.labels.get(labels.STACK, "")
-    return DnsClient(stack, network_ids) if network_ids else None
+    is_internal = all(attachment.network.spec.internal for attachment in task.networks)
+    return DnsClient(stack, network_ids, is_internal) if network_ids else None

@@ -1,4 +1,4 @@
-"""Keep DNS and published ports pointed at this node's running tasks while it has no session.
+"""Keep DNS and published ports pointed at this node's tasks while it has no session.
 
 The next session begins with a complete discovery snapshot, which replaces these changes.
 """
@@ -38,15 +38,18 @@ def _difference(
     for manager in managers:
         if not manager.task.networks:
             continue
-        is_serving = manager.should_run and manager.status.state == api.TaskState.RUNNING
-        record = endpoints.of_task(manager.snapshot()) if is_serving else None
-        if record == discovery.tasks.get(manager.task.id):
+        task_id = manager.task.id
+        is_active = manager.should_run and manager.status.state <= api.TaskState.RUNNING
+        record = endpoints.of_task(manager.snapshot(), node) if is_active else None
+        if record == (discovery.tasks.get(task_id) or discovery.starting_tasks.get(task_id)):
             continue
         if record is None:
-            update.removed.append(manager.task.id)
+            update.removed.append(task_id)
+        elif record.starting:
+            update.starting_tasks.append(record)
         else:
             update.tasks.append(record)
-    if update.tasks:
+    if update.tasks or update.starting_tasks:
         # During a shutdown the manager detaches the node from the networks of its stopped tasks.
         node_record = update.nodes.add(id=node.id)
         if node.id in discovery.nodes:

@@ -20,8 +20,12 @@ Record = FoundNetwork | FoundNode | FoundService | FoundTask
 def from_network(network: api.Network) -> FoundNetwork | None:
     if not _uses_swarmd_driver(network):
         return None
-    ingress = networks.is_ingress(network)
-    return FoundNetwork(id=network.id, name=network.spec.annotations.name, ingress=ingress)
+    return FoundNetwork(
+        id=network.id,
+        name=network.spec.annotations.name,
+        ingress=networks.is_ingress(network),
+        internal=network.spec.internal,
+    )
 
 
 def from_node(node: api.Node) -> FoundNode | None:
@@ -49,18 +53,20 @@ def from_service(tx: ReadTx, service: api.Service) -> FoundService | None:
     )
 
 
-def from_task(task: api.Task) -> FoundTask | None:
-    """Return the task's record, or None if the task should not receive connections."""
-    if not (task.networks and tasks.is_running(task) and tasks.is_wanted_job(task)):
+def from_task(task: api.Task, node: api.Node | None = None) -> FoundTask | None:
+    """Return the task's record, or None unless it is starting or accepts connections."""
+    if not (task.networks and tasks.is_assigned(task) and tasks.is_wanted_job(task)):
         return None
-    return None if tasks.is_unreachable(task) else endpoints.of_task(task)
+    if task.desired_state < api.TaskState.RUNNING and not tasks.is_running(task):
+        return None  # waiting for a restart delay, or for the task that it replaces
+    return None if tasks.is_unreachable(task) else endpoints.of_task(task, node)
 
 
 def from_object(tx: ReadTx, obj: Any) -> Record | None:
     """Return the record for an object of any kind."""
     match obj:
         case api.Task():
-            return from_task(obj)
+            return from_task(obj, tx.nodes.get(obj.node_id))
         case api.Service():
             return from_service(tx, obj)
         case api.Node():

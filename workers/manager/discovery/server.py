@@ -21,7 +21,7 @@ from workers.manager.discovery.records import Record
 
 _BATCH_SECONDS: Final = 0.1
 _MAX_BATCHES: Final = 100  # a subscriber that falls further behind gets a new snapshot
-_MAX_RECORDS_PER_MESSAGE: Final = 5_000  # about 500 kB
+_MAX_RECORDS_PER_MESSAGE: Final = 5_000  # about 1 MB
 
 
 class DiscoveryApi(DiscoveryServicer):
@@ -139,4 +139,4 @@ def _field_for(message: FollowResponse, record: Record) -> Any:
         case FoundService():
             return message.services
         case _:
-            return message.tasks
+            return message.starting_tasks if record.starting else message.tasks
