@@ -142,6 +142,7 @@ class FoundNode(_message.Message):
     HOST_FIELD_NUMBER: _builtins.int
     ADDRESSES_FIELD_NUMBER: _builtins.int
     WIREGUARD_KEY_FIELD_NUMBER: _builtins.int
+    SOURCE_ADDRESSES_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     host: _builtins.str
     """The host's address."""
@@ -151,6 +152,10 @@ class FoundNode(_message.Message):
     def addresses(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """The node's IP address on each network, without a prefix length."""
 
+    @_builtins.property
+    def source_addresses(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The other addresses or subnets from which the node may send overlay traffic. 0.2.0 sends none."""
+
     def __init__(
         self,
         *,
@@ -158,10 +163,11 @@ class FoundNode(_message.Message):
         host: _builtins.str = ...,
         addresses: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         wireguard_key: _builtins.str = ...,
+        source_addresses: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "host", b"host", "id", b"id", "wireguard_key", b"wireguard_key"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "host", b"host", "id", b"id", "source_addresses", b"source_addresses", "wireguard_key", b"wireguard_key"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -204,12 +210,15 @@ class FoundService(_message.Message):
     NETWORKS_FIELD_NUMBER: _builtins.int
     PORTS_FIELD_NUMBER: _builtins.int
     LISTEN_FIELD_NUMBER: _builtins.int
+    PREFER_LOCAL_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     name: _builtins.str
     stack: _builtins.str
     """The stack name, if any."""
     listen: _builtins.str
     """The bind addresses of the ports, in the format of the swarmd.listen label."""
+    prefer_local: _builtins.bool
+    """A node that runs healthy tasks of the service balances connections across only those."""
     @_builtins.property
     def networks(self) -> _containers.RepeatedCompositeFieldContainer[Global___FoundService.Network]:
         """Includes the ingress network if the service uses the routing mesh."""
@@ -227,10 +236,11 @@ class FoundService(_message.Message):
         networks: _abc.Iterable[Global___FoundService.Network] | None = ...,
         ports: _abc.Iterable[_types_pb2.PortConfig] | None = ...,
         listen: _builtins.str = ...,
+        prefer_local: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "listen", b"listen", "name", b"name", "networks", b"networks", "ports", b"ports", "stack", b"stack"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "listen", b"listen", "name", b"name", "networks", b"networks", "ports", b"ports", "prefer_local", b"prefer_local", "stack", b"stack"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -34,7 +34,11 @@ def from_node(node: api.Node) -> FoundNode | None:
         return None
     key = networks.wireguard_key(node)
     return FoundNode(
-        id=node.id, host=_node_host(node), addresses=overlay_addresses, wireguard_key=key
+        id=node.id,
+        host=networks.data_path_address(node) or _node_host(node),
+        source_addresses=networks.source_addresses(node),
+        addresses=overlay_addresses,
+        wireguard_key=key,
     )
 
 
