@@ -14,6 +14,7 @@ from typing import Any, Final
 from swarmd import api, ids
 from swarmd.api import addresses
 from swarmd.api.networks import (
+    NODES,
     OVERLAY,
     PREDEFINED,
     driver,
@@ -87,6 +88,11 @@ class Networks(Handlers):
                 raise AlreadyExistsError(f"ingress network ({existing[0]}) is already present")
             if is_supported:
                 subnets.allocate(tx, network, [removed for _, removed in self._quarantined])
+            if network.spec.ipv6_enabled and driver(network) == NODES:
+                raise InvalidArgumentError(
+                    f"network {network.spec.annotations.name}: tasks on swarmd overlay networks"
+                    " have only IPv4 addresses: remove --ipv6 or enable_ipv6"
+                )
             return _create(tx, network)
 
         return api.CreateNetworkResponse(network=await self._store.update(create))

@@ -1,8 +1,8 @@
 """Allocation of subnets, gateways and VXLAN IDs for overlay networks.
 
 Existing allocations are read from the store in the same transaction. If no subnet is requested, the
-lowest free block of the cluster's address pools is used. Blocks that contain node addresses are
-skipped, because containers on such a network could not reach those nodes.
+lowest free block of the cluster's address pools is used. Blocks that overlap a node's addresses or
+routes are skipped, because the network would make those destinations unreachable from the node.
 """
 
 import ipaddress
@@ -14,11 +14,13 @@ from swarmd import api
 from swarmd.api import addresses, networks
 from swarmd.errors import InvalidArgumentError, ResourceExhaustedError
 from swarmd.rpc.sockets import split_host_port
-from swarmd.store import ReadTx
+from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.ipam import drivers
 
 VXLAN_IDS: Final = "com.docker.network.driver.overlay.vxlanid_list"
 DEFAULT_POOL: Final = "10.0.0.0/8"
+_FALLBACK_POOLS: Final = (IPv4Network("172.28.0.0/14"), IPv4Network("198.18.0.0/15"))
+"""For hosts that route the entire default pool. Docker Engine allocates from 172.17.0.0 upwards."""
 DEFAULT_PREFIX_LENGTH: Final = 24
 _ANY: Final = IPv4Network("0.0.0.0/0")  # 0.0.0.0/N requests any free subnet of that size
 MAX_PREFIX_LENGTH: Final = 29  # gateway, node, service and three tasks
@@ -71,6 +73,50 @@ def allocate(
     )
     network.driver_state.CopyFrom(driver)
     network.ipam.CopyFrom(ipam)
+
+
+def find_movable(tx: ReadTx) -> list[str]:
+    """Return the IDs of unused networks whose automatic subnet conflicts with a node's host.
+
+    This happens if a node joins after a network was created, which is normal for ingress.
+    """
+    unused = [network for network in tx.networks.find() if _can_move(tx, network)]
+    taken = set(_host_subnets(tx.nodes.find())) if unused else set()
+    return [
+        network.id
+        for network in unused
+        if any(
+            subnet.overlaps(other) for subnet in _subnets(network.ipam.configs) for other in taken
+        )
+    ]
+
+
+def move(tx: WriteTx, network_id: str) -> None:
+    """Give an unused network a new subnet and detach its nodes. Raises ResourceExhaustedError."""
+    network = tx.networks.copy(network_id)
+    if not _can_move(tx, network):
+        return
+    others = [other for other in tx.networks.find() if other.id != network_id]
+    config = network.ipam.configs[0]
+    config.subnet = str(_find_free_subnet(tx, network.spec, others, 0, ()))
+    config.gateway = str(_first_host(config))
+    tx.networks.update(network)
+    for node in tx.nodes.find(by.referenced_network(network_id)):
+        detached = tx.nodes.copy(node.id)
+        del detached.attachments[:]
+        detached.attachments.extend(
+            attachment for attachment in node.attachments if attachment.network.id != network_id
+        )
+        tx.nodes.update(detached)
+
+
+def _can_move(tx: ReadTx, network: api.Network) -> bool:
+    return (
+        networks.driver(network) == networks.NODES
+        and not network.spec.ipam.configs
+        and not tx.services.count_addresses(network.id)
+        and not tx.tasks.count_addresses(network.id)
+    )
 
 
 def _validate_native(spec: api.NetworkSpec) -> None:
@@ -163,9 +209,12 @@ def _find_free_subnet(
     for length, avoided in ((preferred, recent), (size, recent), (size, ())):
         if block := first_free(pools, length, [*taken, *avoided]):
             return block
+    is_default_pool = pools == [IPv4Network(DEFAULT_POOL)]
+    if is_default_pool and (block := first_free(_FALLBACK_POOLS, preferred, [*taken, *recent])):
+        return block
     raise ResourceExhaustedError(
         f"no subnet of size /{size} is left in {', '.join(map(str, pools))}: remove unused"
-        " networks or specify a subnet"
+        " networks or specify a subnet. Ranges that a node has a route to are not used"
     )
 
 
@@ -181,10 +230,11 @@ def _subnets(configs: Iterable[api.IPAMConfig]) -> Iterator[IPv4Network]:
 
 
 def _host_subnets(nodes: Iterable[api.Node]) -> Iterator[IPv4Network]:
-    """Yield the addresses of all nodes and the subnets of their hosts."""
+    """Yield the addresses of all nodes and the subnets and routes of their hosts."""
     for node in nodes:
         for plugin in node.description.engine.plugins:
-            if plugin.type == networks.HOST_SUBNET and (subnet := parse(plugin.name)):
+            is_range = plugin.type in (networks.HOST_SUBNET, networks.HOST_ROUTE)
+            if is_range and (subnet := parse(plugin.name)):
                 yield subnet
         for text in (node.status.addr, split_host_port(node.manager_status.addr)[0]):
             address = addresses.parse(text)
