@@ -15,6 +15,7 @@ _ADDED_AFTER_0_1: Final = (
     "control_group",
     "default_addr_pool",
     "default_addr_pool_mask_length",
+    "data_path_addr",
     "data_path_port",
     "listen_engine_api",
     "engine_api_tls",
@@ -71,6 +72,7 @@ class NodeConfig:
     root_ca_key: str = ""
     default_addr_pool: tuple[str, ...] = ()
     default_addr_pool_mask_length: int = 0
+    data_path_addr: str = ""
     data_path_port: int = 0
     networks: str = ""
     autolock: bool = False

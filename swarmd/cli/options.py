@@ -151,6 +151,20 @@ def _check_advertised_address(ctx: click.Context, param: click.Parameter, value:
     return value
 
 
+def _check_data_path_address(ctx: click.Context, param: click.Parameter, value: str) -> str:
+    try:
+        address = ipaddress.ip_address(value)
+    except ValueError:
+        if not value or re.fullmatch(r"(?![\d.]+$)[\w.-]{1,15}", value):
+            return value
+        raise click.BadParameter(
+            f"{value!r} is not an IP address or an interface name", ctx, param
+        ) from None
+    if address.is_unspecified or address.is_loopback or address.is_multicast:
+        raise click.BadParameter(f"other nodes cannot send traffic to {value}", ctx, param)
+    return str(address)
+
+
 def _check_labels(
     ctx: click.Context, param: click.Parameter, value: tuple[str, ...]
 ) -> tuple[str, ...]:
@@ -404,6 +418,13 @@ _NODE_OPTIONS: Final = (
         default=None,
         show_default="24",
         help="Prefix length of the overlay subnets of a new cluster.",
+    ),
+    _option(
+        "--data-path-addr",
+        callback=_check_data_path_address,
+        default="",
+        help="IP address or interface for this node's overlay network traffic."
+        " Default: the address from which it connects to the managers.",
     ),
     _option(
         "--data-path-port",

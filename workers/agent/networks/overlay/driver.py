@@ -52,11 +52,13 @@ class OverlayDriver:
         *,
         encryption: Encryption,
         disabled: bool = False,
+        data_path: str = "",
     ) -> None:
         """Create a driver. `path` stores the node's addresses for starts without a manager."""
         self.unavailable_reason = _DISABLED_REASON if disabled else ""
         """The reason why overlay networking is unavailable, or empty if it works."""
         self._is_checked = disabled
+        self._data_path = data_path
         self._host_subnets: list[str] = []
         self._node = _load(path, node_id)
         self._discovery = discovery
