@@ -176,3 +176,12 @@ def test_query_flood_is_refused_within_a_memory_cap(hosts, server):
     flood = hosts[0].enter(sys.executable, script, GATEWAY, "127.0.0.9")
     with memory_cap(server._process.pid, 64), background(flood):
         assert {"10.20.0.11", "10.20.0.12"} == server.resolve("shop_db", hosts[1])
+
+
+def test_host_name_server_at_dockers_address_is_not_redirected(hosts, server):
+    assert {"10.20.0.11"} == server.resolve("11.db.shop.swarm", nameserver="127.0.0.11")
+    server.resolv_conf.write_text("nameserver 127.0.0.11\n")
+    server.kill()
+    server.start()
+    with resolver(hosts[0], "127.0.0.11"):
+        assert {"192.0.2.1"} == server.resolve("example.com", hosts[1])

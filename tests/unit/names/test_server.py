@@ -227,3 +227,11 @@ async def test_client_over_budget_is_refused_while_others_are_served(node):
     node.first.respond(*delayed)
     await pending
     assert node.first.address == await node.resolve("a.test")
+
+
+async def test_queries_from_internal_networks_are_not_forwarded(node, tmp_path):
+    client = DnsClient("", ["front"], is_internal=True)
+    address = DnsClients(tmp_path / "clients").register_process(tmp_path / "internal", client)
+    assert SERVFAIL == (await node.query("a.test", at=address)).rcode()
+    assert "10.1.0.1" == await node.resolve("web", at=address)
+    assert node.first.queries.empty()

@@ -109,3 +109,12 @@ async def test_deleted_service_leaves_no_index_entry(tmp_path):
     await discovery.apply([FollowResponse(tasks=[FoundTask(id="a", service_id="web")])])
     await discovery.apply([FollowResponse(removed=["a", "web"])])
     assert {} == discovery._tasks_by_service
+
+
+async def test_starting_task_is_cached_but_not_load_balanced(tmp_path):
+    tasks = [FoundTask(id=task_id, service_id="web") for task_id in "ab"]
+    await make_discovery(tmp_path).apply([FollowResponse(starting_tasks=tasks)])
+    discovery = make_discovery(tmp_path)
+    assert (["a", "b"], []) == (list(discovery.starting_tasks), discovery.service_tasks("web"))
+    await discovery.apply([FollowResponse(tasks=tasks[:1], removed=["b"])])
+    assert ({}, tasks[:1]) == (discovery.starting_tasks, discovery.service_tasks("web"))

@@ -200,3 +200,31 @@ async def test_large_snapshot_is_split_into_messages(harness, monkeypatch):
     await harness.add("tasks", *(running_task(web, slot, front) for slot in range(1, 25)))
     subscriber = await harness.follow()
     assert (1, 25) == (subscriber.complete, len(subscriber.records))
+
+
+async def test_starting_tasks_are_hidden_from_older_nodes(harness):
+    front, web = network(), builders.service("web")
+    starting, delayed = running_task(web, 1, front), running_task(web, 2, front)
+    starting.status.state = api.TaskState.STARTING
+    delayed.status.state = delayed.desired_state = api.TaskState.READY
+    await harness.add("tasks", starting, delayed)
+    await harness.follow()
+    message = await anext(harness.discovery.Follow(FollowRequest(), None))
+    assert not message.tasks
+    assert [starting.id] == [task.id for task in message.starting_tasks]
+
+
+@pytest.mark.parametrize(
+    ("hostname", "expected"),
+    [("db", ["db"]), ("{{.Node.Hostname}}-{{.Task.Slot}}", ["alpha-1"]), ("{{.Missing}}", [])],
+)
+async def test_task_record_includes_names(harness, hostname, expected):
+    node, task = builders.node(), running_task(builders.service("web"), 1, network())
+    node.description.hostname = "alpha"
+    task.node_id = node.id
+    task.spec.container.MergeFrom(api.ContainerSpec(image="busybox", hostname=hostname))
+    task.status.container.container_id = "c" * 64
+    await harness.add("nodes", node)
+    await harness.add("tasks", task)
+    subscriber = await harness.follow()
+    assert [f"web.1.{task.id}", *expected, "c" * 12] == subscriber.records[task.id].names
