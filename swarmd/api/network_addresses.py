@@ -39,6 +39,11 @@ def is_own(held: str) -> bool:
     return f"{_REFERENCE_SUFFIX} " not in held
 
 
+def virtual_ip(vip: api.Endpoint.VirtualIP) -> str:
+    """Return a stored virtual IP in CIDR notation, or "" if the entry has no address."""
+    return vip.addr or vip.native_addr
+
+
 def of(one: Any) -> tuple[str, ...]:
     """Return the index keys of an object of any kind."""
     match one:
@@ -54,7 +59,7 @@ def of(one: Any) -> tuple[str, ...]:
 
 def of_service(service: api.Service) -> tuple[str, ...]:
     vips = service.endpoint.virtual_ips
-    return tuple(key(vip.network_id, vip.addr) for vip in vips if vip.addr) if vips else ()
+    return tuple(key(vip.network_id, virtual_ip(vip)) for vip in vips if virtual_ip(vip))
 
 
 def of_node(node: api.Node) -> tuple[str, ...]:

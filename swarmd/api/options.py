@@ -12,7 +12,7 @@ import functools
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from datetime import UTC, tzinfo
-from enum import Enum
+from enum import Enum, StrEnum
 from typing import Any, Final
 
 from swarmd import api
@@ -32,6 +32,13 @@ class Scope(Enum):
     PROCESS = "Host processes"
     """Read when a process starts. These may also be container labels, which take precedence."""
     SCHEDULE = "Scheduled jobs"
+
+
+class DockerSocket(StrEnum):
+    """The API behind a container's mount of the Docker socket."""
+
+    CLUSTER = "cluster"
+    ENGINE = "engine"
 
 
 class InvalidOptionError(InvalidArgumentError):
@@ -72,7 +79,7 @@ class Option:
 
     @property
     def replaces_tasks(self) -> bool:
-        return self.scope is Scope.PROCESS
+        return self.scope is Scope.PROCESS or self.name == "docker_socket"
 
     @property
     def default_value(self) -> Any:
@@ -131,6 +138,31 @@ class ServiceOptions:
         "Open a published port on one IPv4 address or interface instead of all addresses",
         unset={},
         example="8080/tcp=127.0.0.1",
+    )
+    prefer_local: bool = _option(
+        "swarmd.prefer-local",
+        option_types.BOOLEAN,
+        Scope.SERVICE,
+        "Send connections to other nodes only if the receiving node has no task of the service",
+        default="false",
+        example="true",
+    )
+    docker_socket: DockerSocket = _option(
+        "swarmd.docker-socket",
+        option_types.choice(DockerSocket),
+        Scope.SERVICE,
+        "The API that a container reaches if it mounts the Docker socket",
+        default="cluster",
+        example="engine",
+        if_invalid=DockerSocket.ENGINE,
+    )
+    isolate: bool = _option(
+        "swarmd.isolate",
+        option_types.BOOLEAN,
+        Scope.PROCESS,
+        "Restrict a host process on an overlay network to that network and its published ports",
+        default="true",
+        example="false",
     )
     auto_port: bool = _option(
         labels.PORT,
@@ -439,15 +471,18 @@ def task_settings(spec: api.ServiceSpec) -> dict[str, object]:
     if not images.is_host(spec.task.container.image):
         # The engine binds a host-mode port when it creates the container.
         text = spec.annotations.labels.get(labels.LISTEN, "")
-        return {
+        settings: dict[str, object] = {
             listening.key(port): address
             for port in spec.endpoint.ports
             if port.publish_mode == api.PortConfig.PublishMode.HOST
             and (address := listening.bind_address(text, port))
         }
+        if of_service(spec).docker_socket is DockerSocket.ENGINE:
+            settings["docker_socket"] = DockerSocket.ENGINE
+        return settings
     values = of_service(spec)
     return {
         option.name: getattr(values, option.name)
         for option in in_use(values)
-        if option.replaces_tasks
+        if option.scope is Scope.PROCESS
     }

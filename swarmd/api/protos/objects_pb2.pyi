@@ -148,17 +148,23 @@ class Endpoint(_message.Message):
 
         NETWORK_ID_FIELD_NUMBER: _builtins.int
         ADDR_FIELD_NUMBER: _builtins.int
+        NATIVE_ADDR_FIELD_NUMBER: _builtins.int
         network_id: _builtins.str
         addr: _builtins.str
+        native_addr: _builtins.str
+        """Stored instead of `addr` on swarmd's overlay networks, because a 0.2.0 manager starts no
+        tasks for a service that has `addr` there. The control API returns it as `addr`.
+        """
         def __init__(
             self,
             *,
             network_id: _builtins.str = ...,
             addr: _builtins.str = ...,
+            native_addr: _builtins.str = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["addr", b"addr", "network_id", b"network_id"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["addr", b"addr", "native_addr", b"native_addr", "network_id", b"network_id"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

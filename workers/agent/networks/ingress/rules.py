@@ -61,6 +61,12 @@ class ManagedTable:
             self._installed = desired
         return bool(script)
 
+    async def replace(self, script: str) -> None:
+        """Run a script that replaces the whole table. Raises CommandError."""
+        self.read_events()
+        await self._run_nft(script)
+        self._installed, self.modified_by = None, ""
+
     async def remove(self) -> None:
         await self._run_nft(tables.render_delete(self._name))
         self._installed, self.modified_by = None, ""
