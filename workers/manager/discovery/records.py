@@ -7,7 +7,16 @@ from collections.abc import Iterator
 from typing import Any
 
 from swarmd import api
-from swarmd.api import addresses, endpoints, labels, listening, networks, tasks
+from swarmd.api import (
+    addresses,
+    endpoints,
+    labels,
+    listening,
+    network_addresses,
+    networks,
+    options,
+    tasks,
+)
 from swarmd.api.protos.discovery_pb2 import FoundNetwork, FoundNode, FoundService, FoundTask
 from swarmd.rpc.sockets import split_host_port
 from swarmd.store import Created, Deleted, ReadTx, Updated
@@ -54,6 +63,7 @@ def from_service(tx: ReadTx, service: api.Service) -> FoundService | None:
         networks=attached,
         ports=service.endpoint.ports,
         listen=listening.effective_label(service),
+        prefer_local=options.of_service(service.spec).prefer_local,
     )
 
 
@@ -106,7 +116,10 @@ def _uses_swarmd_driver(network: api.Network) -> bool:
 
 def _service_networks(tx: ReadTx, service: api.Service) -> Iterator[FoundService.Network]:
     spec = service.spec
-    vips = {vip.network_id: vip.addr.partition("/")[0] for vip in service.endpoint.virtual_ips}
+    vips = {
+        vip.network_id: network_addresses.virtual_ip(vip).partition("/")[0]
+        for vip in service.endpoint.virtual_ips
+    }
     if networks.has_ingress_port(spec):
         ingress = drivers.choose_ingress(tx, service)
         if ingress is not None and _uses_swarmd_driver(ingress):

@@ -164,7 +164,7 @@ async def test_service_appears_once_its_network_is_allocated(harness):
 async def test_service_record_includes_virtual_ip(harness):
     front, web = network(), builders.service("web")
     web.spec.task.networks.add(target=front.id)
-    web.endpoint.virtual_ips.add(network_id=front.id, addr="10.0.1.9/24")
+    web.endpoint.virtual_ips.add(network_id=front.id, native_addr="10.0.1.9/24")
     await harness.add("networks", front)
     await harness.add("services", web)
     subscriber = await harness.follow()
