@@ -123,12 +123,12 @@ def _service_networks(tx: ReadTx, service: api.Service) -> Iterator[FoundService
     if networks.has_ingress_port(spec):
         ingress = drivers.choose_ingress(tx, service)
         if ingress is not None and _uses_swarmd_driver(ingress):
-            yield FoundService.Network(id=ingress.id, virtual_ip=vips.get(ingress.id))
+            yield FoundService.Network(id=ingress.id, virtual_ip=vips.get(ingress.id, ""))
     for attachment in spec.task.networks or spec.networks:
         network = tx.networks.get(attachment.target)
         if network is not None and _uses_swarmd_driver(network):
             yield FoundService.Network(
-                id=network.id, aliases=attachment.aliases, virtual_ip=vips.get(network.id)
+                id=network.id, aliases=attachment.aliases, virtual_ip=vips.get(network.id, "")
             )
 
 
