@@ -5,6 +5,7 @@ Docker network with the agent's bridge and subnet, and this node's address as th
 engine allocates no addresses on it, because the managers do that.
 """
 
+import asyncio
 import contextlib
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -34,6 +35,8 @@ class BridgeNetworks:
         self._engine = engine
         self._owner = owner
         self._reserved: Counter[str] = Counter()
+        # The engine rejects a concurrent creation as a subnet overlap, not as a name conflict.
+        self._lock = asyncio.Lock()
 
     @contextlib.contextmanager
     def reserve(self, networks: Sequence[AttachedNetwork]) -> Iterator[None]:
@@ -47,6 +50,10 @@ class BridgeNetworks:
 
     async def ensure(self, network: AttachedNetwork) -> None:
         """Create the network unless a matching one exists. Raise ExecutorError on failure."""
+        async with self._lock:
+            await self._ensure(network)
+
+    async def _ensure(self, network: AttachedNetwork) -> None:
         name = network_name(network)
         with contextlib.suppress(GoneError):
             inspected = await self._engine.call(lambda client: client.inspect_network(name))
@@ -56,7 +63,7 @@ class BridgeNetworks:
         pool = IPAMPool(
             subnet=network.subnet, gateway=network.gateway, iprange=f"{network.gateway}/32"
         )
-        with contextlib.suppress(ConflictError):  # Another task created it concurrently.
+        with contextlib.suppress(ConflictError):  # A request that timed out created it.
             await self._engine.call(
                 lambda client: client.create_network(
                     name,
@@ -101,12 +108,15 @@ class BridgeNetworks:
                 lambda client: client.networks(filters={"label": [label]})
             )
             for network in networks:
-                await self._remove_unused(network)
+                async with self._lock:
+                    await self._remove_unused(network)
         except (ExecutorError, CommandError) as error:
             log.warning("cannot remove an engine's unused networks", extra=fields(reason=error))
 
     async def _remove_unused(self, network: Mapping[str, Any]) -> None:
         name = network["Name"]
+        if self._reserved[name]:  # Its container may appear just after the listing below.
+            return
         users = await self._engine.call(
             lambda client: client.containers(all=True, filters={"network": [name]})
         )
