@@ -1,6 +1,8 @@
 """The /networks endpoints, which combine swarm networks with those of the local Docker Engine."""
 
+import contextlib
 from typing import Any, Final
+from urllib.parse import quote
 
 from grpc import StatusCode, aio
 
@@ -9,13 +11,14 @@ from swarmd.api import service_warnings, tasks
 from swarmd.api.networks import OVERLAY, is_encrypted, is_ingress, is_predefined, overlay_drivers
 from swarmd.docker_json.networks import network_to_json, read_network
 from swarmd.docker_json.tables import lowercase_keys
-from swarmd.errors import NotFoundError
+from swarmd.errors import NotFoundError, UnavailableError
 from workers.web.cluster import Cluster
 from workers.web.engine_api import queries
 from workers.web.engine_api.timestamps import parse_nanoseconds
 from workers.web.http.messages import HandlerResult, HttpError, Response, json_response
 from workers.web.http.routes import Call, Route
 
+_BUILT_IN: Final = ("host", "bridge", "none")
 _SCOPES: Final = ("swarm", "global", "local")
 _FILTERS: Final = ("name", "id", "label", "driver", "scope", "type", "dangling")
 
@@ -74,7 +77,9 @@ async def inspect(call: Call) -> HandlerResult:
     verbose = queries.is_true(call.request.query, "verbose")
     if scope in ("", "swarm") and call.host.is_manager():
         cluster = await call.cluster()
-        if network := await _find(cluster, reference):
+        # The Docker CLI resolves `service create --network host` with the swarm scope.
+        predefined = scope == "swarm" or call.host.engine is None or reference not in _BUILT_IN
+        if network := await _find(cluster, reference, predefined=predefined):
             details = {"Services": await _describe_services(cluster, network.id)} if verbose else {}
             return json_response(network_to_json(network, call.minor, inspected=True) | details)
     if scope == "swarm" or call.host.engine is None:
@@ -104,12 +109,28 @@ async def _describe_services(cluster: Cluster, network_id: str) -> dict[str, Any
     return services
 
 
-async def _find(cluster: Cluster, reference: str) -> api.Network | None:
+async def _find(
+    cluster: Cluster, reference: str, *, predefined: bool = False
+) -> api.Network | None:
     try:
         network: api.Network = await cluster.find("network", reference)
     except NotFoundError:
         return None
-    return None if is_predefined(network) else network
+    return None if is_predefined(network) and not predefined else network
+
+
+async def find_for_service(call: Call, reference: str) -> api.Network:
+    """Find a swarm network. The engine's ID of a built-in network, such as host, also works."""
+    cluster = await call.cluster()
+    network = await _find(cluster, reference, predefined=True)
+    if network is None and call.host.engine is not None:
+        with contextlib.suppress(HttpError, UnavailableError):
+            local = await call.host.engine.fetch("GET", f"/networks/{quote(reference, safe='')}")
+            if isinstance(local, dict) and local["Name"] in _BUILT_IN:
+                network = await _find(cluster, local["Name"], predefined=True)
+    if network is None:
+        raise NotFoundError("network", reference)
+    return network
 
 
 async def create(call: Call) -> Response:

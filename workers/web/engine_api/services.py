@@ -11,6 +11,7 @@ from workers.web.cluster import Cluster
 from workers.web.engine_api import queries
 from workers.web.engine_api.adaptation import adapt
 from workers.web.engine_api.name_generator import generate_name
+from workers.web.engine_api.networks import find_for_service
 from workers.web.http.messages import HttpError, Response, json_response
 from workers.web.http.routes import Call, Route
 
@@ -64,7 +65,7 @@ async def create(call: Call) -> Response:
     body = await call.request.json()
     cluster = await call.cluster()
     spec = read_service(body, call.warnings)
-    call.warnings.extend([*await _resolve_networks(cluster, spec), *service_warnings.of_spec(spec)])
+    call.warnings.extend([*await _resolve_networks(call, spec), *service_warnings.of_spec(spec)])
     spec.annotations.name = spec.annotations.name or generate_name(SystemRandom())
     if credentials := call.request.headers.get(_AUTHORIZATION, ""):
         spec.task.container.pull_options.registry_auth = credentials
@@ -85,7 +86,7 @@ async def update(call: Call) -> Response:
         raise HttpError(400, f"invalid registryAuthFrom '{source}'")
     cluster = await call.cluster()
     spec = read_service(body, call.warnings)
-    call.warnings.extend([*await _resolve_networks(cluster, spec), *service_warnings.of_spec(spec)])
+    call.warnings.extend([*await _resolve_networks(call, spec), *service_warnings.of_spec(spec)])
     service = await cluster.find("service", call.params["id"])
     _set_credentials(spec, service, call.request.headers.get(_AUTHORIZATION, ""), source)
     if 0 < service.spec_version.index < version:
@@ -107,19 +108,19 @@ async def remove(call: Call) -> Response:
     return Response()
 
 
-async def _resolve_networks(cluster: Cluster, spec: api.ServiceSpec) -> list[str]:
+async def _resolve_networks(call: Call, spec: api.ServiceSpec) -> list[str]:
     """Replace network names with IDs, adapt the spec to the cluster, and return any warnings."""
     if not spec.task.networks and spec.networks:
         spec.task.networks.extend(spec.networks)
     spec.ClearField("networks")
     networks = {}
     for attachment in spec.task.networks:
-        network = await cluster.find("network", attachment.target)
+        network = await find_for_service(call, attachment.target)
         attachment.target = network.id
         networks[network.id] = network
     if not (networks or spec.endpoint.ports):
         return []
-    has_overlay = routing_mesh.is_available(spec, await cluster.list("node"))
+    has_overlay = routing_mesh.is_available(spec, await (await call.cluster()).list("node"))
     return adapt(spec, networks, has_overlay=has_overlay)
 
 
