@@ -43,6 +43,7 @@ from workers.agent.executors.errors import ExecutorError, TemporaryError
 log = get_logger(__name__)
 _T = TypeVar("_T")
 
+_MAX_API_VERSION: Final = "1.51"  # Newer versions may drop fields that the agent reads.
 _THREADS: Final = 16
 _CALL_TIMEOUT: Final = 60
 _PROBE_TIMEOUT: Final = 5.0
@@ -324,10 +325,16 @@ def connect(address: str, timeout: int = _CALL_TIMEOUT, version: str = "") -> AP
     if not version:
         with contextlib.closing(make_client(version=DEFAULT_DOCKER_API_VERSION)) as probe:
             probe.trust_env = False
-            version = probe.version(api_version=False)["ApiVersion"]
+            version = choose_api_version(probe.version(api_version=False))
     client = make_client(version=version)
     client.trust_env = False
     return client
+
+
+def choose_api_version(versions: Mapping[str, Any]) -> str:
+    """Return the version closest to the newest known one, given the engine's /version response."""
+    candidates = (versions.get("MinAPIVersion") or "1.0", _MAX_API_VERSION, versions["ApiVersion"])
+    return sorted(map(str, candidates), key=lambda text: [*map(int, text.split("."))])[1]
 
 
 def _fetch_start_time(address: str, info: Mapping[str, Any], version: str) -> Timestamp | None:
