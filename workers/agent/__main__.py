@@ -71,7 +71,7 @@ async def main(link: ParentLink) -> None:
     """Join the cluster if necessary, then run the agent until cancelled."""
     clock, rng = SystemClock(), random.SystemRandom()
     state_dir = StateDir(link.config.state_dir)
-    engines = choose_engines(link.config.engine_addr, state_dir, clock, rng)
+    engines = choose_engines(link.config.engine_addr, state_dir, clock, rng, link.config)
     await join(link, clock, rng)
     await run_agent(link, engines, clock, rng)
 

@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 from swarmd import api
 from swarmd.api.engines import EngineKind, engine_of
 from swarmd.clock import Clock
+from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import StateDir
@@ -84,7 +85,11 @@ class Engines:
 
 
 def choose_engines(
-    addresses: Sequence[str], state_dir: StateDir, clock: Clock, rng: Random
+    addresses: Sequence[str],
+    state_dir: StateDir,
+    clock: Clock,
+    rng: Random,
+    config: NodeConfig | None = None,
 ) -> Engines:
     """Create executors for the addresses, or for the detected engines if there are none.
 
@@ -96,7 +101,7 @@ def choose_engines(
         if scheme == EngineKind.SUPERVISOR:
             executors.append(_create_supervisor(address, state_dir, clock, rng))
         elif scheme in _DOCKER_SCHEMES:
-            executors.append(_create_docker(address, state_dir, clock, rng))
+            executors.append(_create_docker(address, state_dir, clock, rng, config))
         else:
             msg = f"--engine-addr {address}: unknown scheme {scheme!r}"
             raise CannotBootError(f"{msg}; use supervisor:// or unix:///path/to.sock")
@@ -117,10 +122,12 @@ def _read_lines(path: Path) -> list[str]:
     return path.read_text().splitlines() if path.exists() else []
 
 
-def _create_docker(address: str, state_dir: StateDir, clock: Clock, rng: Random) -> Executor:
+def _create_docker(
+    address: str, state_dir: StateDir, clock: Clock, rng: Random, config: NodeConfig | None
+) -> Executor:
     from workers.agent.executors.docker.executor import DockerExecutor  # noqa: PLC0415
 
-    return DockerExecutor(address, state_dir, clock, rng)
+    return DockerExecutor(address, state_dir, clock, rng, config)
 
 
 def _create_supervisor(address: str, state_dir: StateDir, clock: Clock, rng: Random) -> Executor:

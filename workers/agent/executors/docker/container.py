@@ -51,13 +51,17 @@ def config(
     files: Sequence[Mapping[str, Any]] = (),
     *,
     overlays: Sequence[AttachedNetwork] = (),
+    sockets: Sequence[Mapping[str, Any]] = (),
 ) -> dict[str, Any]:
-    """Build the body of a container create request. `files` are additional mounts.
+    """Build the body of a container create request.
 
+    `files` are additional mounts, and `sockets` replace the spec's mounts with the same targets.
     Only the first overlay network is included, because older engines accept only one.
     """
     host = _host_config(task, spec, volumes, overlays)
-    host["Mounts"] = [*host["Mounts"], *files]
+    replaced = {mount["Target"] for mount in sockets}
+    kept = [mount for mount in host["Mounts"] if mount["Target"] not in replaced]
+    host["Mounts"] = [*kept, *sockets, *files]
     body: dict[str, Any] = {
         "Image": full_name(spec.image),
         "Labels": labels(task, spec, owner),

@@ -15,6 +15,7 @@ from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClients
 from workers.agent.executors import Dependencies
 from workers.agent.executors.docker import container, images, output, ports, requirements, state
+from workers.agent.executors.docker.cluster_socket import ClusterSockets, wait_relay_exit
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import ConflictError
 from workers.agent.executors.docker.files import TaskFiles
@@ -45,6 +46,7 @@ class ControllerContext:
 
     engine: Engine
     files: TaskFiles
+    sockets: ClusterSockets
     networks: BridgeNetworks
     dns_clients: DnsClients
     owner: str
@@ -108,9 +110,9 @@ class DockerController:
     async def wait(self) -> None:
         """Wait for the container to exit. Stop it and raise if it becomes unhealthy."""
         try:
-            current = await self._wait(lambda s: s.has_exited or s.health == "unhealthy")
+            current = await self._monitor()
             while current.has_exited and await self._is_restarted():
-                current = await self._wait(lambda s: s.has_exited or s.health == "unhealthy")
+                current = await self._monitor()
         except GoneError:  # A renamed container may still be running.
             await self._mark_exited()
             raise
@@ -183,6 +185,27 @@ class DockerController:
                 message.context.CopyFrom(context)
                 yield message
 
+    async def _monitor(self) -> ContainerState:
+        """Wait until the container exits or is unhealthy. Fail it if its Docker socket breaks."""
+
+        def has_ended(current: ContainerState) -> bool:
+            return current.has_exited or current.health == "unhealthy"
+
+        socket = await asyncio.to_thread(self._context.sockets.find, self._task.id)
+        if socket is None:
+            return await self._wait(has_ended)
+        ended = asyncio.ensure_future(self._wait(has_ended))
+        relay_exited = asyncio.ensure_future(wait_relay_exit(socket))
+        try:
+            await asyncio.wait({ended, relay_exited}, return_when=asyncio.FIRST_COMPLETED)
+            if ended.done() or has_ended(await self._state()):
+                return await ended
+        finally:
+            ended.cancel()
+            relay_exited.cancel()
+        await self.shutdown()
+        raise ExecutorError(tasks.engine_lost_message(self._task.id, "Docker socket relay"))
+
     async def _exists(self) -> bool:
         """Return whether the container exists. Raise RejectedError on a name conflict."""
         try:
@@ -203,6 +226,7 @@ class DockerController:
         if not await self._is_marked(RunMarker.DISCARDED, current):
             return True
         files = await asyncio.to_thread(self._write_files, spec)
+        files += await asyncio.to_thread(self._context.sockets.create, self._task, spec)
         mounted = {mount.get("Source") for mount in inspected["HostConfig"].get("Mounts") or ()}
         is_broken = current.status == "dead" or bool(current.failure)
         if not is_broken and all(file["Source"] in mounted for file in files):
@@ -225,7 +249,8 @@ class DockerController:
 
     async def _create(self, spec: api.ContainerSpec) -> None:
         files = await asyncio.to_thread(self._write_files, spec)
-        config = self._config(spec, files)
+        sockets = await asyncio.to_thread(self._context.sockets.create, self._task, spec)
+        config = self._config(spec, files, sockets)
         try:
             response = await self._engine.call(
                 lambda client: client.create_container_from_config(config, self._name)  # type: ignore[no-untyped-call]
@@ -245,12 +270,21 @@ class DockerController:
                 )
 
     def _config(
-        self, spec: api.ContainerSpec, files: Sequence[Mapping[str, object]] = ()
+        self,
+        spec: api.ContainerSpec,
+        files: Sequence[Mapping[str, object]] = (),
+        sockets: Sequence[Mapping[str, object]] = (),
     ) -> dict[str, Any]:
         volumes = self._dependencies.volumes
         overlays = self._dependencies.networks
         return container.config(
-            self._task, spec, self._context.owner, volumes, files, overlays=overlays
+            self._task,
+            spec,
+            self._context.owner,
+            volumes,
+            files,
+            overlays=overlays,
+            sockets=sockets,
         )
 
     def _write_files(self, spec: api.ContainerSpec) -> list[dict[str, object]]:

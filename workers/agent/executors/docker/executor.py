@@ -11,12 +11,14 @@ from urllib.parse import urlsplit
 from swarmd import api
 from swarmd.api.engines import EngineKind, engine_of
 from swarmd.clock import Clock
+from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError
 from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.state_dir import StateDir
 from workers.agent.executors import Dependencies
 from workers.agent.executors.docker import container, description, ownership, requirements
+from workers.agent.executors.docker.cluster_socket import ClusterSockets, find_engine_api
 from workers.agent.executors.docker.controller import ControllerContext, DockerController
 from workers.agent.executors.docker.description_cache import DescriptionCache
 from workers.agent.executors.docker.engine import Engine
@@ -33,7 +35,14 @@ log = get_logger(__name__)
 class DockerExecutor:
     """The `Executor` for an address such as `unix:///var/run/docker.sock` or `tcp://host:2375`."""
 
-    def __init__(self, address: str, state_dir: StateDir, clock: Clock, rng: Random) -> None:
+    def __init__(
+        self,
+        address: str,
+        state_dir: StateDir,
+        clock: Clock,
+        rng: Random,
+        config: NodeConfig | None = None,
+    ) -> None:
         """Initialize the executor. Raise CannotBootError if the address is invalid."""
         self.address = address
         self._is_local = _is_local(address)
@@ -49,9 +58,11 @@ class DockerExecutor:
         self._engine.on_connect(self._connected.set)
         self._restart_guard = RestartGuard(self._engine)
         self._networks = BridgeNetworks(self._engine, self._owner)
+        engine_api = find_engine_api(config) if config and self._is_local else None
         self._context = ControllerContext(
             engine=self._engine,
             files=self._files,
+            sockets=ClusterSockets(self._files, address, engine_api),
             networks=self._networks,
             dns_clients=DnsClients(state_dir.dns_clients),
             owner=self._owner,

@@ -56,6 +56,19 @@ class TaskFiles:
             shutil.rmtree(directory, ignore_errors=True)
             raise
 
+    def ensure_directory(self, task_id: str) -> Path:
+        """Return the task's directory, for additional files. Call this after `write`."""
+        with self._lock:
+            directory = self._directory() / task_id
+            directory.mkdir(mode=_PRIVATE_MODE, exist_ok=True)
+        return directory
+
+    def find(self, task_id: str, name: str) -> Path | None:
+        """Return the path of an additional file, if it exists."""
+        with self._lock:
+            paths = (base / task_id / name for base in self._memory.existing())
+            return next(filter(Path.exists, paths), None)
+
     def remove(self, task_id: str) -> None:
         """Delete the task's files."""
         with self._lock:
