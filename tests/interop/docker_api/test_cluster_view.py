@@ -1,8 +1,10 @@
 """Docker clients see one consistent cluster on a manager, on a worker and from inside a task."""
 
+import json
 import os
 import signal
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 
@@ -123,3 +125,47 @@ def test_task_fails_if_its_relay_is_killed(manager):
     os.kill(relay, signal.SIGKILL)
     wait(lambda: any("socket relay" in t.status.err for t in manager.tasks(task.service_id)))
     assert task.id not in manager.engine.task_ids()
+
+
+def test_network_has_one_identity(manager, node):
+    name, since = f"net-{node.id}", f"--since={time.time()}"
+    network = docker(manager, "network", "create", "--driver=overlay", name)
+    for image in (IMAGE, "host"):
+        deploy(manager, node, f"--network={name}", image=image)
+    listing = ("network", "ls", f"--filter=name={name}", "--format={{.ID}} {{.Name}} {{.Scope}}")
+    assert f"{network[:12]} {name} swarm" == docker(node, *listing)
+    members = json.loads(docker(node, "network", "inspect", name))[0]["Containers"]
+    assert 2 == len(members)
+    for details in json.loads(docker(node, "inspect", *members)):
+        ((key, endpoint),) = details["NetworkSettings"]["Networks"].items()
+        assert (name, network) == (key, endpoint["NetworkID"])
+        assert members[details["Id"]]["IPv4Address"] == f"{endpoint['IPAddress']}/24"
+    for reference in (name, network, network[:12]):
+        selector = f"--filter=network={reference}"
+        ps = ("ps", selector, "--format={{.Networks}}")
+        assert [name, name] == docker(node, *ps, "--filter=is-task=true").split()
+        assert "" == docker(node, *ps, "--filter=is-task=false")
+        events = ("events", since, f"--until={time.time()}", selector, "--filter=event=connect")
+        assert network == docker(node, *events, "--format={{.Actor.ID}}")
+
+
+def test_host_process_has_events_and_an_exit_code(manager, node):
+    with APIClient(address(node), version="auto") as client:
+        events = client.events(filters={"label": f"watched={node.id}"}, decode=True)
+        service = deploy(manager, node, f"--container-label=watched={node.id}", image="host")
+        (task,) = manager.running(service)
+        assert ["create", "start"] == [next(events)["Action"] for _ in range(2)]
+        client.kill(task)
+        assert "137" == docker(node, "wait", task)
+        assert "137" == next(events)["Actor"]["Attributes"]["exitCode"]
+        manager.remove_service(service)
+        assert "destroy" == next(events)["Action"]
+        events.close()
+
+
+def test_info_and_version_describe_the_node(manager, node):
+    with APIClient(address(node), version="auto") as client:
+        info, version = client.info(), client.version()
+    assert node.engine.api.version()["Version"] == version["Version"] == info["ServerVersion"]
+    assert [manager.id] == [peer["NodeID"] for peer in info["Swarm"]["RemoteManagers"]]
+    assert node is manager or node.host.address == info["Swarm"]["NodeAddr"]

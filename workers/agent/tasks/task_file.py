@@ -67,6 +67,20 @@ def open_file(path: Path) -> tuple[sqlite3.Connection, list[Record]]:
         raise
 
 
+def open_reader(path: Path) -> sqlite3.Connection:
+    """Open the database read-only, while the agent may be using it. May raise sqlite3.Error."""
+    return sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro", uri=True)
+
+
+def read_tasks(path: Path) -> list[api.Task]:
+    """Return the stored tasks, for another process. May raise sqlite3.Error."""
+    if not path.exists():
+        return []
+    with contextlib.closing(open_reader(path)) as connection:
+        rows = connection.execute("SELECT id, task, status, assigned FROM tasks").fetchall()
+    return [_parse_row(*row).task for row in rows]
+
+
 def _reject_swarmkit_file(path: Path) -> None:
     with path.open("rb") as file:
         head = file.read(_BOLT_OFFSET + len(_BOLT_MAGIC))

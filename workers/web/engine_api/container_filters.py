@@ -28,9 +28,7 @@ def validate(filters: queries.Filters) -> None:
 def matches(task: api.Task, summary: JsonObject, filters: queries.Filters) -> bool:
     """Apply every filter except `before` and `since`, which refer to other containers."""
     name, status = summary["Names"][0], task.status.container
-    networks = {"host"}.union(
-        *((link.network.id, link.network.spec.annotations.name) for link in task.networks)
-    )
+    networks = [attachment.network for attachment in task.networks]
     mounts = task.spec.container.mounts
     tests: dict[str, Callable[[str], bool]] = {
         "id": task.id.startswith,
@@ -41,7 +39,12 @@ def matches(task: api.Task, summary: JsonObject, filters: queries.Filters) -> bo
         "health": lambda value: value == _health(task),
         "isolation": lambda value: value == "default",
         "is-task": lambda _: bool(queries.boolean_filter(filters, "is-task")),
-        "network": lambda value: value in networks,
+        "network": lambda value: (
+            value == "host"
+            or any(
+                value == net.spec.annotations.name or net.id.startswith(value) for net in networks
+            )
+        ),
         "volume": lambda value: any(value in (mount.source, mount.target) for mount in mounts),
         "publish": lambda value: _has_port(task, "published_port", value),
         "expose": lambda value: _has_port(task, "target_port", value),

@@ -24,6 +24,7 @@ from workers.web.http.messages import Hijack, HttpError, RawStream, Request
 _SOCKET: Final = Path("/var/run/docker.sock")
 _SCHEMES: Final = frozenset({"unix", "tcp", "http"})
 _TIMEOUT: Final = 30.0
+_EXCHANGE_TIMEOUT: Final = 900.0  # computing sizes or populating a volume can take minutes
 _VERSIONED_PATH: Final = re.compile(r"/v([\d.]+)(/.*)")
 
 
@@ -45,10 +46,12 @@ class EngineClient:
             addresses = [f"unix://{_SOCKET}"]
         return cls(addresses[0]) if addresses else None
 
-    async def request(self, method: str, path: str, body: Any = None) -> tuple[int, Any]:
-        """Send a non-streaming request to an unversioned path. Return the status and JSON body."""
+    async def request(
+        self, method: str, path: str, body: Any = None, *, seconds: float = _TIMEOUT
+    ) -> tuple[int, Any]:
+        """Send a non-streaming request, and return the status and JSON body."""
         try:
-            return await asyncio.to_thread(self._request_blocking, method, path, body)
+            return await asyncio.to_thread(self._request_blocking, method, path, body, seconds)
         except (OSError, HTTPException, ValueError) as error:
             raise self._unavailable_error(error) from error
 
@@ -61,10 +64,20 @@ class EngineClient:
 
     async def proxy(self, request: Request) -> Hijack:
         """Relay a request to the engine as raw bytes, so that streams and upgrades work."""
-        path = request.path
-        if versioned := _VERSIONED_PATH.fullmatch(path):
-            path = f"/v{await self._negotiate_version(versioned[1])}{versioned[2]}"
+        path = await self._adapt_path(request.path)
         return Hijack(partial(_relay, await self._open(), _encode_head(request, path)))
+
+    async def exchange(self, request: Request, body: Any = None) -> tuple[int, Any]:
+        """Send a client's request with a new body, and return the status and JSON response."""
+        target = await self._adapt_path(request.path) + request.query_suffix
+        dict(request.query)  # marks the parameters as used
+        method = "GET" if request.method == "HEAD" else request.method
+        return await self.request(method, target, body, seconds=_EXCHANGE_TIMEOUT)
+
+    async def _adapt_path(self, path: str) -> str:
+        if versioned := _VERSIONED_PATH.fullmatch(path):
+            return f"/v{await self._negotiate_version(versioned[1])}{versioned[2]}"
+        return path
 
     async def events(self, query: Mapping[str, str], version: str) -> AsyncGenerator[Any, None]:
         """Yield the engine's events until it ends the stream."""
@@ -125,8 +138,11 @@ class EngineClient:
             ) from error
         return context
 
-    def _request_blocking(self, method: str, path: str, body: Any) -> tuple[int, Any]:
+    def _request_blocking(
+        self, method: str, path: str, body: Any, seconds: float
+    ) -> tuple[int, Any]:
         with contextlib.closing(self._create_connection()) as connection:
+            connection.timeout = seconds
             headers = {"Content-Type": "application/json"} if body is not None else {}
             data = json.dumps(body) if body is not None else None
             connection.request(method, path, data, headers)

@@ -1,9 +1,10 @@
-"""GET /events: a stream of cluster events and local Docker Engine events, as JSON lines.
+"""GET /events: a stream of cluster, Docker Engine and host process events, as JSON lines.
 
 The managers keep recent changes, so `since` works even if this process has just started.
 """
 
 import asyncio
+import contextlib
 import json
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
@@ -26,7 +27,9 @@ from swarmd.errors import UnavailableError
 from swarmd.ipc.messages import WORKER
 from swarmd.rpc.lists import REPLAY_HISTORY
 from workers.web.cluster import Cluster
-from workers.web.engine_api import queries
+from workers.web.engine_api import host_events, queries
+from workers.web.engine_api.engine import EngineClient
+from workers.web.engine_api.overlays import Overlays
 from workers.web.engine_api.timestamps import NANO, parse_nanoseconds
 from workers.web.http.messages import HttpError, Response
 from workers.web.http.routes import Call, Route
@@ -82,23 +85,21 @@ async def events(call: Call) -> Response:
     now = time.time_ns()
     is_past = 0 < until <= now
     sources = []
-    engine = call.host.engine if _includes_local(filters) else None
-    if engine is None or call.host.report().get("role") != WORKER:
+    if call.host.report().get("role") != WORKER or not _includes_local(filters):
         cluster = await call.cluster()
         sources.append(_cluster_events(cluster, filters, since if since or until else None, until))
-    if engine is not None:
-        try:
-            await engine.fetch("GET", "/version")
-        except UnavailableError as error:
-            if not sources:
-                raise
-            call.warnings.append(f"local events are omitted: {error}")
-        else:
-            local = {"filters": json.dumps({**filters, "scope": ["local"]})}
-            for name, value in (("since", since if since or until else now), ("until", until)):
-                if value:
-                    local[name] = f"{value // NANO}.{value % NANO:09d}"
-            sources.append(engine.events(local, f"1.{call.minor}"))
+    if _includes_local(filters):
+        start = since if since or until else now
+        sources.append(host_events.follow(call.host, filters, start, until))
+        if engine := call.host.engine:
+            try:
+                await engine.fetch("GET", "/version")
+            except UnavailableError as error:
+                if not call.host.is_manager():
+                    raise
+                call.warnings.append(f"local events are omitted: {error}")
+            else:
+                sources.append(_engine_events(call, engine, filters, start, until))
     headers = {"Content-Type": "application/json"}
     if is_past:
         past = [event for source in sources async for event in source]
@@ -146,6 +147,31 @@ async def _merge(
         await asyncio.gather(*pending, return_exceptions=True)
         for source in sources:
             await source.aclose()
+
+
+async def _engine_events(
+    call: Call, engine: EngineClient, filters: queries.Filters, since: int, until: int
+) -> AsyncGenerator[JsonObject, None]:
+    """Yield the engine's events. The `network` filter applies after networks are translated."""
+    forwarded = {**filters, "scope": ["local"]}
+    prefixes = tuple(forwarded.pop("network", [""]))
+    query = {"filters": json.dumps(forwarded)}
+    for name, value in (("since", since), ("until", until)):
+        if value:
+            query[name] = f"{value // NANO}.{value % NANO:09d}"
+    overlays = await Overlays.load(call.host)
+    if call.host.is_manager():  # past events may refer to networks that this node has left
+        overlays.add(await (await call.cluster()).list("network"))
+    async with contextlib.aclosing(engine.events(query, f"1.{call.minor}")) as stream:
+        async for event in stream:
+            actor = event["Actor"]
+            attributes = actor.get("Attributes") or {}
+            if event["Type"] == "network":
+                if attributes.get("name") not in overlays.by_bridge:
+                    overlays.by_bridge |= (await Overlays.load(call.host)).by_bridge
+                overlays.translate_event(event)
+            if actor["ID"].startswith(prefixes) or attributes.get("name", "").startswith(prefixes):
+                yield event
 
 
 async def _cluster_events(

@@ -10,7 +10,7 @@ import json
 import math
 import shlex
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from datetime import UTC, datetime
 from http import HTTPStatus
 from pathlib import Path
@@ -21,18 +21,20 @@ import humanize
 import psutil
 
 from swarmd import api
-from swarmd.api import defaults, host_tasks, images, tasks, times
+from swarmd.api import defaults, host_tasks, tasks, times
 from swarmd.clock import time_limit
 from swarmd.docker_json.field_codecs import ZERO_TIME, format_time
 from swarmd.docker_json.tables import JsonObject
 from swarmd.errors import InvalidArgumentError, UnavailableError
-from workers.web.engine_api import container_filters, logs, passthrough, queries
+from workers.web.engine_api import container_filters, local_tasks, logs, passthrough, queries
+from workers.web.engine_api.overlays import Overlays
 from workers.web.engine_api.timestamps import NANO, parse_nanoseconds
 from workers.web.http.messages import HandlerResult, HttpError, Response, json_response
 from workers.web.http.routes import Call, Handler, Route
 
 _POLL_SECONDS: Final = 0.05
 _CLOCK_SLACK_SECONDS: Final = 2.0
+_WAIT_CONDITIONS: Final = ("not-running", "next-exit", "removed")
 _SIZES: Final = {"SizeRw": 0, "SizeRootFs": 0}  # a host task has no image layers
 _TITLES: Final = ("UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD")
 
@@ -45,16 +47,15 @@ async def list_containers(call: Call) -> Response:
     container_filters.validate(filters)
     limit, size = max(queries.parse_integer(query, "limit") or 0, 0), queries.is_set(query, "size")
     include_stopped = queries.is_set(query, "all") or bool(limit) or "status" in filters
-    local = await _list_local_tasks(call) if call.host.is_manager() else []
+    local = await _list_local_tasks(call)
     local.sort(key=lambda task: times.seconds(task.meta.created_at), reverse=True)
     # The engine cannot resolve the name of a host task, so those bounds are applied here.
     before = await _resolve_time_bound(call, local, filters, "before") or math.inf
     since = await _resolve_time_bound(call, local, filters, "since")
     containers: list[JsonObject] = []
     if call.host.engine is not None:
-        forwarded = {"all": include_stopped, "size": size, "filters": json.dumps(filters)}
-        engine_containers = await call.host.engine.fetch(
-            "GET", f"/containers/json?{urlencode(forwarded)}"
+        engine_containers = await _list_engine_containers(
+            call, filters, all=include_stopped, size=size
         )
         containers += [
             item for item in engine_containers if int(since) <= item["Created"] <= before
@@ -69,6 +70,39 @@ async def list_containers(call: Call) -> Response:
             containers.append(summary)
     containers.sort(key=lambda item: item["Created"], reverse=True)
     return json_response(containers[: limit or None])
+
+
+async def _list_engine_containers(
+    call: Call, filters: queries.Filters, **flags: bool
+) -> list[JsonObject]:
+    assert call.host.engine is not None
+    overlays = await Overlays.load(call.host)
+    # The engine is not in a swarm, so it considers no container to be a task.
+    is_task = queries.boolean_filter(filters, "is-task")
+    filters = {name: values for name, values in filters.items() if name != "is-task"}
+    if "network" in filters:
+        filters["network"] = overlays.expand_filter(filters["network"])
+    query = urlencode({**flags, "filters": json.dumps(filters)})
+    containers = await call.host.engine.fetch("GET", f"/containers/json?{query}")
+    for container in containers:
+        overlays.translate_container(container)
+    return [
+        container
+        for container in containers
+        if is_task in (None, "com.docker.swarm.task.id" in (container.get("Labels") or {}))
+    ]
+
+
+async def _forward_translated(call: Call) -> HandlerResult:
+    """Forward a request that returns a container or a Containers list, and rewrite the networks."""
+    if call.host.engine is None:
+        return await passthrough.forward(call)
+    status, body = await call.host.engine.exchange(call.request)
+    if status == HTTPStatus.OK:
+        overlays = await Overlays.load(call.host)
+        for container in body.get("Containers") or [body]:
+            overlays.translate_container(container)
+    return json_response(body, status)
 
 
 async def _resolve_time_bound(
@@ -94,18 +128,16 @@ async def _resolve_time_bound(
 
 async def _list_local_tasks(call: Call) -> list[api.Task]:
     """Return the host tasks that have been started on this node."""
+    if not call.host.is_manager():
+        return local_tasks.started_processes(await local_tasks.read(call.host))
     node_id = str(call.host.report().get("node_id", ""))
     node_tasks = await (await call.cluster()).list(
         "task", node_ids=[node_id], runtimes=["container"]
     )
-    return [
-        task
-        for task in node_tasks
-        if images.is_host(task.spec.container.image) and task.status.container.container_id
-    ]
+    return local_tasks.started_processes(node_tasks)
 
 
-def _name(task: api.Task) -> str:
+def container_name(task: api.Task) -> str:
     service = task.service_annotations.name or task.service_id
     return f"{service}.{task.slot or task.node_id}.{task.id}"
 
@@ -115,7 +147,7 @@ def _command(task: api.Task) -> list[str]:
     return [*container.command, *container.args]
 
 
-def _labels(task: api.Task) -> dict[str, str]:
+def container_labels(task: api.Task) -> dict[str, str]:
     """Return the task's labels, plus those that Docker adds to service containers."""
     prefix = "com.docker.swarm"
     return dict(task.spec.container.labels) | {
@@ -124,8 +156,23 @@ def _labels(task: api.Task) -> dict[str, str]:
         f"{prefix}.service.id": task.service_id,
         f"{prefix}.service.name": task.service_annotations.name,
         f"{prefix}.task.id": task.id,
-        f"{prefix}.task.name": _name(task),
+        f"{prefix}.task.name": container_name(task),
     }
+
+
+def _endpoints(task: api.Task) -> JsonObject:
+    """Return the task's overlay networks, in the format of NetworkSettings.Networks."""
+    endpoints = {}
+    for attachment in task.networks:
+        for cidr in attachment.addresses[:1]:
+            address, _, prefix = ("" if tasks.is_terminal(task) else cidr).partition("/")
+            endpoints[attachment.network.spec.annotations.name] = {
+                "NetworkID": attachment.network.id,
+                "IPAddress": address,
+                "IPPrefixLen": int(prefix or 0),
+                "Aliases": list(attachment.aliases) or None,
+            }
+    return endpoints
 
 
 def _summary(task: api.Task) -> JsonObject:
@@ -135,17 +182,17 @@ def _summary(task: api.Task) -> JsonObject:
     ended = f"Exited ({task.status.container.exit_code}) {ago} ago"
     return {
         "Id": task.id,
-        "Names": [f"/{_name(task)}"],
+        "Names": [f"/{container_name(task)}"],
         "Image": "host",
         "ImageID": "",
         "Command": shlex.join(_command(task)),
         "Created": int(times.seconds(task.meta.created_at)),
         "Ports": [],
-        "Labels": _labels(task),
+        "Labels": container_labels(task),
         "State": "running" if running else "exited",
         "Status": f"Up {ago}" if running else ended,
         "HostConfig": {"NetworkMode": "host"},
-        "NetworkSettings": {"Networks": {}},
+        "NetworkSettings": {"Networks": _endpoints(task)},
         "Mounts": [],
     }
 
@@ -174,7 +221,7 @@ def _details(task: api.Task) -> JsonObject:
             "FinishedAt": ZERO_TIME if running else changed,
         },
         "Image": "host",
-        "Name": f"/{_name(task)}",
+        "Name": f"/{container_name(task)}",
         "RestartCount": 0,
         "HostConfig": {"NetworkMode": "host"},
         "Mounts": [],
@@ -185,9 +232,9 @@ def _details(task: api.Task) -> JsonObject:
             "Cmd": _command(task),
             "Image": "host",
             "WorkingDir": container.dir,
-            "Labels": _labels(task),
+            "Labels": container_labels(task),
         },
-        "NetworkSettings": {"Networks": {}},
+        "NetworkSettings": {"Networks": _endpoints(task)},
     }
 
 
@@ -262,9 +309,11 @@ async def stop(call: Call, task: api.Task) -> Response:
     """Remove the task, so that its service replaces it.
 
     The agent uses the service's stop signal and grace period, so overrides are applied first.
+    A worker cannot remove tasks, so it only stops the process and the restart policy applies.
     """
     name, timeout = call.request.query.get("signal"), queries.parse_integer(call.request.query, "t")
-    if name or timeout is not None:
+    is_manager = call.host.is_manager()
+    if name or timeout is not None or not is_manager:
         number = _parse_signal(name or task.spec.container.stop_signal)
         seconds = defaults.stop_grace(task.spec) if timeout is None else timeout
         with contextlib.suppress(psutil.NoSuchProcess):
@@ -276,16 +325,42 @@ async def stop(call: Call, task: api.Task) -> Response:
                         await asyncio.sleep(_POLL_SECONDS)
             except TimeoutError:
                 process.kill()
+    if not is_manager:
+        return Response(status=204)
     cluster = await call.cluster()
     if await cluster.get("task", task.id):
         await cluster.call("RemoveTask", api.RemoveTaskRequest(task_id=task.id))
     return Response(status=204)
 
 
+async def wait(call: Call, task: api.Task) -> Response:
+    """Send the headers immediately, and the exit code once the condition is met."""
+    condition = call.request.query.get("condition") or "not-running"
+    if condition not in _WAIT_CONDITIONS:
+        raise HttpError(400, f"invalid condition {condition!r}: use {', '.join(_WAIT_CONDITIONS)}")
+
+    async def body() -> AsyncIterator[bytes]:
+        latest = task
+        accepts_exit = condition == "not-running"
+        async for snapshot in local_tasks.follow(call.host):
+            current = next((other for other in snapshot if other.id == task.id), None)
+            accepts_exit |= condition == "next-exit" and not tasks.is_terminal(latest)
+            latest = current or latest
+            if current is None or (accepts_exit and tasks.is_terminal(current)):
+                break
+        result: JsonObject = {"StatusCode": latest.status.container.exit_code, "Error": None}
+        if not tasks.is_terminal(latest):
+            message = "the task was removed before its exit code was recorded"
+            result = {"StatusCode": -1, "Error": {"Message": message}}
+        yield json.dumps(result).encode() + b"\n"
+
+    return Response(headers={"Content-Type": "application/json"}, body=body())
+
+
 async def _resolve(call: Call, local: Sequence[api.Task], reference: str) -> api.Task | None:
     """Find a host task by ID or name, or by an ID prefix that the engine does not know."""
     reference = reference.removeprefix("/")
-    exact = [task for task in local if reference in {task.id, _name(task)}]
+    exact = [task for task in local if reference in {task.id, container_name(task)}]
     matching = exact or [task for task in local if task.id.startswith(reference)]
     if len(matching) == 1 and (exact or not await _engine_has_container(call, reference)):
         return matching[0]
@@ -304,25 +379,27 @@ async def _engine_has_container(call: Call, reference: str) -> bool:
     return False
 
 
-def _with_engine_fallback(handler: Any) -> Handler:
+def _with_engine_fallback(handler: Any, fallback: Handler = passthrough.forward) -> Handler:
     """Wrap a host task handler so that requests for other containers go to the engine."""
 
     async def dispatch(call: Call) -> HandlerResult:
-        local = await _list_local_tasks(call) if call.host.is_manager() else []
+        local = await _list_local_tasks(call)
         if task := await _resolve(call, local, call.params["id"]):
             result: HandlerResult = await handler(call, task)
             return result
-        return await passthrough.forward(call)
+        return await fallback(call)
 
     return dispatch
 
 
 ROUTES: Final = (
     Route("GET", "/containers/json", list_containers),
-    Route("GET", "/containers/{id}/json", _with_engine_fallback(inspect)),
+    Route("GET", "/containers/{id}/json", _with_engine_fallback(inspect, _forward_translated)),
     Route("GET", "/containers/{id}/logs", _with_engine_fallback(container_logs)),
     Route("GET", "/containers/{id}/top", _with_engine_fallback(top)),
     Route("POST", "/containers/{id}/stop", _with_engine_fallback(stop)),
     Route("POST", "/containers/{id}/restart", _with_engine_fallback(stop)),
     Route("POST", "/containers/{id}/kill", _with_engine_fallback(kill)),
+    Route("POST", "/containers/{id}/wait", _with_engine_fallback(wait)),
+    Route("GET", "/system/df", _forward_translated),
 )

@@ -1,5 +1,6 @@
 """GET /info: details of the host, its Docker Engine and its cluster membership."""
 
+import asyncio
 import platform
 from datetime import UTC, datetime
 from typing import Final
@@ -8,8 +9,12 @@ import psutil
 
 from swarmd import __version__, api
 from swarmd.api import nodes
+from swarmd.config import NodeConfig
 from swarmd.docker_json.swarm import swarm_to_json
 from swarmd.docker_json.tables import JsonObject
+from swarmd.rpc.sockets import source_host
+from swarmd.state.state_dir import StateDir
+from workers.agent.session import peers_file
 from workers.web.engine_api.swarm import get_tls_info
 from workers.web.http.messages import Response, json_response
 from workers.web.http.routes import Call, Route
@@ -55,6 +60,17 @@ def _host_info() -> JsonObject:
     }
 
 
+def _worker_info(config: NodeConfig) -> JsonObject:
+    """Return the known managers, and the address from which this node connects to them."""
+    managers = peers_file.load(StateDir(config.state_dir).remotes)
+    sources = (source_host(manager.addr) for manager in managers)
+    return {
+        "NodeAddr": next(filter(None, sources), ""),
+        "RemoteManagers": [{"NodeID": peer.node_id, "Addr": peer.addr} for peer in managers]
+        or None,
+    }
+
+
 async def _swarm_info(call: Call) -> JsonObject:
     report = call.host.report()
     result: JsonObject = {
@@ -65,8 +81,10 @@ async def _swarm_info(call: Call) -> JsonObject:
         "Error": "",
         "RemoteManagers": None,
     }
-    if not call.host.is_manager() or report.get("phase") == "locked":
+    if report.get("phase") == "locked":
         return result
+    if not call.host.is_manager():
+        return result | await asyncio.to_thread(_worker_info, call.host.config)
     cluster = await call.cluster()
     all_nodes = await cluster.list("node")
     local_node = next((node for node in all_nodes if node.id == result["NodeID"]), api.Node())

@@ -1,8 +1,9 @@
 """The /networks endpoints, which combine swarm networks with those of the local Docker Engine."""
 
 import contextlib
+import json
 from typing import Any, Final
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 from grpc import StatusCode, aio
 
@@ -13,7 +14,9 @@ from swarmd.docker_json.networks import network_to_json, read_network
 from swarmd.docker_json.tables import lowercase_keys
 from swarmd.errors import NotFoundError, UnavailableError
 from workers.web.cluster import Cluster
-from workers.web.engine_api import queries
+from workers.web.engine_api import local_tasks, queries
+from workers.web.engine_api.host_processes import container_name
+from workers.web.engine_api.overlays import OWNER_LABEL, Overlays, bridge_name, is_bridge
 from workers.web.engine_api.timestamps import parse_nanoseconds
 from workers.web.http.messages import HandlerResult, HttpError, Response, json_response
 from workers.web.http.routes import Call, Route
@@ -28,7 +31,7 @@ async def list_networks(call: Call) -> Response:
     queries.check_choices(filters, "type", ("builtin", "custom"))
     queries.check_choices(filters, "scope", _SCOPES)
     dangling = queries.boolean_filter(filters, "dangling")
-    swarm_networks: list[Any] = []
+    networks: list[api.Network] = []
     if "swarm" in filters.get("scope", ["swarm"]) and call.host.is_manager():
         cluster = await call.cluster()
         networks = await cluster.list(
@@ -37,21 +40,25 @@ async def list_networks(call: Call) -> Response:
         if dangling is not None:
             used = await _used_ids(cluster)
             networks = [net for net in networks if dangling != (net.id in used or is_ingress(net))]
-        swarm_networks = [
-            network_to_json(network, call.minor)
-            for network in networks
-            if not is_predefined(network)
-        ]
-        swarm_networks = [network for network in swarm_networks if _matches(network, filters)]
+    elif "swarm" in filters.get("scope", ["swarm"]) and not dangling:
+        networks = list((await _active_overlays(call)).by_bridge.values())
+    converted = (network_to_json(net, call.minor) for net in networks if not is_predefined(net))
+    swarm_networks = [network for network in converted if _matches(network, filters)]
     if call.host.engine is None:
         return json_response(swarm_networks)
     engine_networks = await call.host.engine.fetch("GET", f"/networks{call.request.query_suffix}")
     local_networks = [
         network
         for network in engine_networks or ()
-        if isinstance(network, dict) and network.get("Scope") != "swarm"
+        if isinstance(network, dict) and network.get("Scope") != "swarm" and not is_bridge(network)
     ]
     return json_response([*swarm_networks, *local_networks])
+
+
+async def _active_overlays(call: Call) -> Overlays:
+    """Return the networks that a worker reports: as in Docker, those of its running tasks."""
+    local = await local_tasks.read(call.host)
+    return Overlays(task for task in local if not tasks.is_terminal(task))
 
 
 async def _used_ids(cluster: Cluster) -> set[str]:
@@ -81,10 +88,32 @@ async def inspect(call: Call) -> HandlerResult:
         predefined = scope == "swarm" or call.host.engine is None or reference not in _BUILT_IN
         if network := await _find(cluster, reference, predefined=predefined):
             details = {"Services": await _describe_services(cluster, network.id)} if verbose else {}
-            return json_response(network_to_json(network, call.minor, inspected=True) | details)
+            return json_response(await _describe(call, network) | details)
+    elif scope in ("", "swarm") and (network := (await _active_overlays(call)).find(reference)):
+        return json_response(await _describe(call, network))
     if scope == "swarm" or call.host.engine is None:
         raise NotFoundError("network", reference)
     return await call.host.engine.proxy(call.request)
+
+
+async def _describe(call: Call, network: api.Network) -> dict[str, Any]:
+    """Describe a swarm network, with this node's containers and host processes on it."""
+    members: dict[str, Any] = {}
+    if call.host.engine is not None:
+        with contextlib.suppress(HttpError, UnavailableError):
+            bridge = await call.host.engine.fetch("GET", f"/networks/{quote(bridge_name(network))}")
+            members |= bridge.get("Containers") or {}
+    for task in local_tasks.started_processes(await local_tasks.read(call.host)):
+        for link in task.networks:
+            if link.network.id == network.id and link.addresses and tasks.is_running(task):
+                members[task.id] = {
+                    "Name": container_name(task),
+                    "EndpointID": "",
+                    "MacAddress": "",
+                    "IPv4Address": link.addresses[0],
+                    "IPv6Address": "",
+                }
+    return network_to_json(network, call.minor, inspected=True) | {"Containers": members}
 
 
 async def _describe_services(cluster: Cluster, network_id: str) -> dict[str, Any]:
@@ -200,8 +229,12 @@ async def prune(call: Call) -> Response:
             if await _try_remove(cluster, network)
         ]
     if call.host.engine is not None:
-        result = await call.host.engine.fetch("POST", f"/networks/prune{call.request.query_suffix}")
-        deleted += (result or {}).get("NetworksDeleted") or ()
+        listed = await call.host.engine.fetch("GET", "/networks")
+        bridges = {network["Name"] for network in listed or () if is_bridge(network)}
+        # The agent removes its own networks. The engine cannot combine two exclusions, though.
+        query = urlencode({"filters": json.dumps({"label!": [OWNER_LABEL], **filters})})
+        result = await call.host.engine.fetch("POST", f"/networks/prune?{query}") or {}
+        deleted += [name for name in result.get("NetworksDeleted") or () if name not in bridges]
     return json_response({"NetworksDeleted": deleted or None})
 
 

@@ -1,13 +1,16 @@
 """GET /_ping and GET /version, which clients use to negotiate the API version."""
 
+import contextlib
 import os
 import platform
 from typing import Final
 
 from swarmd import __version__
+from swarmd.errors import UnavailableError
 from workers.web.http.messages import Response, json_response
 from workers.web.http.routes import MAX_VERSION, MIN_VERSION, Call, Route
 
+_ENGINE_TIMEOUT: Final = 3.0
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
 
 
@@ -20,11 +23,21 @@ async def ping(_: Call) -> Response:
     return Response(headers=headers, body=b"OK")
 
 
-async def version(_: Call) -> Response:
+async def _engine_version(call: Call) -> str:
+    """Return the same version as /info. Clients compare it with Docker's release numbers."""
+    if call.host.engine is not None:
+        with contextlib.suppress(UnavailableError):
+            _, info = await call.host.engine.request("GET", "/version", seconds=_ENGINE_TIMEOUT)
+            if isinstance(info, dict) and info.get("Version"):
+                return str(info["Version"])
+    return __version__
+
+
+async def version(call: Call) -> Response:
     newest, oldest = (".".join(map(str, parts)) for parts in (MAX_VERSION, MIN_VERSION))
     system = os.uname()
     info = {
-        "Version": __version__,
+        "Version": await _engine_version(call),
         "ApiVersion": newest,
         "MinAPIVersion": oldest,
         "GitCommit": "",
@@ -36,10 +49,11 @@ async def version(_: Call) -> Response:
     }
     details = {name: text for name, text in info.items() if name != "Version"}
     details["Experimental"] = "false"
-    component = {"Name": "Engine", "Version": __version__, "Details": details}
+    component = {"Name": "Engine", "Version": info["Version"], "Details": details}
+    swarmd = {"Name": "swarmd", "Version": __version__, "Details": {}}
     python = {"Name": "python", "Version": platform.python_version(), "Details": {}}
     return json_response(
-        {"Platform": {"Name": "swarmd"}, "Components": [component, python], **info}
+        {"Platform": {"Name": "swarmd"}, "Components": [component, python, swarmd], **info}
     )
 
 

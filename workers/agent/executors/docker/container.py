@@ -110,7 +110,7 @@ def environment(task: api.Task, spec: api.ContainerSpec) -> list[str]:
 
 
 def network_name(network: AttachedNetwork) -> str:
-    """Return the unique name under which `docker network ls` lists an overlay network."""
+    """Return the unique name of an overlay network in the engine. The Engine API hides it."""
     return f"{network.name}.{network.id[:8]}"
 
 
