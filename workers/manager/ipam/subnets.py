@@ -71,6 +71,8 @@ def allocate(
     driver.options[VXLAN_IDS] = ",".join(
         map(str, _allocate_vxlan_ids(spec, others, len(ipam.configs), recently_removed))
     )
+    if driver_name == networks.NODES and _routes_around_pools(tx):
+        driver.options[networks.ROUTED_POOL] = "true"
     network.driver_state.CopyFrom(driver)
     network.ipam.CopyFrom(ipam)
 
@@ -81,7 +83,7 @@ def find_movable(tx: ReadTx) -> list[str]:
     This happens if a node joins after a network was created, which is normal for ingress.
     """
     unused = [network for network in tx.networks.find() if _can_move(tx, network)]
-    taken = set(_host_subnets(tx.nodes.find())) if unused else set()
+    taken = set(_host_subnets(tx)) if unused else set()
     return [
         network.id
         for network in unused
@@ -203,7 +205,7 @@ def _find_free_subnet(
     )
     taken = [subnet for subnet, _ in _allocated_subnets(others)]
     taken += [subnet for subnets in pending for subnet in subnets]
-    taken += _host_subnets(tx.nodes.find())
+    taken += _host_subnets(tx)
     preferred = min(size, _INGRESS_PREFIX_LENGTH) if spec.ingress and not prefix_length else size
     recent = [subnet for network in recently_removed for subnet in _subnets(network.ipam.configs)]
     for length, avoided in ((preferred, recent), (size, recent), (size, ())):
@@ -229,13 +231,29 @@ def _subnets(configs: Iterable[api.IPAMConfig]) -> Iterator[IPv4Network]:
     return (subnet for subnet in parsed if subnet is not None)
 
 
-def _host_subnets(nodes: Iterable[api.Node]) -> Iterator[IPv4Network]:
-    """Yield the addresses of all nodes and the subnets and routes of their hosts."""
-    for node in nodes:
+def _host_ranges(tx: ReadTx, kind: str) -> Iterator[IPv4Network]:
+    for node in tx.nodes.find():
         for plugin in node.description.engine.plugins:
-            is_range = plugin.type in (networks.HOST_SUBNET, networks.HOST_ROUTE)
-            if is_range and (subnet := parse(plugin.name)):
+            if plugin.type == kind and (subnet := parse(plugin.name)):
                 yield subnet
+
+
+def _routes_around_pools(tx: ReadTx) -> set[IPv4Network]:
+    """Return the routes that contain a custom pool, which the administrator has set aside."""
+    texts = {pool for cluster in tx.clusters.find() for pool in cluster.defaultAddressPool}
+    return {
+        route
+        for pool in map(IPv4Network, texts - {DEFAULT_POOL})
+        for route in _host_ranges(tx, networks.HOST_ROUTE)
+        if pool != route and pool.subnet_of(route)
+    }
+
+
+def _host_subnets(tx: ReadTx) -> Iterator[IPv4Network]:
+    """Yield the addresses of all nodes and the subnets and routes of their hosts."""
+    yield from _host_ranges(tx, networks.HOST_SUBNET)
+    yield from set(_host_ranges(tx, networks.HOST_ROUTE)) - _routes_around_pools(tx)
+    for node in tx.nodes.find():
         for text in (node.status.addr, split_host_port(node.manager_status.addr)[0]):
             address = addresses.parse(text)
             if isinstance(address, ipaddress.IPv4Address):

@@ -67,6 +67,24 @@ async def test_host_subnets_are_skipped():
     assert "10.0.4.0/24" == subnet(front)
 
 
+@pytest.mark.parametrize(
+    ("route", "pools", "expected"),
+    [
+        ("10.0.0.0/16", [], "10.1.0.0/24"),
+        ("10.0.0.0/8", [], "172.28.0.0/24"),
+        ("10.0.0.0/8", ["10.200.0.0/16"], "10.200.0.0/24"),
+        ("10.200.0.0/20", ["10.200.0.0/16"], "10.200.16.0/24"),
+    ],
+)
+async def test_host_routes_are_skipped_unless_they_contain_a_custom_pool(route, pools, expected):
+    host, front = builders.node(), network()
+    host.description.engine.plugins.add(type=networks.HOST_ROUTE, name=route)
+    async with Store(MemoryBackend(), FakeClock()) as store:
+        await store_helpers.add(store, builders.cluster(defaultAddressPool=pools), host)
+        subnets.allocate(store.view(), front)
+    assert expected == subnet(front)
+
+
 async def test_recently_removed_subnet_is_reused_last():
     async with Store(MemoryBackend(), FakeClock()) as store:
         cluster = builders.cluster()
