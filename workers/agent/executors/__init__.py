@@ -11,7 +11,7 @@ only for type checking, which saves 8 MiB in a process that forks often.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol, runtime_checkable
@@ -55,6 +55,8 @@ class Dependencies:
     configs: dict[str, api.Config] = field(default_factory=dict)
     volumes: Sequence[MountedVolume] = ()
     networks: Sequence[AttachedNetwork] = ()
+    update_filter: Callable[[], Awaitable[None]] | None = None
+    """Installs the network isolation rules of a host process, once its cgroup exists."""
 
 
 class Controller(Protocol):

@@ -15,6 +15,7 @@ from swarmd import api
 from swarmd.errors import SwarmError
 from swarmd.state.state_dir import StateDir
 from workers.agent.networks.ingress import routes
+from workers.agent.networks.isolation import packet_filter
 from workers.agent.networks.overlay import firewall, plan
 from workers.agent.networks.overlay.kernel import Kernel
 from workers.names import redirect
@@ -30,8 +31,9 @@ async def main(state_dir: StateDir) -> int:
     try:
         await routes.remove()
         await kernel.change_links(plan.plan_removal(await kernel.inspect(), node.id, ()))
+        await packet_filter.remove(state_dir.attachments.parent)
         await redirect.remove()
-    except SwarmError as error:
+    except (SwarmError, OSError) as error:
         sys.stderr.write(f"{error}\n")
         return 1
     firewall.remove()

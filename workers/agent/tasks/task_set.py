@@ -354,4 +354,6 @@ class TaskSet:
                 volumes=self.volumes.for_task(task),
                 networks=self._networks.task_networks(task) if self._networks else (),
             )
+        if self._networks is not None:
+            dependencies = replace(dependencies, update_filter=self._networks.update_filter)
         return self._engines.controller(task, dependencies, self._directory / task.id)

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from ipaddress import IPv4Network
 from pathlib import Path
 from random import Random
 
@@ -13,6 +14,7 @@ from tests.fakes.clock import FakeClock
 from tests.unit.agent.networks.test_desired import NODE, attachment, task
 from workers.agent.executors.errors import NotReadyError, RejectedError, TemporaryError
 from workers.agent.networks.discovery import Discovery
+from workers.agent.networks.isolation.packet_filter import PacketFilter
 from workers.agent.networks.overlay import driver, kernel
 from workers.agent.networks.overlay.desired import VXLAN_IDS
 from workers.agent.networks.overlay.driver import OverlayDriver
@@ -30,13 +32,14 @@ class FakeKernel(Kernel):
         self.error = error
         self.commands: list[str] = []
         self.inspections = 0
+        self.state = HostState()
 
     async def check_support(self) -> str:
         return ""
 
     async def inspect(self) -> HostState:
         self.inspections += 1
-        return HostState()
+        return self.state
 
     async def change_links(self, lines) -> None:
         if self.error and lines:
@@ -46,8 +49,10 @@ class FakeKernel(Kernel):
     async def change_peers(self, lines) -> None:
         self.commands += lines
 
-    async def enable_forwarding(self) -> bool:
-        return False
+
+class FakeFilter(PacketFilter):
+    async def apply(self, policy, tasks) -> None:
+        self.policy = policy
 
 
 class FakeEncryption(Encryption):
@@ -68,12 +73,14 @@ class FakeEncryption(Encryption):
 def make_driver(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(driver.arp, "announce", lambda *_: None)
     monkeypatch.setattr(driver.firewall, "install", list)
+    monkeypatch.setattr(driver.firewall, "remove", list)
 
     def make(host: FakeKernel, **options) -> OverlayDriver:
         discovery = Discovery(tmp_path / "discovery", FakeClock(), Random(1))
         options.setdefault("encryption", FakeEncryption())
         overlay = OverlayDriver("n1", discovery, tmp_path / "attachments", FakeClock(), **options)
         overlay._kernel = host
+        overlay._filter = FakeFilter(tmp_path)
         overlay._acquire_host_lock = lambda: ""
         return overlay
 
@@ -144,6 +151,36 @@ async def test_encryption_failure_blocks_only_encrypted_networks(make_driver, er
         assert not any("4098" in line for line in host.commands), "no device may be created"
     else:
         assert 1370 == overlay.task_networks(web)[0].mtu
+
+
+async def test_network_that_would_hide_a_route_is_refused(make_driver):
+    host = FakeKernel()
+    host.state = HostState(routes={IPv4Network("10.0.0.0/16"): "tun0"})
+    await make_driver(host).configure(NODE)
+    overlay = make_driver(host)
+    overlay._active_tasks = lambda: [WEB]
+    await overlay._reconcile()
+    with pytest.raises(TemporaryError, match=r"route to 10\.0\.0\.0/16 on tun0"):
+        overlay.task_networks(WEB)
+
+
+async def test_network_from_older_release_may_overlap_a_route(make_driver, tmp_path):
+    (tmp_path / "attachments").write_bytes(NODE.SerializeToString())
+    host = FakeKernel()
+    host.state = HostState(routes={IPv4Network("10.0.0.0/16"): "tun0"})
+    overlay = make_driver(host)
+    overlay._active_tasks = lambda: [WEB]
+    await overlay._reconcile()
+    assert overlay.task_networks(WEB)
+
+
+async def test_unknown_data_path_address_is_reported_to_task(make_driver):
+    overlay = make_driver(FakeKernel(), data_path="eth9")
+    await overlay.configure(NODE)
+    overlay._active_tasks = lambda: [WEB]
+    await overlay._reconcile()
+    with pytest.raises(TemporaryError, match="--data-path-addr eth9 is not an address"):
+        overlay.task_networks(WEB)
 
 
 async def test_addresses_are_restored_without_manager(make_driver):

@@ -100,6 +100,7 @@ class SupervisorController:
             if service.node_env_file and self._plan:
                 await self._reload_env_files()
             client = await self._link.wait_connected()
+            await self._network.isolate(client.url)
             await client.start(self._task.id)
         status = await self._link.wait(self._task.id, lambda s: s.ended or s.state == "RUNNING")
         if status.failure or (status.ended and service.notify):

@@ -113,7 +113,12 @@ class SupervisorExecutor:
             credentials=TaskCredentials(self._credentials, task, payloads),
             checks=self._checks,
             network=TaskNetwork(
-                task, directory, self._ports, self._dns_clients, self._dynamic_ports
+                task,
+                directory,
+                self._ports,
+                self._dns_clients,
+                self._dynamic_ports,
+                update_filter=dependencies.update_filter,
             ),
             volumes=dependencies.volumes,
         )

@@ -1,7 +1,8 @@
-"""Per-task networking for host processes: an allocated port and service name resolution."""
+"""Per-task networking for host processes: an allocated port, name resolution and isolation."""
 
 import asyncio
 import contextlib
+from collections.abc import Awaitable, Callable
 from functools import cached_property
 from pathlib import Path
 from typing import Final
@@ -14,9 +15,11 @@ from swarmd.state.dns_clients import DnsClients
 from swarmd.state.dynamic_ports import DynamicPorts
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.supervisor import resolver
+from workers.agent.executors.supervisor.leftovers import instance_id
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.port_allocator import PortAllocator
 from workers.agent.networks.dns_scope import dns_client_for
+from workers.agent.networks.isolation import processes
 
 log = get_logger(__name__)
 _POLL_SECONDS: Final = 5.0
@@ -32,7 +35,10 @@ class TaskNetwork:
         ports: PortAllocator,
         dns_clients: DnsClients,
         dynamic_ports: DynamicPorts,
+        *,
+        update_filter: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
+        self._update_filter = update_filter
         self._task = task
         self._directory = directory
         self._ports = ports
@@ -73,6 +79,13 @@ class TaskNetwork:
     def environment(self) -> dict[str, str]:
         """Return the variables that the task needs to resolve service names."""
         return resolver.environment() if self.uses_service_dns else {}
+
+    async def isolate(self, supervisord_url: str) -> None:
+        """Restrict the task to its networks before it starts. Raise TemporaryError on failure."""
+        if self._update_filter and processes.is_isolated(self._task):
+            instance = instance_id(supervisord_url)
+            await asyncio.to_thread(processes.create_cgroup, instance, self._task.id)
+            await self._update_filter()
 
     def release(self) -> None:
         """Release the port after the task and its directory have been removed."""

@@ -35,6 +35,13 @@ class HostNetwork:
     is_internal: bool = False
     underlay: str = ""
     """The WireGuard device, if the network is encrypted."""
+    is_ingress: bool = False
+    peer_addresses: frozenset[str] = frozenset()
+    """The other nodes' addresses on the network."""
+    uses_ipv6: bool = False
+    """Whether any node on the network, including this one, receives its traffic over IPv6."""
+    has_chosen_subnet: bool = False
+    """Whether the user chose the subnet or its pool, which overrides the host's routes."""
 
     @property
     def bridge(self) -> str:
@@ -43,6 +50,10 @@ class HostNetwork:
     @property
     def vxlan_device(self) -> str:
         return f"vx{self.vxlan_id}"
+
+    @property
+    def vxlan6_device(self) -> str:
+        return f"vx{self.vxlan_id}-6"
 
     @property
     def mac(self) -> str:
@@ -127,6 +138,7 @@ def _build_network(
     if networks.is_encrypted(network.spec):
         peers = {wireguard.address(member.id) for member in members if member.wireguard_key}
         underlay = wireguard.device(node.id)
+    hosts = [member.host for member in (*members, nodes.get(node.id, FoundNode()))]
     return HostNetwork(
         id=network.id,
         name=network.spec.annotations.name,
@@ -138,6 +150,10 @@ def _build_network(
         mtu=int(mtu) if mtu.isdecimal() else 0,
         is_internal=network.spec.internal,
         underlay=underlay,
+        is_ingress=networks.is_ingress(network),
+        peer_addresses=frozenset(member.addresses[network.id] for member in members),
+        uses_ipv6=any(":" in host for host in hosts),
+        has_chosen_subnet=bool(network.spec.ipam.configs) or networks.ROUTED_POOL in options,
     )
 
 

@@ -23,7 +23,9 @@ from swarmd.state.state_dir import replace_file
 from workers.agent.executors import AttachedNetwork
 from workers.agent.executors.errors import NotReadyError, RejectedError, TemporaryError
 from workers.agent.networks.discovery import Discovery
-from workers.agent.networks.overlay import arp, desired, firewall, plan, wireguard
+from workers.agent.networks.isolation.packet_filter import PacketFilter
+from workers.agent.networks.isolation.ruleset import Policy, node_sources
+from workers.agent.networks.overlay import arp, desired, firewall, host_description, plan, wireguard
 from workers.agent.networks.overlay.desired import HostNetwork, is_managed
 from workers.agent.networks.overlay.encryption import Encryption
 from workers.agent.networks.overlay.kernel import Kernel
@@ -37,6 +39,8 @@ _RESYNC_INTERVAL: Final = 15.0
 _DEBOUNCE_SECONDS: Final = 0.1  # combines a burst of changes into one pass
 _LOCK: Final = "\0swarmd-networks"
 """An abstract socket name, which only one process per network namespace can bind."""
+_UNCHECKED: Final = "networks-without-route-check"
+"""A label in the saved node. Networks from 0.2.0 must keep working even if they overlap a route."""
 _DISABLED_REASON: Final = "--networks off"
 
 
@@ -59,7 +63,11 @@ class OverlayDriver:
         """The reason why overlay networking is unavailable, or empty if it works."""
         self._is_checked = disabled
         self._data_path = data_path
-        self._host_subnets: list[str] = []
+        self._host_plugins: list[tuple[str, str]] = []
+        self._data_path_address = ""
+        self._filter = PacketFilter(path.parent)
+        self._policy = Policy()
+        self._reconciling = asyncio.Lock()
         self._node = _load(path, node_id)
         self._discovery = discovery
         self._path = path
@@ -90,6 +98,16 @@ class OverlayDriver:
         """This node's ID and network attachments, as last received from a manager."""
         return self._node
 
+    @property
+    def ingress_error(self) -> str:
+        """The reason why the ingress network could not be set up, or empty."""
+        return "".join(
+            f"network {attachment.network.spec.annotations.name}: {error}"
+            for attachment in self._node.attachments
+            if networks.is_ingress(attachment.network)
+            and (error := self._errors.get(attachment.network.id))
+        )
+
     async def describe(self, description: api.NodeDescription) -> None:
         """Advertise overlay support in the node description, if the host has it."""
         if not self._is_checked:
@@ -102,27 +120,32 @@ class OverlayDriver:
                     "overlay networking is unavailable",
                     extra=fields(reason=self.unavailable_reason),
                 )
-            else:
-                self._host_subnets = await self._read_host_subnets()
         if not self.unavailable_reason:
             description.engine.plugins.add(type="Network", name=networks.NODES)
-            for subnet in self._host_subnets:
-                description.engine.plugins.add(type=networks.HOST_SUBNET, name=subnet)
+            await self._describe_host()
+            for kind, name in self._host_plugins:
+                description.engine.plugins.add(type=kind, name=name)
             await self._encryption.describe(description)
 
-    async def _read_host_subnets(self) -> list[str]:
-        """Return the host's own subnets, which overlay networks must not overlap."""
+    async def _describe_host(self) -> None:
+        """Read the host's addresses and routes again, because a VPN may have added some."""
         try:
-            return sorted(
-                {str(subnet) for subnet in (await self._kernel.inspect()).subnets().values()}
-            )
+            state = await self._kernel.inspect()
+            self._host_plugins = list(host_description.plugins(state))
+            if address := self._resolve_data_path(state):
+                self._host_plugins.append((networks.DATA_PATH, address))
         except SwarmError as error:
-            log.warning("failed to read the host's subnets", extra=fields(reason=error))
-            return []
+            log.warning("failed to read the host's addresses", extra=fields(reason=error))
+
+    def _resolve_data_path(self, state: HostState) -> str:
+        if self._data_path:
+            self._data_path_address = host_description.resolve_data_path(self._data_path, state)
+        return self._data_path_address
 
     async def configure(self, node: api.Node) -> None:
         """Update the network attachments from the node object that a manager sent."""
         record = api.Node(id=node.id, attachments=node.attachments, VXLANUDPPort=node.VXLANUDPPort)
+        record.spec.CopyFrom(self._node.spec)
         if record != self._node:
             self._node = record
             self._wakeup.set()
@@ -137,6 +160,15 @@ class OverlayDriver:
         """
         return [self._join(task, attachment) for attachment in filter(is_managed, task.networks)]
 
+    async def update_filter(self) -> None:
+        """Install the rules for a host process that is about to start. Raises TemporaryError."""
+        try:
+            async with self._reconciling:
+                if self._policy.networks:
+                    await self._filter.apply(self._policy, self._active_tasks())
+        except (SwarmError, OSError) as error:
+            raise TemporaryError(f"failed to install network isolation rules: {error}") from error
+
     async def run(
         self, active_tasks: Callable[[], Iterable[api.Task]], on_change: Callable[[], None]
     ) -> None:
@@ -149,9 +181,11 @@ class OverlayDriver:
         with watch_links(self._on_link_change), self._release_lock_on_exit():
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._watch_discovery())
+                group.create_task(self._filter.watch(self._on_link_change, self._clock))
                 while True:
                     self._wakeup.clear()
-                    await self._reconcile()
+                    async with self._reconciling:
+                        await self._reconcile()
                     await self._clock.sleep(_DEBOUNCE_SECONDS)
                     is_idle = not (self._installed or self._errors)
                     await wait_event(
@@ -239,7 +273,10 @@ class OverlayDriver:
         port = self._node.VXLANUDPPort or desired.DEFAULT_PORT
         tunnel = wireguard.desired_tunnel(self._node.id, port, encrypted, peers)
         used = desired.networks_in_use(active_tasks) | ({wireguard.DEVICE_ID} if tunnel else set())
-        is_new = (required, used, tunnel) != self._applied
+        sources = node_sources(peers.values())
+        is_new = (required, used, tunnel) != self._applied or bool(
+            required and sources != self._policy.node_sources
+        )
         if self.unavailable_reason or not (is_new or self._needs_resync or self._links_changed):
             return  # most discovery updates do not affect this node
         resync, self._needs_resync, self._links_changed = self._needs_resync or is_new, False, False
@@ -254,8 +291,10 @@ class OverlayDriver:
                     await self._set_up_network(network, state)
             await self._remove_unused(state, {*required, *used})
             self._members = {**self._members, **plan.bridge_members(state, required.values())}
+            if required or self._has_firewall_rules:
+                await self._apply_policy(sources, state)
             if resync:
-                await self._update_forwarding(bool(required))
+                await self._update_docker_firewall(bool(required))
             self._applied = None if self._errors else (required, used, tunnel)
         except (SwarmError, OSError) as error:
             log.warning("failed to update overlay networks", extra=fields(reason=error))
@@ -278,8 +317,11 @@ class OverlayDriver:
         mtu = plan.network_mtu(network, self._host_mtu(state))
         members = self._members.get(network.bridge, frozenset())
         try:
+            if network.id not in self._node.spec.annotations.labels[_UNCHECKED].split():
+                plan.check_routes(network, state)
+            source = self._resolve_data_path(state)
             changes = plan.plan_network(
-                network, state, node_id=self._node.id, mtu=mtu, members=members
+                network, state, node_id=self._node.id, mtu=mtu, members=members, source=source
             )
             await self._kernel.change_links(changes.links)
             await self._kernel.delete_stale(changes.stale)  # while their peers are still listed
@@ -300,6 +342,14 @@ class OverlayDriver:
                 "restored overlay network after an external change",
                 extra=fields(network=network.name, reason=f"missing: {', '.join(changes.missing)}"),
             )
+        previous = self._installed.get(network.id)
+        for peer in plan.unreachable_peers(network, state):
+            if previous is None or peer not in previous.peers:
+                log.warning(
+                    "cannot reach a node because this host has no address of its IP version;"
+                    " use --data-path-addr to select the same version on all nodes",
+                    extra=fields(network=network.name, peer=peer),
+                )
         self._errors.pop(network.id, None)
         self._installed[network.id], self._mtus[network.id] = network, mtu
 
@@ -320,14 +370,23 @@ class OverlayDriver:
         for network_id in self._errors.keys() - in_use:
             del self._errors[network_id]
 
-    async def _update_forwarding(self, is_needed: bool) -> None:
-        """Install or remove the firewall rules, and enable IP forwarding if it is needed.
+    async def _apply_policy(self, sources: frozenset[str], state: HostState) -> None:
+        # A network keeps its rules while its bridge exists, even if an update has failed.
+        failed = [
+            network
+            for network in self._policy.networks
+            if network.id in self._errors and network.bridge in state.devices
+        ]
+        # Until the managers announce the data path address, peers send to the previous one.
+        node = self._discovery.nodes.get(self._node.id)
+        data_path = node.host if node and node.host == self._data_path_address else ""
+        attached = (*self._installed.values(), *failed)
+        ingress = (network.bridge for network in attached if network.is_ingress)
+        ports = self._members.get(next(ingress, ""), frozenset())
+        self._policy = Policy(attached, sources, data_path, ports)
+        await self._filter.apply(self._policy, self._active_tasks())
 
-        Forwarding is never disabled again, because Docker Engine or another program may now rely on
-        it.
-        """
-        if is_needed and await self._kernel.enable_forwarding():
-            log.info("enabled IPv4 forwarding for overlay networks")
+    async def _update_docker_firewall(self, is_needed: bool) -> None:
         if is_needed or self._has_firewall_rules:
             await asyncio.to_thread(firewall.install if is_needed else firewall.remove)
         self._has_firewall_rules = is_needed
@@ -335,9 +394,13 @@ class OverlayDriver:
 
 def _load(path: Path, node_id: str) -> api.Node:
     try:
-        return api.Node.FromString(path.read_bytes())
+        node = api.Node.FromString(path.read_bytes())
     except (OSError, DecodeError):
-        return api.Node(id=node_id)
+        node = api.Node(id=node_id)
+    if _UNCHECKED not in node.spec.annotations.labels:
+        network_ids = (attachment.network.id for attachment in node.attachments)
+        node.spec.annotations.labels[_UNCHECKED] = " ".join(network_ids)
+    return node
 
 
 def _save(path: Path, node: api.Node) -> None:

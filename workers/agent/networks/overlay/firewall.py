@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from swarmd.system.commands import CommandError, run
+from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS
 
 _CHAIN: Final = "DOCKER-USER"
 _ACCEPT: Final = ("-m", "comment", "--comment", "swarmd", "-j", "ACCEPT")
@@ -19,6 +20,8 @@ RULES: Final = (
     ("-i", "sw+", "-m", "physdev", "--physdev-is-bridged", *_ACCEPT),
     ("-o", "sw+", *_STATE, "DNAT", *_ACCEPT),
     ("-i", "sw+", *_STATE, "ESTABLISHED,RELATED", *_ACCEPT),
+    # A draining node forwards connections again without changing their destination.
+    ("-i", "sw+", "-o", "sw+", "-d", FORWARD_ADDRESS, *_ACCEPT),
 )
 """The first rule is for hosts that also filter bridged traffic, such as Kubernetes nodes."""
 

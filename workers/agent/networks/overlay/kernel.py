@@ -5,14 +5,12 @@ import contextlib
 import os
 import shutil
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Final
 
 from swarmd.system.commands import CommandError, parse_json, run
 from workers.agent.networks.overlay.observed import HostState, parse_host_state
 
-_TOOLS: Final = ("ip", "bridge", "unshare")
-_FORWARDING: Final = Path("/proc/sys/net/ipv4/ip_forward")
+_TOOLS: Final = ("ip", "bridge", "nft", "unshare")
 _PROBE_COMMANDS: Final = "link add vx0 type vxlan id 1 dstport 4789\nlink add sw0 type bridge\n"
 
 
@@ -24,7 +22,7 @@ class Kernel:
         return await asyncio.to_thread(_check_support)
 
     async def inspect(self) -> HostState:
-        """Read all devices and forwarding entries. Raises CommandError."""
+        """Read all devices, routes and forwarding entries. Raises CommandError."""
         return await asyncio.to_thread(_inspect)
 
     async def change_links(self, lines: Sequence[str]) -> None:
@@ -45,13 +43,6 @@ class Kernel:
                     run, "bridge", "-force", "-batch", "-", stdin="\n".join(lines)
                 )
 
-    async def enable_forwarding(self) -> bool:
-        """Enable IPv4 forwarding, and return whether it was disabled before."""
-        if _FORWARDING.read_text().strip() != "0":
-            return False
-        _FORWARDING.write_text("1")
-        return True
-
 
 def remove_unmarked(bridge: str) -> None:
     """Delete a bridge if it exists and no node has marked it with an alias.
@@ -68,7 +59,7 @@ def _check_support() -> str:
     if os.getuid() != 0:
         return "swarmd is not running as root"
     if missing := [tool for tool in _TOOLS if shutil.which(tool) is None]:
-        return f"not installed: {', '.join(missing)} (packages iproute2 and util-linux)"
+        return f"not installed: {', '.join(missing)} (packages iproute2, nftables and util-linux)"
     try:
         run("unshare", "--net", "ip", "-batch", "-", stdin=_PROBE_COMMANDS)
     except CommandError as error:
@@ -79,4 +70,5 @@ def _check_support() -> str:
 def _inspect() -> HostState:
     links = run("ip", "-details", "-json", "address", "show")
     fdb = run("bridge", "-json", "fdb", "show")
-    return parse_host_state(parse_json(links), parse_json(fdb))
+    routes = run("ip", "-4", "-json", "route", "show", "table", "all")
+    return parse_host_state(parse_json(links), parse_json(fdb), parse_json(routes))

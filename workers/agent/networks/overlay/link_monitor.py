@@ -8,7 +8,8 @@ from typing import Final
 
 _LINKS: Final = 1 << 0
 _ADDRESSES: Final = 1 << 4
-DEVICES: Final = _LINKS | _ADDRESSES
+_SETTINGS: Final = 1 << 23  # RTNLGRP_IPV4_NETCONF, which includes forwarding
+DEVICES: Final = _LINKS | _ADDRESSES | _SETTINGS
 ROUTES: Final = _ADDRESSES | 1 << 6 | 1 << 8 | 1 << 10
 """The multicast groups for IPv4 and IPv6 addresses and routes."""
 _BUFFER_BYTES: Final = 1 << 16

@@ -1,13 +1,16 @@
 """The host's network state, parsed from the output of `ip -json` and `bridge -json`."""
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from ipaddress import IPv4Interface, IPv4Network
+from ipaddress import IPv4Interface, IPv4Network, IPv6Interface
 from typing import Any, Final
 
 from swarmd.api import addresses
 
 _ALIAS_PREFIX: Final = "swarmd"
+_BRIDGE_NAME: Final = re.compile(r"sw\d{4,}")  # Docker Engine recreates bridges without the alias
+_MIN_ROUTE_PREFIX: Final = 8  # shorter ones act as default routes, such as a VPN's 0.0.0.0/1
 _FLOOD_MAC: Final = "00:00:00:00:00:00"
 
 
@@ -30,6 +33,23 @@ class Device:
     """The device that a VXLAN device is bound to, if any."""
     link_local: Sequence[str] = ()
     """IPv6 link-local addresses."""
+    ipv6: Sequence[str] = ()
+    """Stable global IPv6 addresses."""
+    temporary_prefixes: Sequence[str] = ()
+    """The subnets of IPv6 privacy addresses, which change regularly."""
+    source: str = ""
+    """The source address of a VXLAN device, if it has a fixed one."""
+    is_isolated: bool = False
+    """Whether this is a bridge port that does not forward to other isolated ports."""
+
+    @property
+    def ip_addresses(self) -> list[str]:
+        """The IPv4 addresses and then the stable IPv6 addresses, without prefix lengths."""
+        return [*(address.partition("/")[0] for address in self.addresses), *self.ipv6]
+
+    @property
+    def is_overlay(self) -> bool:
+        return self.alias.startswith(_ALIAS_PREFIX) or bool(_BRIDGE_NAME.fullmatch(self.name))
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +60,8 @@ class HostState:
     peers: Mapping[str, frozenset[str]] = field(default_factory=dict)
     learned: Mapping[str, frozenset[tuple[str, str]]] = field(default_factory=dict)
     """The learned forwarding entries of each VXLAN device, as (MAC address, peer) pairs."""
+    routes: Mapping[IPv4Network, str] = field(default_factory=dict)
+    """The device of each range that the host routes, without default routes and swarmd's own."""
 
     def owned_devices(self, node_id: str) -> dict[str, str]:
         """Map the name of each device that a node created to the ID of its network."""
@@ -54,19 +76,23 @@ class HostState:
         """Return the names of the devices attached to a bridge."""
         return [device.name for device in self.devices.values() if device.master == bridge]
 
-    def subnets(self) -> dict[str, IPv4Network]:
-        """Return the subnets of the devices that swarmd does not manage, by device name."""
+    def host_devices(self) -> list[Device]:
+        """Return the devices that swarmd does not manage."""
+        return [device for device in self.devices.values() if not device.is_overlay]
+
+    def subnets(self) -> dict[IPv4Network, str]:
+        """Map each subnet of the host's own devices to the name of its device."""
         return {
-            device.name: IPv4Interface(address).network
-            for device in self.devices.values()
+            IPv4Interface(address).network: device.name
+            for device in self.host_devices()
             for address in device.addresses
-            if device.name != "lo" and not device.alias.startswith(_ALIAS_PREFIX)
+            if device.name != "lo"
         }
 
     def underlay_mtu(self, host: str) -> int:
         """Return the MTU of the device that has the address `host`, or 0 if there is none."""
         for device in self.devices.values():
-            if any(address.partition("/")[0] == host for address in device.addresses):
+            if host in device.ip_addresses:
                 return device.mtu
         return 0
 
@@ -77,9 +103,11 @@ def alias(node_id: str, network_id: str) -> str:
 
 
 def parse_host_state(
-    links: Iterable[Mapping[str, Any]], fdb: Iterable[Mapping[str, Any]]
+    links: Iterable[Mapping[str, Any]],
+    fdb: Iterable[Mapping[str, Any]],
+    routes: Iterable[Mapping[str, Any]] = (),
 ) -> HostState:
-    """Parse the output of `ip -details -json address show` and `bridge -json fdb show`."""
+    """Parse the JSON output of `ip -details address`, `bridge fdb` and `ip -4 route`."""
     peers: dict[str, set[str]] = {}
     learned: dict[str, set[tuple[str, str]]] = {}
     for entry in fdb:
@@ -90,18 +118,38 @@ def parse_host_state(
             peers.setdefault(name, set()).add(destination)
         else:
             learned.setdefault(name, set()).add((mac, destination))
-    devices = (_parse_device(link) for link in links if link)
+    devices = [_parse_device(link) for link in links if link]
     return HostState(
         devices={device.name: device for device in devices},
         peers={name: frozenset(entries) for name, entries in peers.items()},
         learned={name: frozenset(entries) for name, entries in learned.items()},
+        routes=_parse_routes(routes, {device.name for device in devices if device.is_overlay}),
     )
+
+
+def _parse_routes(
+    routes: Iterable[Mapping[str, Any]], overlay_devices: set[str]
+) -> dict[IPv4Network, str]:
+    ranges = {}
+    for route in routes:
+        device = route.get("nexthops", [route])[0].get("dev", "")
+        is_own = device in overlay_devices or _BRIDGE_NAME.fullmatch(device)
+        if route.get("type", "unicast") == "unicast" and route["dst"] != "default" and not is_own:
+            destination = IPv4Network(route["dst"], strict=False)
+            if destination.prefixlen >= _MIN_ROUTE_PREFIX:
+                ranges[destination] = device
+    return ranges
 
 
 def _parse_device(link: Mapping[str, Any]) -> Device:
     info = link.get("linkinfo") or {}
     data = info.get("info_data") or {}
     is_vxlan = info.get("info_kind") == "vxlan"
+    ipv6 = [
+        address
+        for address in link.get("addr_info", ())
+        if (address.get("family"), address.get("scope")) == ("inet6", "global")
+    ]
     return Device(
         name=link["ifname"],
         kind=info.get("info_kind", ""),
@@ -117,6 +165,14 @@ def _parse_device(link: Mapping[str, Any]) -> Device:
         ],
         vxlan=(data.get("id", 0), data.get("port", 0)) if is_vxlan else (0, 0),
         underlay=data.get("link", "") if is_vxlan else "",
+        source=data.get("local", data.get("local6", "")) if is_vxlan else "",
+        is_isolated=bool((info.get("info_slave_data") or {}).get("isolated")),
+        ipv6=[address["local"] for address in ipv6 if not address.get("temporary")],
+        temporary_prefixes=[
+            str(IPv6Interface((address["local"], address["prefixlen"])).network)
+            for address in ipv6
+            if address.get("temporary")
+        ],
         link_local=[
             address["local"]
             for address in link.get("addr_info", ())

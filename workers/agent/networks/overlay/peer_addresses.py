@@ -3,7 +3,6 @@
 import asyncio
 import socket
 from collections.abc import Mapping
-from ipaddress import IPv4Address
 from typing import Final
 
 from swarmd.api import addresses
@@ -16,7 +15,7 @@ _LOOKUP_TIMEOUT: Final = 2.0
 async def resolve_peers(
     nodes: Mapping[str, FoundNode], cache: dict[str, str]
 ) -> dict[str, FoundNode]:
-    """Return copies of the nodes with `host` resolved to IPv4, omitting nodes that have none.
+    """Return copies of the nodes with `host` resolved, omitting nodes that have no address.
 
     `cache` keeps the last result for each name, so that a DNS outage does not disconnect any peers.
     """
@@ -26,19 +25,19 @@ async def resolve_peers(
         if host and addresses.parse(host) is None:
             cache[host] = await _resolve(host) or cache.get(host, "")
             host = cache[host]
-        if isinstance(addresses.parse(host), IPv4Address):
+        if address := addresses.parse(host):
             resolved[key] = FoundNode()
             resolved[key].CopyFrom(node)
-            resolved[key].host = host
+            resolved[key].host = str(address)
     return resolved
 
 
 async def _resolve(name: str) -> str:
-    """Return the IPv4 address of a name, or "" if the lookup fails."""
+    """Return the address of a name, preferring IPv4, or "" if the lookup fails."""
     loop = asyncio.get_running_loop()
     try:
         async with time_limit(_LOOKUP_TIMEOUT):
-            results = await loop.getaddrinfo(name, None, family=socket.AF_INET)
+            results = await loop.getaddrinfo(name, None)
     except (OSError, TimeoutError, UnicodeError):
         return ""
-    return str(results[0][4][0])
+    return str(min(results, key=lambda result: result[0] != socket.AF_INET)[4][0])

@@ -15,7 +15,8 @@ from workers.agent.networks.overlay.observed import Device, HostState, alias
 
 OVERHEAD: Final = 50
 """The bytes that VXLAN over IPv4 adds to each packet."""
-_OVERHEAD_IN_TUNNEL: Final = OVERHEAD + 20  # over IPv6
+_IPV6_OVERHEAD: Final = 20  # compared to IPv4
+_OVERHEAD_IN_TUNNEL: Final = OVERHEAD + _IPV6_OVERHEAD
 _BLOCK: Final = 16  # WireGuard pads packets to a multiple of this size
 _MIN_IPV6_MTU: Final = 1280
 _ETHERNET_MTU: Final = 1500
@@ -39,13 +40,24 @@ class Plan:
     """Addresses that are new on this host and need a gratuitous ARP."""
 
 
+@dataclass(frozen=True, slots=True)
+class _Vxlan:
+    """The desired configuration of one of a network's VXLAN devices."""
+
+    name: str
+    peers: frozenset[str]
+    source: str
+    """The source address. With "" for IPv4 or "::" for IPv6, the route to the peer decides."""
+
+
 class DeviceConflictError(SwarmError):
     """A device that this node does not own has the name or subnet that a network needs."""
 
 
 def network_mtu(network: HostNetwork, underlay: int) -> int:
     """Return the MTU of a network. `underlay` is the host's MTU, or 0 if it is unknown."""
-    available = _host_mtu(underlay) - OVERHEAD
+    underlay = _host_mtu(underlay) - (_IPV6_OVERHEAD if network.uses_ipv6 else 0)
+    available = underlay - OVERHEAD
     if network.underlay:
         available = _tunnel_payload(underlay) - _OVERHEAD_IN_TUNNEL
     return min(network.mtu or available, available)
@@ -73,16 +85,18 @@ def plan_network(
     node_id: str,
     mtu: int,
     members: Collection[str] = (),
+    source: str = "",
 ) -> Plan:
     """Plan the changes for one network. Raises DeviceConflictError.
 
     `members` are the devices that were last seen on the bridge. They are reattached if it was
-    deleted.
+    deleted. `source` is the address from which to send VXLAN packets, if one was chosen.
     """
     bridge = state.devices.get(network.bridge, _MISSING)
     vxlan = state.devices.get(network.vxlan_device, _MISSING)
     device_alias = alias(node_id, network.id)
-    for device, kind in ((bridge, "bridge"), (vxlan, "vxlan")):
+    vxlan6 = state.devices.get(network.vxlan6_device, _MISSING)
+    for device, kind in ((bridge, "bridge"), (vxlan, "vxlan"), (vxlan6, "vxlan")):
         is_owned = not device.alias or device.alias.startswith(alias(node_id, ""))
         if device is not _MISSING and not (device.kind == kind and is_owned):
             raise DeviceConflictError(
@@ -94,20 +108,25 @@ def plan_network(
         *_bridge_commands(network, bridge, device_alias, mtu),
         *_address_commands(network, bridge),
     ]
-    links += _vxlan_commands(network, vxlan, device_alias, mtu, wireguard.address(node_id))
+    stale: list[str] = []
+    peers: list[str] = []
+    for wanted in _vxlan_devices(network, node_id, source):
+        current = state.devices.get(wanted.name, _MISSING)
+        links += _vxlan_commands(network, wanted, current, device_alias, mtu)
+        is_kept = _vxlan_matches(network, wanted, current)
+        current_peers = frozenset(state.peers.get(wanted.name, ()) if is_kept else ())
+        stale += _stale_commands(network, wanted.name, current_peers - wanted.peers, state)
+        peers += _peer_commands(network, wanted, current_peers)
+    if vxlan6 is not _MISSING and not network.uses_ipv6:
+        links.append(f"link del dev {vxlan6.name}")
     detached = [
         name for name in members if name in state.devices and not state.devices[name].master
     ]
     links += [f"link set dev {name} master {network.bridge}" for name in detached]
-    current_peers = (
-        state.peers.get(network.vxlan_device, frozenset())
-        if _vxlan_matches(network, vxlan)
-        else frozenset()
-    )
     return Plan(
         links=tuple(links),
-        stale=tuple(_stale_commands(network, current_peers - network.peers, state)),
-        peers=tuple(_peer_commands(network, current_peers)),
+        stale=tuple(stale),
+        peers=tuple(peers),
         missing=tuple(_missing_parts(network, bridge, vxlan)),
         announcements=tuple(
             sorted(
@@ -121,12 +140,35 @@ def plan_network(
 def _check_subnet(network: HostNetwork, state: HostState) -> None:
     """Reject a subnet that would shadow the route to one of the host's own networks."""
     subnet = network.node_address.network
-    for device, host_subnet in state.subnets().items():
+    for host_subnet, device in state.subnets().items():
         if host_subnet.overlaps(subnet):
             raise DeviceConflictError(
                 f"subnet {subnet} overlaps host subnet {host_subnet} on {device}:"
                 " recreate the network with a different --subnet"
             )
+
+
+def check_routes(network: HostNetwork, state: HostState) -> None:
+    """Raise DeviceConflictError if creating the network would hide one of the host's routes."""
+    if network.has_chosen_subnet or network.bridge in state.devices:
+        return
+    _check_subnet(network, state)
+    subnet = network.node_address.network
+    for route, device in state.routes.items():
+        if route.overlaps(subnet):
+            raise DeviceConflictError(
+                f"subnet {subnet} overlaps the host's route to {route} on {device}:"
+                " recreate the network to get a free subnet"
+            )
+
+
+def unreachable_peers(network: HostNetwork, state: HostState) -> list[str]:
+    """Return the peers that use an IP version for which this host has no address."""
+    if network.underlay or not network.uses_ipv6:
+        return []
+    devices = (device for device in state.host_devices() if device.name not in ("lo", "docker0"))
+    versions = {":" in address for device in devices for address in device.ip_addresses}
+    return sorted(peer for peer in network.peers if (":" in peer) not in versions)
 
 
 def plan_removal(state: HostState, node_id: str, network_ids: Collection[str]) -> list[str]:
@@ -144,9 +186,10 @@ def plan_removal(state: HostState, node_id: str, network_ids: Collection[str]) -
 def bridge_members(
     state: HostState, networks: Iterable[HostNetwork]
 ) -> Mapping[str, frozenset[str]]:
-    """Return the devices attached to each bridge, excluding its VXLAN device."""
+    """Return the devices attached to each bridge, excluding its VXLAN devices."""
     return {
-        network.bridge: frozenset(state.ports(network.bridge)) - {network.vxlan_device}
+        network.bridge: frozenset(state.ports(network.bridge))
+        - {network.vxlan_device, network.vxlan6_device}
         for network in networks
         if network.bridge in state.devices
     }
@@ -187,19 +230,30 @@ def _address_commands(network: HostNetwork, bridge: Device) -> Iterator[str]:
             yield f"address add {address} dev {network.bridge}"
 
 
-def _vxlan_matches(network: HostNetwork, vxlan: Device) -> bool:
-    current = (*vxlan.vxlan, vxlan.underlay)
-    return current == (network.vxlan_id, network.port, network.underlay)
+def _vxlan_devices(network: HostNetwork, node_id: str, source: str) -> Iterator[_Vxlan]:
+    if network.underlay:
+        yield _Vxlan(network.vxlan_device, network.peers, wireguard.address(node_id))
+        return
+    ipv6_peers = frozenset(peer for peer in network.peers if ":" in peer)
+    yield _Vxlan(network.vxlan_device, network.peers - ipv6_peers, "" if ":" in source else source)
+    if network.uses_ipv6:
+        yield _Vxlan(network.vxlan6_device, ipv6_peers, source if ":" in source else "::")
+
+
+def _vxlan_matches(network: HostNetwork, wanted: _Vxlan, vxlan: Device) -> bool:
+    if (*vxlan.vxlan, vxlan.underlay) != (network.vxlan_id, network.port, network.underlay):
+        return False
+    return bool(network.underlay) or (vxlan.source or "::") == (wanted.source or "::")
 
 
 def _vxlan_commands(
-    network: HostNetwork, vxlan: Device, device_alias: str, mtu: int, tunnel_address: str
+    network: HostNetwork, wanted: _Vxlan, vxlan: Device, device_alias: str, mtu: int
 ) -> Iterator[str]:
-    """Yield VXLAN device changes. `tunnel_address` is this node's WireGuard address."""
-    name = network.vxlan_device
-    binding = f" local {tunnel_address} dev {network.underlay}" if network.underlay else ""
+    name = wanted.name
+    binding = f" local {wanted.source}" if wanted.source else ""
+    binding += f" dev {network.underlay}" if network.underlay else ""
     current = vxlan
-    if not _vxlan_matches(network, vxlan):
+    if not _vxlan_matches(network, wanted, vxlan):
         if vxlan is not _MISSING:
             yield f"link del dev {name}"
         options = f"id {network.vxlan_id} dstport {network.port}{binding}"
@@ -211,27 +265,32 @@ def _vxlan_commands(
         yield f"link set dev {name} mtu {mtu}"
     if current.master != network.bridge:
         yield f"link set dev {name} master {network.bridge}"
+    if network.uses_ipv6 and not current.is_isolated:
+        # Otherwise broadcasts would loop between the IPv4 and the IPv6 device.
+        yield f"link set dev {name} type bridge_slave isolated on"
     if not current.is_up:
         yield f"link set dev {name} up"
 
 
-def _peer_commands(network: HostNetwork, current_peers: frozenset[str]) -> Iterator[str]:
-    flood_entry = f"00:00:00:00:00:00 dev {network.vxlan_device}"
+def _peer_commands(
+    network: HostNetwork, wanted: _Vxlan, current_peers: frozenset[str]
+) -> Iterator[str]:
+    flood_entry = f"00:00:00:00:00:00 dev {wanted.name}"
     binding = f" via {network.underlay}" if network.underlay else ""
-    for peer in sorted(current_peers - network.peers):
+    for peer in sorted(current_peers - wanted.peers):
         yield f"fdb del {flood_entry} dst {peer}{binding}"
-    for peer in sorted(network.peers - current_peers):
+    for peer in sorted(wanted.peers - current_peers):
         yield f"fdb append {flood_entry} dst {peer}{binding}"
 
 
 def _stale_commands(
-    network: HostNetwork, removed_peers: frozenset[str], state: HostState
+    network: HostNetwork, device: str, removed_peers: frozenset[str], state: HostState
 ) -> Iterator[str]:
     """Yield deletions of the entries learned from removed peers, which take minutes to expire."""
     binding = f" via {network.underlay}" if network.underlay else ""
-    for mac, peer in sorted(state.learned.get(network.vxlan_device, ())):
+    for mac, peer in sorted(state.learned.get(device, ())):
         if peer in removed_peers:
-            yield f"fdb del {mac} dev {network.vxlan_device} dst {peer}{binding}"
+            yield f"fdb del {mac} dev {device} dst {peer}{binding}"
 
 
 def _missing_parts(network: HostNetwork, bridge: Device, vxlan: Device) -> Iterator[str]:

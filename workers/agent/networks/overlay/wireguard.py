@@ -12,6 +12,7 @@ from ipaddress import IPv6Address
 from typing import Final
 
 from swarmd.api.protos.discovery_pb2 import FoundNode
+from swarmd.rpc.sockets import join_host_port
 from workers.agent.networks.overlay.observed import Device
 
 DEVICE_ID: Final = "wireguard"
@@ -96,7 +97,8 @@ def render_config(tunnel: Tunnel, private_key: str) -> str:
     interface = f"[Interface]\nPrivateKey = {private_key}\nListenPort = {tunnel.port}\n"
     return interface + "".join(
         f"[Peer]\nPublicKey = {peer.key}\nAllowedIPs = {peer.address}/128\n"
-        f"Endpoint = {peer.host}:{tunnel.port}\nPersistentKeepalive = {_KEEPALIVE_SECONDS}\n"
+        f"Endpoint = {join_host_port(peer.host, tunnel.port)}\n"
+        f"PersistentKeepalive = {_KEEPALIVE_SECONDS}\n"
         for peer in sorted(tunnel.peers, key=lambda peer: peer.key)
     )
 
@@ -105,7 +107,7 @@ def is_configured(tunnel: Tunnel, private_key: str, dump: str) -> bool:
     """Return whether the output of `wg show DEVICE dump` matches the configuration."""
     interface, *peers = (line.split("\t") for line in dump.splitlines() or [""])
     current = {
-        (key, endpoint.rpartition(":")[0], allowed_ips)
+        (key, endpoint.rpartition(":")[0].strip("[]"), allowed_ips)
         for key, _, endpoint, allowed_ips, *_ in peers
     }
     expected = {(peer.key, peer.host, f"{peer.address}/128") for peer in tunnel.peers}

@@ -1,0 +1,118 @@
+"""Find the cgroups and network attachments of the host processes to isolate."""
+
+import contextlib
+import functools
+import os
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from swarmd import api
+from swarmd.api import networks, options
+from swarmd.api.engines import EngineKind, engine_of
+from workers.agent.executors.supervisor import cgroup
+from workers.agent.executors.supervisor.port_allocator import PORT_RANGE
+from workers.agent.networks.overlay.desired import is_managed
+
+_NFT_CGROUP_ROOT: Final = "/sys/fs/cgroup"  # even if cgroup v2 is mounted elsewhere
+
+
+@dataclass(frozen=True, slots=True)
+class Process:
+    """A host process on at least one overlay network other than ingress."""
+
+    cgroup: str
+    """The path of its cgroup, as nft expects it."""
+    level: int
+    """The depth of that cgroup."""
+    cgroup_id: int
+    """The ID that the kernel matches. It changes if the cgroup is recreated at the same path."""
+    networks: frozenset[str]
+    ingress_address: str
+    host_ports: frozenset[tuple[str, str]]
+    """The protocol and number or range of each port that is published in host mode."""
+
+
+def is_isolated(task: api.Task) -> bool:
+    """Return whether the task is a host process that is restricted to its networks."""
+    return (
+        bool(_network_ids(task))
+        and engine_of(task) is EngineKind.SUPERVISOR
+        and options.of_task(task).isolate
+    )
+
+
+def create_cgroup(instance: str, task_id: str) -> None:
+    """Create a task's cgroup ahead of supervisord, so that rules can exist before it starts."""
+    for root in _roots():
+        with contextlib.suppress(OSError):
+            (root / instance / task_id).mkdir(exist_ok=True)
+            return
+
+
+class ProcessFinder:
+    """Locates the cgroups of tasks. Its methods block."""
+
+    def __init__(self) -> None:
+        self._paths: dict[str, Path] = {}
+
+    def find(self, tasks: Iterable[api.Task]) -> tuple[Process, ...]:
+        """Return the tasks that have a cgroup. The others have not started or have exited."""
+        mount, processes = cgroup_mount(), []
+        known, self._paths = self._paths, {}
+        for task in tasks:
+            matches = (path for root in _roots() for path in root.glob(f"*/{task.id}"))
+            with contextlib.suppress(OSError):
+                if mount and (path := known.get(task.id) or next(matches, None)):
+                    processes.append(_describe(task, path, mount))
+                    self._paths[task.id] = path
+        return tuple(processes)
+
+
+@functools.cache
+def cgroup_mount() -> Path | None:
+    """Return the mount point of cgroup v2, or None if the host has only cgroup v1."""
+    mounts = cgroup.parse_mounts(Path("/proc/mounts").read_text())
+    return next((mount.path for mount in mounts if mount.version == cgroup.V2), None)
+
+
+def _roots() -> Iterator[Path]:
+    """Yield the possible parents of supervisord's cgroup tree: in a systemd unit, or at the top."""
+    if mount := cgroup_mount():
+        own = cgroup.parse_own(Path("/proc/self/cgroup").read_text())
+        if unit := cgroup.find_delegated(mount, own):
+            yield unit / "swarmd"
+        yield from mount.glob("system.slice/*/swarmd")
+        yield mount / "swarmd"
+
+
+def _network_ids(task: api.Task) -> frozenset[str]:
+    attached = (attachment.network for attachment in filter(is_managed, task.networks))
+    return frozenset(network.id for network in attached if not networks.is_ingress(network))
+
+
+def _describe(task: api.Task, path: Path, mount: Path) -> Process:
+    ingress_addresses = (
+        attachment.addresses[0].partition("/")[0]
+        for attachment in filter(is_managed, task.networks)
+        if networks.is_ingress(attachment.network)
+    )
+    return Process(
+        cgroup=os.path.relpath(path, _NFT_CGROUP_ROOT),
+        level=len(path.relative_to(mount).parts),
+        cgroup_id=path.stat().st_ino,
+        networks=_network_ids(task),
+        ingress_address=next(ingress_addresses, ""),
+        host_ports=frozenset(_host_ports(task)),
+    )
+
+
+def _host_ports(task: api.Task) -> Iterator[tuple[str, str]]:
+    for port in task.endpoint.ports:
+        if port.publish_mode == api.PortConfig.PublishMode.HOST:
+            protocol = api.PortConfig.Protocol.Name(port.protocol).lower()
+            if options.of_task(task).auto_port:
+                yield protocol, f"{PORT_RANGE[0]}-{PORT_RANGE[-1]}"
+            for number in filter(None, (port.published_port, port.target_port)):
+                yield protocol, str(number)
