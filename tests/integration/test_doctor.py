@@ -94,7 +94,7 @@ def test_printed_commands_open_the_firewall(tmp_path, rules):
 
         blocked = filter_findings(run_doctor(tmp_path, settings, machine.enter)[1], "firewall")
         ports = [finding["message"].split()[3] for finding in blocked]
-        assert ports == ["4242/tcp", "4789/udp", "25353/udp", "25353/tcp"], blocked
+        assert ports == ["4242/tcp", "4789/udp", "25353/udp", "25353/tcp", "20000/tcp"], blocked
         for finding in blocked:
             fix = finding["fix"].replace("NODE_SUBNET", "10.0.0.0/24")
             subprocess.run(machine.enter("sh", "-c", fix), check=True)

@@ -80,6 +80,8 @@ class Rules:
             for family, name in re.findall(r"^table (ip|inet) (\S+)", listing, re.MULTILINE)
             # nft also lists the tables of iptables-nft, but cannot load them.
             if not (family == "ip" and f"*{name}\n" in iptables)
+            # The isolation rules refer to cgroups, and reject VXLAN from the simulated peer.
+            and name != "swarmd-filter"
         }
         return cls(iptables, tables)
 
@@ -93,8 +95,9 @@ class Rules:
     def allow_command(self, port: Port) -> str:
         """Return the command that opens the port in the firewall that the host uses."""
         if ":ufw-user-input" in self.iptables:
-            source = "in on sw+" if port.from_tasks else "from NODE_SUBNET"
-            return f"ufw allow {source} to any port {port.number} proto {port.protocol}"
+            if port.from_tasks:
+                return "ufw allow in on sw+"
+            return f"ufw allow from NODE_SUBNET to any port {port.number} proto {port.protocol}"
         if "inet firewalld" in self.nftables:
             change = (
                 "--zone=trusted --add-interface=sw+" if port.from_tasks else f"--add-port={port}"
@@ -103,11 +106,14 @@ class Rules:
         for table, content in self.nftables.items():
             chain = re.search(r"chain (\S+) \{\s+type filter hook input", content)
             if chain and "swarmd" not in table and re.search(r"\b(drop|reject)\b", content):
-                source = 'iifname "sw*"' if port.from_tasks else "ip saddr NODE_SUBNET"
-                rule = f"{source} {port.protocol} dport {port.number} accept"
+                from_nodes = f"ip saddr NODE_SUBNET {port.protocol} dport {port.number} accept"
+                rule = 'iifname "sw*" accept' if port.from_tasks else from_nodes
                 return f"nft 'insert rule {table} {chain[1]} {rule}'  # also in /etc/nftables.conf"
-        source = "-i sw+" if port.from_tasks else "-s NODE_SUBNET"
-        return f"iptables -I INPUT {source} -p {port.protocol} --dport {port.number} -j ACCEPT"
+        if port.from_tasks:
+            return "iptables -I INPUT -i sw+ -j ACCEPT"
+        return (
+            f"iptables -I INPUT -s NODE_SUBNET -p {port.protocol} --dport {port.number} -j ACCEPT"
+        )
 
 
 def blocked_ports(rules: Rules, path: NetworkPath, ports: Sequence[Port]) -> list[Port]:

@@ -21,6 +21,7 @@ from swarmd.state.state_dir import StateDir
 
 _VXLAN_PORT: Final = 4789
 _DNS_PORT: Final = 25353
+_TASK_PORT: Final = 20000  # an example: host processes may listen on any port
 
 
 def check_ports(config: NodeConfig) -> Iterator[Finding]:
@@ -83,6 +84,8 @@ def check_firewall(config: NodeConfig) -> Iterator[Finding]:
             firewall.Port(_DNS_PORT, protocol, "DNS queries from tasks", from_tasks=True)
             for protocol in ("udp", "tcp")
         ]
+        purpose = "overlay connections to host processes, on any port"
+        ports.append(firewall.Port(_TASK_PORT, "tcp", purpose, from_tasks=True))
     path = _cluster_path(config)
     if path is None or not ports:
         yield skipped("this node expects no IPv4 traffic from other hosts")

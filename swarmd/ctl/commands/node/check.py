@@ -1,9 +1,9 @@
 """The `swarmctl node check` command, which tests overlay connectivity between all nodes.
 
 A probe task on each node resolves its peers on a temporary network and connects to them. If a peer
-resolves but does not respond, VXLAN traffic on port 4789 is probably blocked. If it does not
-resolve, service discovery is failing: Docker Engines use gossip on port 7946, and swarmd nodes
-receive records from the managers.
+does not even answer ARP, VXLAN traffic is blocked. If it does not resolve, service discovery is
+failing: Docker Engines use gossip on port 7946, and swarmd nodes run a DNS server on port 25353.
+The probe is a container if the node can run one, and a host process otherwise.
 
 Docker Engines and swarmd nodes have separate overlay networks, so each group is tested separately.
 """
@@ -12,7 +12,7 @@ import asyncio
 import contextlib
 import ipaddress
 import secrets
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -30,22 +30,54 @@ from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
 from swarmd.ctl.output.table import printable
 
 _PORT: Final = 4791
+_VXLAN_PORT: Final = 4789
 _RETRY_SECONDS: Final = 0.5
 _MIN_ROUNDS: Final = 3  # DNS records take a few seconds to propagate
 _UNRESOLVED_HINTS: Final = {
     OVERLAY: "DNS lookup failed. Is port 7946 open for TCP and UDP?",
-    NODES: "DNS lookup failed. Is the source node connected to a manager?",
+    NODES: "DNS lookup failed. Does the source node accept TCP and UDP port 25353 from its sw*"
+    " interfaces, and is it connected to a manager?",
 }
 _SCRIPT: Final = rf"""
 mkdir -p /tmp/w; echo here >/tmp/w/index.html; httpd -p {_PORT} -h /tmp/w
+resolve() {{ for name; do nslookup "tasks.$name" 127.0.0.11; done; }}
 responds() {{ printf 'GET / HTTP/1.0\r\n\r\n' | nc -w 2 "$1" {_PORT} | grep -q here; }}
 while :; do
-  for peer in $(nslookup "tasks.$0" 127.0.0.11 | sed -n 's/^Address.*: *//p'); do
+  for peer in $(resolve "$@" | sed -n 's/^Address.*: *//p'); do
     case $peer in 127.*) continue ;; esac
     if responds "$peer"; then echo "reached $peer"; else echo "resolved $peer"; fi
+    if grep -q "^$peer .* 0x2 " /proc/net/arp; then echo "linked $peer"; fi
   done
   echo round; sleep 1
 done
+"""
+_HOST_SCRIPT: Final = rf"""
+import contextlib, socket, sys, threading, time
+server = socket.socket()
+server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+server.bind(("", {_PORT}))
+server.listen()
+def serve():
+    while True:
+        with contextlib.suppress(OSError), server.accept()[0] as client:
+            client.settimeout(2)
+            client.recv(100)
+            client.sendall(b"here\n")
+threading.Thread(target=serve, daemon=True).start()
+while True:
+    peers = []
+    for name in sys.argv[1:]:
+        with contextlib.suppress(OSError):
+            peers += socket.gethostbyname_ex("tasks." + name)[2]
+    for peer in peers:
+        print("resolved " + peer, flush=True)
+        with contextlib.suppress(OSError), socket.create_connection((peer, {_PORT}), 2):
+            print("reached " + peer, flush=True)
+        with open("/proc/net/arp") as neighbours:
+            if [peer, "0x1", "0x2"] in (line.split()[:3] for line in neighbours):
+                print("linked " + peer, flush=True)
+    print("round", flush=True)
+    time.sleep(1)
 """
 
 
@@ -56,11 +88,15 @@ class ProbeResult:
     rounds: int = 0
     resolved: set[str] = field(default_factory=set)
     reached: set[str] = field(default_factory=set)
+    linked: set[str] = field(default_factory=set)
+    """The peers that answered ARP, which proves that VXLAN works between swarmd nodes."""
 
     def record(self, line: str) -> None:
         event, _, address = line.partition(" ")
         if event == "round":
             self.rounds += 1
+        elif event == "linked":
+            self.linked.add(address)
         elif event in ("resolved", "reached"):
             self.resolved.add(address)
             if event == "reached":
@@ -71,7 +107,8 @@ def describe_failures(
     results: Mapping[str, ProbeResult],
     addresses: Mapping[str, str],
     names: Mapping[str, str],
-    unresolved_hint: str = _UNRESOLVED_HINTS[OVERLAY],
+    driver: str = OVERLAY,
+    port: int = _VXLAN_PORT,
 ) -> list[str]:
     """Describe each failed connection between two nodes. All mappings are keyed by node ID."""
     failures = []
@@ -80,10 +117,15 @@ def describe_failures(
             route = f"{names[source]} → {names[target]}"
             if target == source or address in result.reached:
                 continue
-            if address in result.resolved:
-                failures.append(f"{route}: no traffic. Is UDP port 4789 open between them?")
+            if driver == NODES and address in result.linked:
+                failures.append(
+                    f"{route}: UDP port {port} is open, but connections are blocked. Does the"
+                    f" firewall of {names[target]} accept input and forwarding from sw* interfaces?"
+                )
+            elif address in result.resolved:
+                failures.append(f"{route}: no traffic. Is UDP port {port} open between them?")
             else:
-                failures.append(f"{route}: {unresolved_hint}")
+                failures.append(f"{route}: {_UNRESOLVED_HINTS[driver]}")
     return failures
 
 
@@ -92,7 +134,8 @@ def describe_failures(
     "--image",
     default="busybox",
     show_default=True,
-    help="Probe image, which must provide sh, nslookup, nc and httpd",
+    help="Probe image, which must provide sh, nslookup, nc and httpd. Nodes without Docker"
+    " Engine use python3 instead",
 )
 @click.option(
     *("--timeout", "timeout_seconds"),
@@ -107,23 +150,23 @@ async def check(control: Control, image: str, timeout_seconds: float) -> int:
     by_driver = {
         driver: nodes
         for driver in (OVERLAY, NODES)
-        if len(nodes := [node for node in ready if _can_run_probe(node, driver)]) > 1
+        if len(nodes := [node for node in ready if driver in overlay_drivers(node)]) > 1
     }
     if not by_driver:
-        click.echo("nothing to check: no two nodes can run containers on the same overlay network")
+        click.echo("nothing to check: no two nodes support the same overlay networks")
     failures = [
         await _check_nodes(control, image, timeout_seconds, *group) for group in by_driver.items()
     ]
     return any(failures)
 
 
-def _can_run_probe(node: api.Node, driver: str) -> bool:
+def _runs_containers(node: api.Node, driver: str) -> bool:
     """Return whether the node can run containers on networks with this driver.
 
     Only swarmd nodes advertise an Engine plugin. Docker Engine nodes can always run containers.
     """
     engines = {plugin.name for plugin in node.description.engine.plugins if plugin.type == "Engine"}
-    return driver in overlay_drivers(node) and (driver == OVERLAY or "docker" in engines)
+    return driver == OVERLAY or "docker" in engines
 
 
 async def _check_nodes(
@@ -131,12 +174,13 @@ async def _check_nodes(
 ) -> bool:
     """Test nodes that share a driver, print the results, and return whether any test failed."""
     names = {node.id: printable(display_name(node)) for node in nodes}
-    async with _probe_service(control, image, driver) as service_id:
-        results = await _collect_results(control, service_id, names, timeout_seconds)
-        addresses = _task_addresses(await list_tasks(control, service_ids=[service_id]))
+    async with _probe_services(control, image, driver, nodes) as service_ids:
+        results = await _collect_results(control, service_ids, names, timeout_seconds)
+        addresses = _task_addresses(await list_tasks(control, service_ids=service_ids))
     silent = [names[node] for node in names if node not in addresses or not results[node].rounds]
     reported = {node: result for node, result in results.items() if result.rounds}
-    failures = describe_failures(reported, addresses, names, _UNRESOLVED_HINTS[driver])
+    port = nodes[0].VXLANUDPPort or _VXLAN_PORT
+    failures = describe_failures(reported, addresses, names, driver, port)
     failures += [f"{node}: the probe did not start or produced no output" for node in silent]
     for line in failures or [f"all {len(names)} nodes can reach each other"]:
         click.echo(line)
@@ -155,32 +199,54 @@ def _task_addresses(probes: Iterable[api.Task]) -> dict[str, str]:
 
 
 @contextlib.asynccontextmanager
-async def _probe_service(control: Control, image: str, driver: str) -> AsyncIterator[str]:
-    """Run a global probe service on a temporary network, and remove both on exit."""
+async def _probe_services(
+    control: Control, image: str, driver: str, nodes: Sequence[api.Node]
+) -> AsyncIterator[list[str]]:
+    """Run a probe on each node on a temporary network, and remove everything on exit."""
     name = f"swarmd-check-{secrets.token_hex(4)}"
     network = api.NetworkSpec(driver_config=api.Driver(name=OVERLAY))
     network.annotations.name = name
     if driver == NODES:
         network.driver_config.options[CARRIER] = "nodes"
     created = await control.api.CreateNetwork(api.CreateNetworkRequest(spec=network))
-    try:
-        spec = api.ServiceSpec(
-            endpoint=api.EndpointSpec(mode=api.EndpointSpec.ResolutionMode.DNSRR)
-        )
-        spec.annotations.name = name
-        getattr(spec, "global").SetInParent()
-        spec.task.container.image = image
-        spec.task.container.command.extend(["sh", "-c", _SCRIPT, name])
-        spec.task.container.stop_grace_period.FromSeconds(1)
-        spec.task.networks.add(target=created.network.id)
-        response = await control.api.CreateService(api.CreateServiceRequest(spec=spec))
-        try:
-            yield response.service.id
-        finally:
+    async with contextlib.AsyncExitStack() as cleanup:
+        cleanup.push_async_callback(_remove_network, control, created.network.id)
+        service_ids = []
+        for spec in _probe_specs(name, image, driver, nodes):
+            spec.task.networks.add(target=created.network.id)
+            response = await control.api.CreateService(api.CreateServiceRequest(spec=spec))
             request = api.RemoveServiceRequest(service_id=response.service.id)
-            await control.api.RemoveService(request)
-    finally:
-        await _remove_network(control, created.network.id)
+            cleanup.push_async_callback(control.api.RemoveService, request)
+            service_ids.append(response.service.id)
+        yield service_ids
+
+
+def _probe_specs(
+    prefix: str, image: str, driver: str, nodes: Sequence[api.Node]
+) -> Iterator[api.ServiceSpec]:
+    """Yield a global service for the nodes that run containers, and one for the other nodes."""
+    names = {
+        node.id: prefix if _runs_containers(node, driver) else f"{prefix}-host" for node in nodes
+    }
+    services = sorted(set(names.values()))
+    for name in services:
+        spec = api.ServiceSpec()
+        spec.annotations.name = name
+        spec.endpoint.mode = api.EndpointSpec.ResolutionMode.DNSRR
+        getattr(spec, "global").SetInParent()
+        spec.task.placement.constraints.extend(
+            f"node.id!={node_id}" for node_id, service in names.items() if service != name
+        )
+        container = spec.task.container
+        container.stop_grace_period.FromSeconds(1)
+        if name == prefix:
+            container.image = image
+            container.command.extend(["sh", "-c", _SCRIPT, "probe", *services])
+        else:
+            container.image = "host"
+            container.command.extend(["python3", "-c", _HOST_SCRIPT, *services])
+            container.env.append("RES_OPTIONS=timeout:1 attempts:1")
+        yield spec
 
 
 async def _remove_network(control: Control, network_id: str) -> None:
@@ -196,11 +262,11 @@ async def _remove_network(control: Control, network_id: str) -> None:
 
 
 async def _collect_results(
-    control: Control, service_id: str, nodes: Mapping[str, str], timeout_seconds: float
+    control: Control, service_ids: Sequence[str], nodes: Mapping[str, str], timeout_seconds: float
 ) -> dict[str, ProbeResult]:
     """Read the probes' logs until all nodes are connected or the timeout expires."""
     results = {node: ProbeResult() for node in nodes}
-    selector = api.LogSelector(service_ids=[service_id])
+    selector = api.LogSelector(service_ids=service_ids)
     options = api.LogSubscriptionOptions(follow=True)
     stream = control.logs.SubscribeLogs(
         api.SubscribeLogsRequest(selector=selector, options=options)
