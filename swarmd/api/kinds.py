@@ -30,6 +30,7 @@ SINCE: Final[dict[str, str]] = {
     "service.schedule": "0.2.0",
     "network.carrier": "0.2.0",
     "network.encrypted": "0.2.0",
+    "network.vip": "0.3.0",
     "pin": "0.3.0",
     "service.option": "0.3.0",
 }

@@ -52,7 +52,7 @@ def test_draining_task_gets_no_new_connections(net: MeshLan):
     """Check nodes with stale state too, and that existing connections stay open."""
     first, second, _ = net.nodes
     other, draining = backends(net)[1], net.container(second)
-    net.publish(8080, draining, other)
+    net.publish(8080, draining, other, prefer_local=True)
     with net.connect(net.client, second) as existing:
         assert existing.read_line().startswith(draining.address)
         assert second.send_command("close", draining.task.id) < 3
@@ -60,6 +60,14 @@ def test_draining_task_gets_no_new_connections(net: MeshLan):
         assert {(other.address, net.client.address)} == set(responses)
         assert "still" == existing.echo("still")
     assert second.send_command("close", "another") < 0.1, "an unpublished task needs no draining"
+
+
+def test_draining_node_returns_connections_to_entry_node(net: MeshLan):
+    _, second, third = net.nodes
+    other, draining = backends(net)[1], net.container(second)
+    net.publish(8080, draining, other)
+    second.send_command("close", draining.task.id)
+    assert [(other.address, net.client.address)] * 4 == net.probe(net.client, third)
 
 
 def test_dead_host_costs_one_retransmission(net: MeshLan):

@@ -192,7 +192,7 @@ def test_stack_services_connect_by_name(client, nodes, shop, tmp_path):
     web = task_addresses(manager, "shop_web", "shop_front")
     assert 4 == len(set(web))
     output = manager.engine.docker(
-        "exec", manager.container("shop_pages"), "nslookup", "web", "127.0.0.11"
+        "exec", manager.container("shop_pages"), "nslookup", "tasks.web", "127.0.0.11"
     )
     assert all(address in output for address in web)
 

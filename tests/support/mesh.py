@@ -10,6 +10,7 @@ import subprocess
 import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from ipaddress import IPv4Address
 from pathlib import Path
 from typing import IO
 
@@ -26,6 +27,8 @@ from workers.agent.networks.ingress import ruleset
 from workers.agent.networks.ingress.plan import Peer
 
 DEVICE = "sw4096"
+VIRTUAL_IP = "10.255.8.1"
+"""The address of `web` on the network `front`, which shares the ingress network's devices."""
 _TARGET_PORT = 80
 _ROOT = Path(__file__).parents[2]
 
@@ -168,7 +171,7 @@ class MeshLan:
     def container(self, node: MeshNode, port: int = _TARGET_PORT) -> Server:
         """Start a server in a network namespace attached to the bridge, like a container."""
         address = self._next_address()
-        number = len(self._tasks)
+        number = len(self._processes)
         name = f"{node.host.name}c{number}"
         self.net._namespace(name)
         peer = ("peer", f"veth{number}", "netns", node.host.name)
@@ -186,9 +189,11 @@ class MeshLan:
         *servers: Server,
         name: str = "web",
         to: Sequence[MeshNode] | None = None,
+        prefer_local: bool = False,
     ) -> None:
         """Make `servers` the only backends of the port and notify `to` (default: all nodes)."""
-        self._services[name] = _service(name, port)
+        self._services[name] = _service(name, port, VIRTUAL_IP if name == "web" else "")
+        self._services[name].prefer_local = prefer_local
         self._tasks = {key: task for key, task in self._tasks.items() if task.service_id != name}
         for server in servers:
             server.task.service_id = name
@@ -199,7 +204,9 @@ class MeshLan:
         """Publish `count` additional services, each backed by `server`."""
         for number in range(count):
             name = f"crowd{number}"
-            self._services[name] = _service(name, 10000 + number)
+            self._services[name] = _service(
+                name, 10000 + number, str(IPv4Address(VIRTUAL_IP) + 1 + number)
+            )
             task = FoundTask()
             task.CopyFrom(server.task)
             task.id, task.service_id = f"task-{name}", name
@@ -211,9 +218,12 @@ class MeshLan:
         path = self._directory / "discovery-state"
         state = FollowResponse(
             complete=True,
-            networks=[FoundNetwork(id="ingress", name="ingress", ingress=True)],
+            networks=[
+                FoundNetwork(id="ingress", name="ingress", ingress=True),
+                FoundNetwork(id="front"),
+            ],
             nodes=[
-                FoundNode(id=node.id, host=node.address, addresses={"ingress": node.peer.address})
+                FoundNode(id=node.id, host=node.address, addresses=_addresses(node.peer.address))
                 for node in self.nodes
             ],
             services=self._services.values(),
@@ -236,7 +246,7 @@ class MeshLan:
         """Return (server address, client address) or (error name, "-") for each attempt."""
         address = target if isinstance(target, str) else target.address
         options = (address, str(port), str(count), kind, str(source_port), str(seconds))
-        lines = _run(*source.enter(), sys.executable, "-c", _CLIENT, *options).splitlines()
+        lines = _run(*source.enter(), sys.executable, "-Sc", _CLIENT, *options).splitlines()
         return [(line.split()[0], line.split()[1]) for line in lines]
 
     @contextlib.contextmanager
@@ -336,13 +346,16 @@ class MeshLan:
         self._processes.append(process)
         assert "ready\n" == _stream(process.stdout).readline()
         discovered = FoundTask(
-            id=f"task{number}", slot=number, node_id=node.id, addresses={"ingress": address}
+            id=f"task{number}", slot=number, node_id=node.id, addresses=_addresses(address)
         )
+        if port != _TARGET_PORT:
+            discovered.chosen_ports[_TARGET_PORT] = port
         self._tasks[discovered.id] = discovered
         task = api.Task(id=discovered.id, service_annotations=api.Annotations(name="web"))
         task.spec.container.image = image
         attachment = task.networks.add(addresses=[f"{address}/16"])
         attachment.network.spec.ingress = True
+        attachment.network.id, attachment.network.driver_state.name = "front", "swarmd"
         task.status.state = api.TaskState.RUNNING
         task.status.container.pid = process.pid
         node.running.append(task)
@@ -367,7 +380,11 @@ def mesh(directory: Path, nodes: int) -> Iterator[MeshLan]:
             mesh_lan.close()
 
 
-def _service(name: str, port: int) -> FoundService:
+def _addresses(address: str) -> dict[str, str]:
+    return {"ingress": address, "front": address}
+
+
+def _service(name: str, port: int, virtual_ip: str) -> FoundService:
     """Build a service that publishes the port for TCP and UDP."""
     protocols = (api.PortConfig.TCP, api.PortConfig.UDP)
     ports = [
@@ -375,7 +392,13 @@ def _service(name: str, port: int) -> FoundService:
         for protocol in protocols
     ]
     return FoundService(
-        id=name, name=name, networks=[FoundService.Network(id="ingress")], ports=ports
+        id=name,
+        name=name,
+        networks=[
+            FoundService.Network(id="ingress"),
+            FoundService.Network(id="front", virtual_ip=virtual_ip),
+        ],
+        ports=ports,
     )
 
 

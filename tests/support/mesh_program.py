@@ -36,6 +36,7 @@ async def main(node_id: str, directory: str) -> None:
                 await discovery.apply([FollowResponse.FromString(Path(argument).read_bytes())])
                 mesh.refresh()
                 await mesh._wait_applied(mesh._requested_generation)
+                await mesh._balancer.wait_installed(())
             case "tasks":
                 snapshot = api.StoreSnapshot.FromString(Path(argument).read_bytes())
                 running[:] = snapshot.tasks

@@ -1,12 +1,14 @@
 """A published port works on every node and preserves the client's address."""
 
+from collections import Counter
+
 import pytest
 
-from tests.support.mesh import MeshLan, mesh
+from tests.support.mesh import VIRTUAL_IP, MeshLan, mesh
 
 
 @pytest.fixture(scope="module", params=["1", "0"], ids=["bridges-filtered", "bridges-plain"])
-def net(tmp_path_factory, request):
+def shared_net(tmp_path_factory, request):
     """Yield three nodes: one without tasks, one with a container and one with a host process.
 
     Both settings of bridge-nf-call-iptables are tested, because Docker or Kubernetes may enable it.
@@ -22,38 +24,58 @@ def net(tmp_path_factory, request):
 CONTAINER, PROCESS = "10.255.1.1", "10.255.1.2"
 
 
+@pytest.fixture
+def net(shared_net: MeshLan):
+    shared_net.publish(8080, shared_net.servers[CONTAINER], shared_net.servers[PROCESS])
+    return shared_net
+
+
 @pytest.mark.parametrize("kind", ["tcp", "udp"])
-def test_every_node_serves_port_and_preserves_client_address(net: MeshLan, kind: str):
-    first, second, third = net.nodes
+def test_every_node_balances_evenly_and_preserves_client_address(net: MeshLan, kind: str):
     client = net.client.address
-    assert {(CONTAINER, client), (PROCESS, client)} == set(net.probe(net.client, first, kind=kind))
-    assert {(CONTAINER, client)} == set(net.probe(net.client, second, kind=kind)), "local first"
-    assert {(PROCESS, client)} == set(net.probe(net.client, third, kind=kind))
+    for node in net.nodes:
+        replies = Counter(net.probe(net.client, node, kind=kind))
+        assert {(CONTAINER, client): 2, (PROCESS, client): 2} == replies
+
+
+@pytest.mark.parametrize("kind", ["tcp", "udp"])
+def test_prefer_local_uses_other_nodes_only_without_local_task(net: MeshLan, kind: str):
+    net.publish(8080, net.servers[CONTAINER], net.servers[PROCESS], prefer_local=True)
+    expected = [{CONTAINER, PROCESS}, {CONTAINER}, {PROCESS}]
+    assert expected == [responders(net.probe(net.client, node, kind=kind)) for node in net.nodes]
+    assert expected == [
+        responders(net.probe(node, VIRTUAL_IP, 80, kind=kind)) for node in net.nodes
+    ]
 
 
 @pytest.mark.parametrize("kind", ["tcp", "udp"])
 def test_local_programs_connect_through_localhost_or_any_node(net: MeshLan, kind: str):
-    first, second, third = net.nodes
-    source = first.address
-    assert {(CONTAINER, source), (PROCESS, source)} == set(net.probe(first, "127.0.0.1", kind=kind))
-    assert {(PROCESS, "127.0.0.1")} == set(net.probe(third, "127.0.0.1", kind=kind))
-    assert {(CONTAINER, second.address)} == set(net.probe(second, second, kind=kind))
-    assert {(CONTAINER, first.address)} == set(net.probe(first, second, kind=kind))
-    assert {CONTAINER, PROCESS} == responders(net.probe(second, first, kind=kind)), (
-        "includes itself"
-    )
-    assert {CONTAINER, PROCESS} == responders(net.probe(third, first, kind=kind))
+    first, second, _ = net.nodes
+    for target in ("127.0.0.1", second):
+        replies = set(net.probe(first, target, kind=kind))
+        assert {(CONTAINER, first.address), (PROCESS, first.address)} == replies
+    for source in net.nodes:
+        for target in ("127.0.0.1", *net.nodes):
+            assert {CONTAINER, PROCESS} == responders(net.probe(source, target, kind=kind))
 
 
 @pytest.mark.parametrize("kind", ["tcp", "udp"])
 def test_container_reaches_its_own_service(net: MeshLan, kind: str):
-    first, second, third = net.nodes
-    server = net.servers[CONTAINER]
-    assert {CONTAINER} == responders(net.probe(server, second, kind=kind)), (
-        "hairpin through its node"
-    )
-    assert {CONTAINER, PROCESS} == responders(net.probe(server, first, kind=kind))
-    assert {(PROCESS, second.address)} == set(net.probe(server, third, kind=kind))
+    for node in net.nodes:
+        replies = net.probe(net.servers[CONTAINER], node, kind=kind)
+        assert {CONTAINER, PROCESS} == responders(replies)
+
+
+@pytest.mark.parametrize("kind", ["tcp", "udp"])
+def test_replicas_on_one_node_get_equal_shares(net: MeshLan, kind: str):
+    third = net.nodes[2]
+    extra = net.process(third, 9000 + len(net.servers))
+    net.publish(8080, net.servers[CONTAINER], net.servers[PROCESS], extra)
+    paths = [(net.client, node, 8080) for node in net.nodes]
+    paths += [(node, VIRTUAL_IP, 80) for node in net.nodes]
+    for path in paths:
+        shares = Counter(server for server, _ in net.probe(*path, count=6, kind=kind))
+        assert {CONTAINER: 2, PROCESS: 2, extra.address: 2} == shares
 
 
 def test_identical_tuples_forwarded_by_two_nodes_stay_separate(tmp_path):

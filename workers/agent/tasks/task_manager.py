@@ -39,6 +39,12 @@ Resolve = Callable[[api.Task, Call], Controller]
 class TrafficRouter:
     """Hooks for the component that routes traffic to local tasks. The defaults do nothing."""
 
+    async def prepare(self, task: api.Task) -> None:
+        """Return when a task that is about to start can reach other services."""
+
+    async def wait_listening(self, task: api.Task) -> None:
+        """Return when a started task can take over the connections of the task it replaces."""
+
     async def drain(self, task: api.Task) -> None:
         """Stop sending new connections to the task, and return when it is safe to stop it."""
 
@@ -280,8 +286,18 @@ class TaskManager:
                 return
             else:
                 container, ports = await self._container_status(), await self._port_status()
+                if step.call is Call.START and container is not None:
+                    await self._wait_listening(container, ports)
                 self._set_status(step.state, step.message, container, ports)
                 return
+
+    async def _wait_listening(
+        self, container: api.ContainerStatus, ports: api.PortStatus | None
+    ) -> None:
+        if self._task.endpoint.ports:
+            started = self.snapshot()
+            started.status.CopyFrom(api.TaskStatus(container=container, port_status=ports))
+            await self._router.wait_listening(started)
 
     async def _reset(self, step: Step) -> None:
         """Discard the previous run, retrying until the engine responds."""
@@ -307,6 +323,8 @@ class TaskManager:
     async def _call(self, call: Call) -> None:
         if call is Call.START and self._before_start is not None:
             await self._before_start(self._task)
+        if call is Call.START:
+            await self._router.prepare(self._task)
         if self.is_stopping_for_shutdown:
             with contextlib.suppress(TimeoutError):  # a full disk must not block the shutdown
                 async with time_limit(_SAVE_TIMEOUT_SECONDS):

@@ -27,7 +27,7 @@ from swarmd.store import (
     WriteTx,
     by,
 )
-from workers.manager.allocator import event_filters, networks
+from workers.manager.allocator import event_filters, networks, virtual_ips
 from workers.manager.allocator.ports import (
     PortPool,
     PortUnavailableError,
@@ -59,6 +59,8 @@ class Allocator:
         self._ports: PortPool = PortPool()
         self._waiting: dict[str, str] = {}
         """The reason why each service has no endpoint yet, by service ID."""
+        self._needs_repair: set[str] = set()
+        """The IDs of services that may lack a virtual IP because of an older manager."""
 
     async def run(self) -> None:
         """Allocate for existing objects, then follow store changes until cancelled."""
@@ -80,9 +82,12 @@ class Allocator:
             self._ports.restore(service)
         await self._delete_orphaned_attachments()
         await self._allocate_subnets()
+        await self._move_subnets()
         nodes = filter(networks.uses_networks, tx.nodes.find())
         await self._reconcile_nodes(node.id for node in nodes)
         await self._allocate({service.id for service in services}, None)
+        self._needs_repair = {service.id for service in services}
+        await self._repair_virtual_ips()
         async for events in watcher:
             await self._observe([event for event in events if not isinstance(event, Committed)])
 
@@ -136,6 +141,8 @@ class Allocator:
             isinstance(event.object, api.Node) for event in changes if isinstance(event, Deleted)
         ):
             await self._delete_orphaned_attachments()
+        if released or any(isinstance(event.object, api.Node) for event in changes):
+            await self._move_subnets()
         allocated = False
         if networks_changed or any(map(event_filters.adds_network_support, changes)):
             allocated = await self._allocate_subnets()
@@ -147,6 +154,8 @@ class Allocator:
         else:
             new = [event.object.id for event in changes if isinstance(event.object, api.Task)]
             await self._allocate(changed, new)
+        self._needs_repair |= changed
+        await self._repair_virtual_ips()
 
     def _affected_nodes(self, changes: Iterable[Any], *, all_nodes: bool) -> set[str]:
         """Return the IDs of the nodes whose network attachments may need to change."""
@@ -181,6 +190,13 @@ class Allocator:
                 log.warning("failed to allocate network", extra=details)
         await self._add_ingress()
         return not all(isinstance(result, SwarmError) for result in results)
+
+    async def _move_subnets(self) -> None:
+        """Move unused networks out of the ranges that the nodes' hosts use."""
+        tx = self._store.view()
+        if movable := subnets.find_movable(tx):
+            await self._commit([partial(subnets.move, network_id=key) for key in movable])
+            self._addresses.retain({network.id for network in tx.networks.find()} - set(movable))
 
     async def _add_ingress(self) -> None:
         """Create an ingress network for each new driver. Its creation event triggers allocation."""
@@ -222,6 +238,18 @@ class Allocator:
             await self._commit(
                 [self._plan_task(task) for task in batch if not self._is_waiting_for_address(task)]
             )
+
+    async def _repair_virtual_ips(self) -> None:
+        if not (self._needs_repair and virtual_ips.are_supported(self._store.view())):
+            return
+        service_ids, self._needs_repair = self._needs_repair, set()
+        repair = partial(virtual_ips.repair, pool=self._addresses)
+        for service_id in sorted(service_ids):
+            tx = self._store.view()
+            service = tx.services.get(service_id)
+            if service is not None and virtual_ips.needs_repair(tx, service):
+                # Commit each one, because the capacity check counts only committed addresses.
+                await self._commit([partial(repair, service_id=service_id)])
 
     def _is_waiting_for_address(self, task: api.Task) -> bool:
         """Return whether the task needs a full network and already reports an error."""
@@ -315,16 +343,16 @@ def _write_endpoint(
 ) -> None:
     """Update the endpoint to match the spec, keeping the virtual IPs that are still needed."""
     current = tx.services.copy(service.id)
-    existing = {vip.network_id: vip.addr for vip in current.endpoint.virtual_ips}
+    existing = {vip.network_id: vip for vip in current.endpoint.virtual_ips}
     current.ClearField("endpoint")
     if service.spec.HasField("endpoint"):
         current.endpoint.spec.CopyFrom(service.spec.endpoint)
         current.endpoint.ports.extend(ports)
     for network in networks.endpoint_networks(tx, service):
-        address = existing.get(network.id, "")
-        if not address and api_networks.gives_virtual_addresses(network):
-            address = pool.allocate(tx, network)
-        current.endpoint.virtual_ips.add(network_id=network.id, addr=address)
+        vip = existing.get(network.id)
+        if vip is None or (not vip.addr and api_networks.gives_virtual_addresses(network)):
+            vip = virtual_ips.allocate(tx, network, pool)
+        current.endpoint.virtual_ips.append(vip)
     tx.services.update(current)
 
 

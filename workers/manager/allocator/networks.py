@@ -55,7 +55,7 @@ def find_unallocated(tx: ReadTx) -> Sequence[api.Network]:
 def endpoint_networks(tx: ReadTx, service: api.Service) -> Sequence[api.Network]:
     """Return the networks of a service's endpoint: ingress if needed, then its task networks.
 
-    The service gets a virtual IP on each Docker overlay network. Other networks are listed in the
+    The service gets a virtual IP on each overlay network. Other networks are listed in the
     endpoint without an address.
     """
     spec = service.spec

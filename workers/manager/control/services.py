@@ -60,6 +60,7 @@ class Services(Handlers):
             raise invalid_argument()
         service = _get_service(self._store.view(), request.service_id)
         response = api.GetServiceResponse(service=service)
+        _expose_virtual_ips(response.service)
         if request.insert_defaults:
             response.service.spec.CopyFrom(defaults.interpolate(service.spec))
         return response
@@ -75,9 +76,12 @@ class Services(Handlers):
             (by.runtime, criteria.runtimes),
         )
         candidates = self._store.view().services.find(query)
-        return api.ListServicesResponse(
+        response = api.ListServicesResponse(
             services=[service for service in candidates if _matches(service, criteria)]
         )
+        for service in response.services:
+            _expose_virtual_ips(service)
+        return response
 
     async def UpdateService(
         self, request: api.UpdateServiceRequest, context: Context
@@ -95,7 +99,9 @@ class Services(Handlers):
             check_schedule(request.spec, self._clock.now(), old.spec)
             return tx.services.update(self._apply_update(tx, request))
 
-        return api.UpdateServiceResponse(service=await self._store.update(update))
+        response = api.UpdateServiceResponse(service=await self._store.update(update))
+        _expose_virtual_ips(response.service)
+        return response
 
     async def RemoveService(
         self, request: api.RemoveServiceRequest, context: Context
@@ -148,6 +154,13 @@ class Services(Handlers):
             service.job_status.last_execution.CopyFrom(times.timestamp(now))
         _check_ingress(tx, service.spec)
         return service
+
+
+def _expose_virtual_ips(service: api.Service) -> None:
+    """Move the virtual IPs in a response to the field that SwarmKit's clients read."""
+    for vip in service.endpoint.virtual_ips:
+        if vip.native_addr:
+            vip.addr, vip.native_addr = vip.native_addr, ""
 
 
 def _get_service(tx: ReadTx, service_id: str) -> api.Service:

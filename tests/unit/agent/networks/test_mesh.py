@@ -55,7 +55,7 @@ def make_discovery(*tasks: tuple[str, str], listen: str = "") -> Discovery:
     return discovery
 
 
-def test_local_tasks_are_preferred_and_nodes_are_weighted_by_task_count():
+def test_nodes_are_weighted_by_task_count():
     (published,) = plan.list_published_ports(
         make_discovery(("a", "n1"), ("b", "n2")), LocalState("n1")
     )

@@ -43,12 +43,12 @@ async def test_native_driver_is_used_without_docker_engines():
         assert 2 == len(placed.networks) == len(node.attachments)
 
 
-async def test_native_network_is_listed_without_virtual_ip():
-    front = network("front")
+async def test_native_virtual_ip_is_stored_in_field_that_old_managers_ignore():
+    front = network("front", "10.5.0.0/24")
     web = service_on(front)
     async with running(swarmd_node(), front, web) as store:
         (vip,) = store.view().services.get(web.id).endpoint.virtual_ips
-        assert (front.id, "") == (vip.network_id, vip.addr)
+        assert (front.id, "", "10.5.0.2/24") == (vip.network_id, vip.addr, vip.native_addr)
 
 
 async def test_docker_driver_is_default_in_mixed_cluster():

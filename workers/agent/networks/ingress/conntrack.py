@@ -12,7 +12,7 @@ import errno
 import os
 import socket
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -32,16 +32,21 @@ from workers.agent.networks.ingress.netlink import (
 )
 from workers.agent.networks.ingress.plan import Backend
 from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS, address_mark
+from workers.agent.networks.ingress.virtual_ips import VirtualIP
 
 _GET, _DELETE = (1 << 8) | 1, (1 << 8) | 2
 _ORIGINAL, _REPLY, _STATUS, _PROTOCOL_INFO, _MARK, _ID, _FILTER = 1, 2, 3, 4, 8, 12, 25
 _IP, _PROTOCOL = 1, 2
 _SOURCE_V4, _NUMBER, _SOURCE_PORT, _TARGET_PORT = 1, 1, 2, 3
-_FILTER_REPLY: Final = 2
-_BY_SOURCE: Final = 1 << 0
+_TARGET_V4: Final = 2
+_FILTER_ORIGINAL, _FILTER_REPLY = 1, 2
+_BY_SOURCE, _BY_TARGET = 1 << 0, 1 << 1
+_SEEN_REPLY: Final = 1 << 1  # IPS_SEEN_REPLY
 _DST_NAT: Final = 1 << 5  # IPS_DST_NAT
 _HANDSHAKE_STATES: Final = frozenset({1, 2})  # SYN_SENT, SYN_RECV
 _PROTOCOLS: Final = {"tcp": 6, "udp": 17, "sctp": 132}
+_PROTOCOL_NAMES: Final = {number: name for name, number in _PROTOCOLS.items()}
+_MAX_FILTERED_DUMPS: Final = 16  # each one walks the kernel's whole table
 _BUFFER_BYTES: Final = 1 << 18
 
 
@@ -52,7 +57,9 @@ class Entry:
     protocol: int
     address: str
     port: int
+    original_address: str
     original_port: int
+    has_reply: bool
     in_handshake: bool
     """Whether this is a TCP connection that has not completed its handshake."""
     mark: int
@@ -90,6 +97,30 @@ def delete_untranslated(protocol: str, ports: Iterable[int]) -> int:
         return sum(_delete(connection, entry) for entry in stale)
 
 
+def delete_misdirected(vips: Collection[VirtualIP]) -> None:
+    """Delete the entries for these virtual IPs that lead to none of their current targets."""
+    targets = {vip.address: vip.targets for vip in vips}
+
+    def is_misdirected(entry: Entry) -> bool:
+        if entry.original_address not in targets or not _can_move(entry):
+            return False
+        protocol = _PROTOCOL_NAMES[entry.protocol]
+        return all(
+            target.destination(protocol, entry.original_port) != (entry.address, entry.port)
+            for target in targets[entry.original_address]
+        )
+
+    with _connect() as connection:
+        for address in list(targets) if len(targets) <= _MAX_FILTERED_DUMPS else [""]:
+            for entry in list(filter(is_misdirected, _list_entries(connection, original=address))):
+                _delete(connection, entry)
+
+
+def _can_move(entry: Entry) -> bool:
+    """Return whether a flow can move to another backend without being reset."""
+    return entry.protocol == _PROTOCOLS["udp"] or (entry.in_handshake and not entry.has_reply)
+
+
 def count_handshakes(address: str) -> int:
     """Return the number of TCP handshakes in progress with an address."""
     with _connect() as connection:
@@ -99,10 +130,10 @@ def count_handshakes(address: str) -> int:
 def _is_stale(entry: Entry, backends: Iterable[Backend]) -> bool:
     return any(
         entry.protocol == _PROTOCOLS[backend.protocol]
-        and entry.is_dnat
+        and (entry.is_dnat or entry.address == FORWARD_ADDRESS)
         and backend.port in (0, entry.port)
         and (not backend.node or entry.mark == address_mark(backend.node))
-        and (backend.is_dead or entry.in_handshake or backend.protocol == "udp")
+        and (backend.is_dead or _can_move(entry))
         for backend in backends
     )
 
@@ -115,10 +146,13 @@ def _connect() -> Iterator[socket.socket]:
         yield connection
 
 
-def _list_entries(connection: socket.socket, address: str = "") -> Iterator[Entry]:
+def _list_entries(
+    connection: socket.socket, address: str = "", *, original: str = ""
+) -> Iterator[Entry]:
     """Yield the entries whose replies come from `address`, or all entries if it is empty.
 
-    Older kernels ignore the filter, so it is applied here as well.
+    Older kernels ignore the filter, so it is applied here as well. `original` selects by the
+    destination before NAT instead, which the caller must check again.
     """
     selector = b""
     if address:
@@ -126,6 +160,12 @@ def _list_entries(connection: socket.socket, address: str = "") -> Iterator[Entr
         selector = pack_attribute(_REPLY | NESTED, pack_attribute(_IP | NESTED, source))
         selector += pack_attribute(
             _FILTER | NESTED, pack_attribute(_FILTER_REPLY, struct.pack("=I", _BY_SOURCE))
+        )
+    elif original:
+        target = pack_attribute(_TARGET_V4, socket.inet_aton(original))
+        selector = pack_attribute(_ORIGINAL | NESTED, pack_attribute(_IP | NESTED, target))
+        selector += pack_attribute(
+            _FILTER | NESTED, pack_attribute(_FILTER_ORIGINAL, struct.pack("=I", _BY_TARGET))
         )
     connection.send(pack_message(_GET, REQUEST | DUMP, selector))
     while True:
@@ -155,6 +195,8 @@ def _parse_entry(payload: bytes) -> Entry | None:
         protocol=reply_ports[_NUMBER][0],
         address=socket.inet_ntoa(source),
         port=int.from_bytes(reply_ports[_SOURCE_PORT]),
+        original_address=socket.inet_ntoa(parse_attributes(original[_IP])[_TARGET_V4]),
+        has_reply=bool(status & _SEEN_REPLY),
         original_port=int.from_bytes(original_ports[_TARGET_PORT]),
         in_handshake=tcp.get(1, b"\0")[0] in _HANDSHAKE_STATES,
         mark=int.from_bytes(attributes.get(_MARK, b"")),

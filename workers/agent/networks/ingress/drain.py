@@ -22,10 +22,10 @@ _DISCOVERY_TIMEOUT: Final = 1.0
 async def wait_dns_expired(task: api.Task, discovery: Discovery, clock: Clock) -> None:
     """Wait until cached DNS responses that contain the task's address have expired.
 
-    The wait is skipped if the task has no DNS name, or if no other task of its service can take
-    over.
+    Other nodes remove the task from its virtual IPs in the same time. The wait is skipped if the
+    task has no DNS name, or if no other task of its service can take over.
     """
-    if not any(_has_dns(attachment.network) for attachment in task.networks):
+    if not any(has_dns(attachment.network) for attachment in task.networks):
         return
     with contextlib.suppress(TimeoutError):  # no manager is reachable
         async with time_limit(_DISCOVERY_TIMEOUT):
@@ -37,7 +37,8 @@ async def wait_dns_expired(task: api.Task, discovery: Discovery, clock: Clock) -
         await clock.sleep(networks.DNS_TTL_SECONDS)
 
 
-def _has_dns(network: api.Network) -> bool:
+def has_dns(network: api.Network) -> bool:
+    """Return whether swarmd provides service names and virtual IPs on the network."""
     return network.driver_state.name == networks.NODES and not networks.is_ingress(network)
 
 

@@ -9,15 +9,16 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from swarmd import api
-from swarmd.api import networks
+from swarmd.api import endpoints, networks
 from swarmd.api.engines import EngineKind, engine_of
 from swarmd.api.tasks import is_wanted_job
 from swarmd.clock import Clock, time_limit, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from workers.agent.networks.discovery import Discovery
-from workers.agent.networks.ingress import conntrack, liveness, plan, routes, ruleset
-from workers.agent.networks.ingress.drain import wait_dns_expired, wait_drained
+from workers.agent.networks.ingress import conntrack, liveness, plan, readiness, routes, ruleset
+from workers.agent.networks.ingress.balancer import Balancer
+from workers.agent.networks.ingress.drain import has_dns, wait_dns_expired, wait_drained
 from workers.agent.networks.ingress.plan import (
     Attachment,
     Backend,
@@ -44,7 +45,7 @@ LocalTasks = Callable[[], Iterable[tuple[api.Task, api.TaskStatus]]]
 
 
 class RoutingMesh(TrafficRouter):
-    """The published ports of this node. The rules stay installed when `run` is cancelled."""
+    """This node's published ports and virtual IPs. They stay installed if `run` is cancelled."""
 
     def __init__(self, node_id: str, discovery: Discovery, clock: Clock) -> None:
         self._node_id = node_id
@@ -54,8 +55,8 @@ class RoutingMesh(TrafficRouter):
         self._conflict_detector = ConflictDetector()
         self._readiness = ReadinessTracker(clock)
         self._unready: set[TaskPort] = set()
-        self.unavailable_reason = ""
-        """The last error that prevented the rules from being installed, for `swarmd status`."""
+        self._balancer = Balancer(node_id, discovery, self._local_state, clock)
+        self._error = ""
         self._draining: set[str] = set()
         self._unreachable: frozenset[str] = frozenset()
         self._probe_targets: tuple[Peer, ...] = ()
@@ -71,6 +72,11 @@ class RoutingMesh(TrafficRouter):
         self._applied = asyncio.Event()
 
     @property
+    def unavailable_reason(self) -> str:
+        """The last error that prevented the rules from being installed, for `swarmd status`."""
+        return self._error or self._balancer.error
+
+    @property
     def port_conflicts(self) -> str:
         """A description of the published ports that other programs on this host are using."""
         return self._conflict_detector.summary
@@ -78,6 +84,7 @@ class RoutingMesh(TrafficRouter):
     async def run(self, tasks: LocalTasks) -> None:
         self._tasks = tasks
         async with asyncio.TaskGroup() as group:
+            group.create_task(self._balancer.run())
             group.create_task(self._watch_discovery())
             group.create_task(self._resync_periodically())
             while True:
@@ -85,13 +92,13 @@ class RoutingMesh(TrafficRouter):
                     await self._maintain()
                 except Exception as error:
                     is_expected = isinstance(error, SwarmError | OSError)
-                    if str(error) != self.unavailable_reason:
+                    if str(error) != self._error:
                         log.warning(
                             "failed to configure the routing mesh",
                             extra=fields(reason=error, retry_seconds=_RESYNC_INTERVAL),
                             exc_info=None if is_expected else error,
                         )
-                    self.unavailable_reason = str(error)
+                    self._error = str(error)
                     self._mark_applied(self._requested_generation)
                     await self._clock.sleep(_RESYNC_INTERVAL)
 
@@ -99,6 +106,14 @@ class RoutingMesh(TrafficRouter):
         """Request a reconciliation, for example because a local task has exited."""
         self._requested_generation += 1
         self._wakeup.set()
+        self._balancer.refresh()
+
+    async def prepare(self, task: api.Task) -> None:
+        if network_ids := [item.network.id for item in task.networks if has_dns(item.network)]:
+            await self._balancer.wait_installed(network_ids)
+
+    async def wait_listening(self, task: api.Task) -> None:
+        await readiness.wait_listening(task, self._discovery, self._clock)
 
     async def drain(self, task: api.Task) -> None:
         """Stop routing new connections to a task, and wait for pending ones to be accepted.
@@ -106,7 +121,7 @@ class RoutingMesh(TrafficRouter):
         Returns immediately if the task has neither published ports nor a DNS name.
         """
         address = _ingress_address(task) if self._is_installed else ""
-        if address:
+        if address or task.id in self._discovery.tasks:
             self._draining.add(task.id)
             self.refresh()
         await wait_dns_expired(task, self._discovery, self._clock)
@@ -166,7 +181,7 @@ class RoutingMesh(TrafficRouter):
 
     async def _uninstall(self, table: ManagedTable) -> None:
         if self._is_installed:
-            await routes.remove()
+            await routes.remove_mesh()
             await table.remove()
             self._ports, self._is_installed = (), False
         self._mark_applied(self._requested_generation)
@@ -202,6 +217,10 @@ class RoutingMesh(TrafficRouter):
         self._applied = asyncio.Event()
 
     async def _reconcile(self, attachment: Attachment, table: ManagedTable) -> None:
+        self._unready = self._readiness.unready_ports(
+            ((task.id, pid) for task, pid in self._processes()),
+            plan.tcp_ports(self._discovery, self._node_id),
+        )
         published = plan.list_published_ports(self._discovery, self._local_state())
         all_peers = plan.list_peers(self._discovery)
         others = (peer for node_id, peer in all_peers.items() if node_id != self._node_id)
@@ -231,7 +250,7 @@ class RoutingMesh(TrafficRouter):
                 extra=fields(by=table.modified_by),
             )
         await table.apply(ruleset.build_table(desired))
-        self.unavailable_reason, self._is_installed = "", True
+        self._error, self._is_installed = "", True
         old_ports, self._ports = self._ports, ports
         await asyncio.to_thread(_flush_conntrack, old_ports, ports, self._find_newly_dead(peers))
 
@@ -243,13 +262,20 @@ class RoutingMesh(TrafficRouter):
         # A task that is still desired may be restarted under the same ID.
         self._draining -= {task.id for task, _ in tasks if task.id in ended and is_wanted_job(task)}
         processes = {task.id for task, _ in tasks if engine_of(task) is EngineKind.SUPERVISOR}
-        running = ((task.id, status.container.pid) for task, status in tasks)
-        self._unready = self._readiness.unready_ports(
-            running, plan.tcp_ports(self._discovery, self._node_id)
-        )
+        process_addresses = [
+            address
+            for task, _ in tasks
+            if task.id in processes and task.id not in ended
+            for address in endpoints.addresses(task.networks).items()
+        ]
         closed = frozenset(ended | self._draining)
         return LocalState(
-            self._node_id, frozenset(processes), closed, self._unready, self._addresses
+            self._node_id,
+            frozenset(processes),
+            closed,
+            self._unready,
+            self._addresses,
+            process_addresses,
         )
 
     def _processes(self) -> Iterable[tuple[api.Task, int]]:

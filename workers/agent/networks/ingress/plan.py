@@ -1,4 +1,4 @@
-"""Choose the backends of each published port: local tasks if there are any, else other nodes."""
+"""Choose the backends of each published port: local tasks and the other nodes that have tasks."""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
@@ -9,6 +9,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import listening
+from swarmd.api.addresses import parse as parse_address
 from swarmd.api.protos.discovery_pb2 import FoundService, FoundTask
 from workers.agent.networks.discovery import Discovery
 
@@ -23,10 +24,17 @@ def node_number(address: str) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """A node on the ingress network, with its host address and its ingress address."""
+    """A node on an overlay network, with its host address and its address on that network."""
 
     host: str
     address: str
+    other_hosts: tuple[str, ...] = ()
+
+    @property
+    def sources(self) -> set[str]:
+        """The IPv4 addresses from which the node itself may open connections."""
+        candidates = (self.host, self.address, *self.other_hosts)
+        return {text for text in candidates if isinstance(parse_address(text), IPv4Address)}
 
     @property
     def number(self) -> int:
@@ -41,13 +49,18 @@ class PublishedPort:
     port: int
     service: str
     local_tasks: tuple[tuple[str, int], ...] = ()
-    """The address and port of each local task. If there are any, remote nodes are not used."""
+    """The address and port of each local task."""
     remote_nodes: tuple[tuple[str, int], ...] = ()
     """The ingress address and task count of each other node that runs the service."""
     is_process: bool = False
     """Whether the local tasks are host processes."""
     listen: tuple[str, ...] | None = None
     """The local addresses on which the port is open, or None for all addresses."""
+    prefer_local: bool = False
+
+    @property
+    def uses_remote_nodes(self) -> bool:
+        return bool(self.remote_nodes) and not (self.prefer_local and self.local_tasks)
 
     @property
     def key(self) -> tuple[str, int]:
@@ -56,7 +69,7 @@ class PublishedPort:
 
 @dataclass(frozen=True, slots=True)
 class Attachment:
-    """This node's bridge and addresses on the ingress network."""
+    """This node's bridge and addresses on an overlay network."""
 
     device: str
     node: Peer
@@ -86,6 +99,8 @@ class LocalState:
     """The task ID and TCP port of each listener that is not open yet."""
     addresses: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """The host's addresses by interface."""
+    process_addresses: Sequence[tuple[str, str]] = ()
+    """The network ID and address of each attachment of a running host process."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +136,7 @@ def list_peers(discovery: Discovery) -> dict[str, Peer]:
     """Return the nodes on the ingress network by ID, including this node."""
     network = ingress_id(discovery)
     return {
-        node.id: Peer(node.host, node.addresses[network])
+        node.id: Peer(node.host, node.addresses[network], tuple(node.source_addresses))
         for node in discovery.nodes.values()
         if network in node.addresses
     }
@@ -131,7 +146,7 @@ def find_attachment(node: Peer, addresses: Mapping[str, Sequence[str]]) -> Attac
     """Find the interface that has the node's ingress address, or return None if none has it yet.
 
     `addresses` lists the host's addresses by interface. If the node's advertised address is not
-    among them, as behind NAT, a local address is used as the source address instead.
+    among them, as behind NAT or over IPv6, a local address is used as the source address instead.
     """
     device = next((name for name, assigned in addresses.items() if node.address in assigned), "")
     if not device:
@@ -193,6 +208,7 @@ def _plan_port(  # noqa: PLR0917
         remote_nodes=tuple(sorted(tasks_per_node.items())),
         is_process=any(task.id in local.processes for task in local_tasks),
         listen=tuple(listening.addresses(bind_address, local.addresses)) if bind_address else None,
+        prefer_local=service.prefer_local,
     )
 
 
@@ -221,7 +237,7 @@ def forwarding_targets(ports: Iterable[PublishedPort]) -> frozenset[str]:
     return frozenset(
         address
         for published in ports
-        if not published.local_tasks
+        if published.uses_remote_nodes
         for address, _ in published.remote_nodes
     )
 
@@ -231,12 +247,13 @@ def exclude_unreachable(
 ) -> tuple[PublishedPort, ...]:
     """Remove unreachable nodes from each port's backends.
 
-    If that would remove all of them, they are kept, because the fault may be on this node.
+    If that would leave no backend, they are kept, because the fault may be on this node.
     """
     result = []
     for published in ports:
         reachable = tuple(node for node in published.remote_nodes if node[0] not in unreachable)
-        result.append(replace(published, remote_nodes=reachable or published.remote_nodes))
+        has_backend = reachable or published.local_tasks
+        result.append(replace(published, remote_nodes=reachable) if has_backend else published)
     return tuple(result)
 
 
@@ -250,12 +267,12 @@ def removed_backends(
 def _backends(ports: Iterable[PublishedPort]) -> frozenset[Backend]:
     backends = set()
     for published in ports:
-        if not published.local_tasks:
+        if published.uses_remote_nodes:
             backends |= {
                 Backend(published.protocol, port=published.port, node=address)
                 for address, _ in published.remote_nodes
             }
-        elif published.is_process and published.protocol == "udp":  # reached at any host address
+        if published.is_process and published.protocol == "udp":  # reached at any host address
             backends |= {
                 Backend(published.protocol, port=port) for _, port in published.local_tasks
             }

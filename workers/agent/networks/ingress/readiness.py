@@ -5,12 +5,17 @@ anyway, because it may be listening in a namespace that is not visible from here
 """
 
 from collections.abc import Iterable, Mapping
+from pathlib import Path
 from typing import Final
 
+from swarmd import api
+from swarmd.api import endpoints
 from swarmd.clock import Clock
+from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress.listeners import list_listeners
 
 _TIMEOUT: Final = 30.0
+_POLL_INTERVAL: Final = 0.1
 
 TaskPort = tuple[str, int]
 """A task ID and a port number."""
@@ -45,6 +50,38 @@ class ReadinessTracker:
             first_seen |= starts | dict.fromkeys(ready, -_TIMEOUT)
         self._first_seen = first_seen
         return unready
+
+
+async def wait_listening(task: api.Task, discovery: Discovery, clock: Clock) -> None:
+    """Wait until a start-first replacement listens on one of its published TCP ports.
+
+    The old task is stopped as soon as the new one is reported as running.
+    """
+    record, pid = endpoints.of_task(task), task.status.container.pid
+    if record is None:
+        return
+    ports = {
+        record.chosen_ports.get(port.target_port, port.target_port)
+        for port in task.endpoint.ports
+        if port.protocol == api.PortConfig.TCP
+    }
+    deadline = clock.monotonic() + _TIMEOUT
+    while ports and _has_predecessor(task, discovery) and clock.monotonic() < deadline:
+        if not _is_alive(pid) or ports & _listening_ports(pid):
+            return
+        await clock.sleep(_POLL_INTERVAL)
+
+
+def _has_predecessor(task: api.Task, discovery: Discovery) -> bool:
+    """Return whether another task serves the same slot, or the same node in a global service."""
+    return any(
+        other.id != task.id and (other.slot or other.node_id) == (task.slot or task.node_id)
+        for other in discovery.service_tasks(task.service_id)
+    )
+
+
+def _is_alive(pid: int) -> bool:
+    return Path(f"/proc/{pid}").exists()
 
 
 def _listening_ports(pid: int) -> frozenset[int]:

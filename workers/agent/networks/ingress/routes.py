@@ -1,17 +1,18 @@
-"""Policy routing and sysctls for the routing mesh.
+"""Policy routing and sysctls for the routing mesh and for virtual IPs.
 
 Each node on the ingress network has a firewall mark, a routing table, and a rule that selects that
 table for packets with the mark. They can all be identified by the mark, so no state is stored.
 """
 
 import contextlib
-from collections.abc import Iterable, Mapping
+import re
+from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
 from swarmd.logs import fields, get_logger
 from swarmd.system.commands import CommandError, run_async, run_json
-from workers.agent.networks.ingress import tables
+from workers.agent.networks.ingress import tables, virtual_ips
 from workers.agent.networks.ingress.plan import Plan
 from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS, MARK, MARK_MASK, NAME, mark
 
@@ -21,6 +22,14 @@ _BRIDGE_SYSCTLS: Final = {
     "rp_filter": "2",  # forwarded packets arrive here, but the route to their client does not
     "route_localnet": "1",  # for localhost clients; the `early` chain drops external packets
 }
+_VIP_SYSCTLS: Final = {
+    # The kernel uses the higher of this and the host's setting. Modes 1 to 3 ignore requests for
+    # local routes, whereas mode 4 responds like the default.
+    "arp_ignore": "4",
+    "arp_announce": "2",  # never use a virtual IP as the sender of a request
+}
+_VIP_ROUTES: Final = ("table", "local", "proto", "93")
+_BRIDGE_NAME: Final = re.compile(r"sw\d+")
 
 
 async def read_addresses() -> dict[str, list[str]]:
@@ -62,13 +71,48 @@ async def install(plan: Plan) -> None:
     rules = await run_json("ip", "-4", "-j", "rule", "show")
     await run_async("ip", "-4", "-batch", "-", stdin=_join_lines(build_commands(plan, rules)))
     await _remove_marks(parse_marks(rules) - {mark(peer) for peer in plan.peers})
-    await _enable_hairpin(plan.attachment.device)
+
+
+async def set_virtual_ips(vips: Collection[virtual_ips.VirtualIP]) -> None:
+    """Make exactly these virtual IPs local to this host. Raises CommandError."""
+    for device in {vip.attachment.device for vip in vips}:
+        for name, value in _VIP_SYSCTLS.items():
+            _set_sysctl(f"conf/{device}/{name}", value)
+    desired = {(vip.address, vip.attachment.device, vip.attachment.node.address) for vip in vips}
+    current = {
+        (route["dst"], route["dev"], route["prefsrc"])
+        for route in await run_json("ip", "-4", "-j", "route", "show", *_VIP_ROUTES)
+    }
+    commands = [
+        f"route {verb} local {address} dev {device} src {source} {' '.join(_VIP_ROUTES)}"
+        for verb, changes in (("del", current - desired), ("append", desired - current))
+        for address, device, source in sorted(changes)
+    ]
+    if commands:
+        await run_async("ip", "-4", "-force", "-batch", "-", stdin=_join_lines(commands))
+
+
+async def remove_virtual_ips() -> None:
+    """Remove the routes and nftables tables of all virtual IPs."""
+    await set_virtual_ips(())
+    await _delete_table(virtual_ips.TABLE, "ip")
+    await _delete_table(virtual_ips.ARP_TABLE, "bridge")
+
+
+async def _delete_table(name: str, family: str) -> None:
+    with contextlib.suppress(CommandError):  # if nft is missing, so is the table
+        await run_async("nft", "-f", "-", stdin=tables.render_delete(name, family))
 
 
 async def remove() -> None:
+    """Remove everything that load balancing has added to this host."""
+    await remove_virtual_ips()
+    await remove_mesh()
+
+
+async def remove_mesh() -> None:
     """Remove the routing mesh's nftables table, routing rules and routes."""
-    with contextlib.suppress(CommandError):  # if nft is missing, so is the table
-        await run_async("nft", "-f", "-", stdin=tables.render_delete(NAME))
+    await _delete_table(NAME, "ip")
     await _remove_marks(parse_marks(await run_json("ip", "-4", "-j", "rule", "show")))
 
 
@@ -83,10 +127,14 @@ def _join_lines(lines: Iterable[str]) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-async def _enable_hairpin(device: str) -> None:
-    """Enable hairpin mode, so that a container can reach itself through its published port."""
-    ports = await run_json("ip", "-j", "link", "show", "master", device, "type", "veth")
-    lines = [f"link set dev {port['ifname']} hairpin on" for port in ports]
+async def enable_hairpin() -> None:
+    """Enable hairpin mode, so that containers can reach themselves through load balancing."""
+    ports = await run_json("ip", "-j", "link", "show", "type", "veth")
+    lines = [
+        f"link set dev {port['ifname']} hairpin on"
+        for port in ports
+        if _BRIDGE_NAME.fullmatch(port.get("master", ""))
+    ]
     if lines:
         with contextlib.suppress(CommandError):  # a container may have exited in the meantime
             await run_async("bridge", "-force", "-batch", "-", stdin=_join_lines(lines))

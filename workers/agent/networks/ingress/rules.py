@@ -33,8 +33,9 @@ _IN_HOST_PID_NAMESPACE: Final = "4026531836" in str(Path("/proc/self/ns/pid").re
 class ManagedTable:
     """A table that swarmd owns. `modified_by` names any program that changed it since `apply`."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, family: str = "ip") -> None:
         self._name = name
+        self._family = family
         self._installed: Table | None = None
         self._events = _subscribe()
         self._touched = False
@@ -68,7 +69,7 @@ class ManagedTable:
         self._installed, self.modified_by = None, ""
 
     async def remove(self) -> None:
-        await self._run_nft(tables.render_delete(self._name))
+        await self._run_nft(tables.render_delete(self._name, self._family))
         self._installed, self.modified_by = None, ""
 
     async def wait_modified(self) -> None:

@@ -1,8 +1,9 @@
 """Generate the nftables table of the routing mesh.
 
-A connection to a published port is looked up in a map and translated to a local task. If there is
-no local task, it is translated to FORWARD_ADDRESS and routed through a node that has one. No host
-owns that address, so the second node can forward the connection again if it has just lost its task.
+A connection to a published port is looked up in a map and assigned to the service's tasks in turn.
+For a remote task, it is translated to FORWARD_ADDRESS and routed through that task's node, which
+picks one of its own tasks. No host owns that address, so the second node can forward the connection
+again, even back to the first, if it has just lost its task.
 
 The client's source address is preserved, so replies must return along the same path. Each
 connection therefore records the next node in its conntrack mark and the previous node in its
@@ -19,7 +20,7 @@ from typing import Final
 
 from workers.agent.networks.ingress import plan
 from workers.agent.networks.ingress.plan import Peer, Plan, PublishedPort
-from workers.agent.networks.ingress.tables import Chain, Elements, Table
+from workers.agent.networks.ingress.tables import Chain, Elements, Table, round_robin
 from workers.agent.networks.overlay import desired
 
 NAME: Final = "swarmd"
@@ -28,6 +29,7 @@ MARK_MASK: Final = 0xFF000000
 ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104  not used for binding
 FORWARD_ADDRESS: Final = "240.93.0.1"
 _LOCAL_ZONE: Final = 0xFFFF  # conntrack zone of connections from local containers
+_RETURNED_TTL: Final = 6
 _PORT: Final = "meta l4proto . th dport"
 _FORWARDED: Final = f"ct direction original ct mark & {MARK_MASK:#x} == {MARK:#x}"
 
@@ -66,20 +68,24 @@ def _balancing_rules(published: PublishedPort, plan: Plan) -> Iterator[str]:
     """Yield the rules that distribute a port's connections round-robin."""
     protocol = f"meta l4proto {published.protocol}"
     comment = f'comment "{published.service}"'
+    forward = f"ct mark set {_weighted_marks(published.remote_nodes)} goto onward {comment}"
     if not published.local_tasks:
-        yield f"ct mark set {_weighted_marks(published.remote_nodes)} goto onward {comment}"
-    elif published.is_process and published.protocol == "udp":
+        yield forward
+        return
+    if published.uses_remote_nodes:
+        local = len(published.local_tasks)
+        total = local + sum(count for _, count in published.remote_nodes)
+        yield f"ip daddr != {FORWARD_ADDRESS} numgen inc mod {total} >= {local} {forward}"
+    if published.is_process and published.protocol == "udp":
         # A UDP socket replies from the host's source address, whichever address was contacted.
-        port = published.local_tasks[0][1]
         device, host = plan.attachment.device, plan.attachment.node.host
-        yield f'iifname "{device}" {protocol} dnat to {host}:{port} {comment}'
-        yield f"{protocol} dnat to :{port} {comment}"
+        ports = [port for _, port in published.local_tasks]
+        selector = round_robin([f"{host} . {port}" for port in ports])
+        yield f'iifname "{device}" {protocol} dnat ip to {selector} {comment}'
+        for index, port in enumerate(ports):
+            yield f"{protocol} numgen inc mod {len(ports) - index} 0 dnat to :{port} {comment}"
     else:
-        entries = (
-            f"{index} : {address} . {port}"
-            for index, (address, port) in enumerate(published.local_tasks)
-        )
-        selector = f"numgen inc mod {len(published.local_tasks)} map {{ {', '.join(entries)} }}"
+        selector = round_robin([f"{address} . {port}" for address, port in published.local_tasks])
         yield f"{protocol} dnat ip to {selector} {comment}"
 
 
@@ -111,15 +117,21 @@ def _build_sets(plan: Plan) -> dict[str, Elements]:
         for address in port.listen
     }
     return {
+        # Each node's source addresses, to detect connections that return to their origin.
         "itself": _elements(
-            "ipv4_addr . mark", (f"{peer.host} . {mark(peer):#x}" for peer in peers)
+            "ipv4_addr . mark",
+            (f"{source} . {mark(peer):#x}" for peer in peers for source in peer.sources),
         ),
+        # Each node's MAC address, to detect forwarding to the previous node.
         "back": _elements(
             "ether_addr . mark", (f"{mac(peer)} . {mark(peer):#x}" for peer in peers)
         ),
+        # Ports that other programs use, on all addresses or on one.
         "taken": _elements("inet_proto . inet_service", wildcard_conflicts),
         "taken_at": _elements("ipv4_addr . inet_proto . inet_service", address_conflicts),
+        # All published ports, for connections that another node has forwarded.
         "ports": _elements("inet_proto . inet_service : verdict", verdicts.values()),
+        # Ports that accept clients on all addresses or on one.
         "open": _elements(
             "inet_proto . inet_service : verdict",
             (verdict for port, verdict in verdicts.items() if port.listen is None),
@@ -138,6 +150,7 @@ def _build_fixed_chains(plan: Plan) -> dict[str, Chain]:
     dispatch = (f"ip daddr {FORWARD_ADDRESS} {_PORT} vmap @ports", "fib daddr type local jump lead")
     mark_rules = (f"{_FORWARDED} meta mark set ct mark", *_reply_rules(plan))
     return {
+        # Dispatch a client's connection to the chain of its port.
         "lead": Chain(
             (
                 f"{_PORT} @taken return",
@@ -146,14 +159,21 @@ def _build_fixed_chains(plan: Plan) -> dict[str, Chain]:
                 f"ip daddr . {_PORT} vmap @open_at",
             )
         ),
+        # Forward a connection to the node in its conntrack mark.
         "onward": Chain(
             (
-                "ether saddr . ct mark @back drop",  # forwarding loop: neither node has a task
+                # A node's own connection cannot return to it. Its retransmission is balanced again.
+                f"ip daddr {FORWARD_ADDRESS} ip saddr . ct mark @itself drop",
+                # Return a connection only once, because the other node may have no task either.
+                f"ether saddr . ct mark @back ip ttl <= {_RETURNED_TTL} drop",
+                f"ether saddr . ct mark @back ip ttl set {_RETURNED_TTL}",
                 f"meta mark set ct mark dnat to {FORWARD_ADDRESS}",
             )
         ),
+        # Entry points for incoming and for locally opened connections.
         "arriving": Chain(dispatch, "type nat hook prerouting priority -105;"),
         "asking": Chain(dispatch[1:], "type nat hook output priority -105;"),
+        # Assign conntrack zones before connection tracking runs.
         "early": Chain(
             (
                 'iifname "sw*" ip daddr 127.0.0.0/8 drop',
@@ -162,8 +182,10 @@ def _build_fixed_chains(plan: Plan) -> dict[str, Chain]:
             ),
             "type filter hook prerouting priority -300;",
         ),
+        # Mark incoming and locally generated packets for policy routing.
         "note": Chain(mark_rules, "type filter hook prerouting priority -150;"),
         "answer": Chain(mark_rules, "type route hook output priority -150;"),
+        # Prepare packets for the tunnel.
         "fit": Chain(
             (
                 # Otherwise the VXLAN packet inherits the mark and loops back into the tunnel.
@@ -172,6 +194,7 @@ def _build_fixed_chains(plan: Plan) -> dict[str, Chain]:
             ),
             "type filter hook postrouting priority -150;",
         ),
+        # Apply source NAT if replies could not return otherwise.
         "leaving": Chain(
             (
                 f"{to_bridge} ip saddr 127.0.0.0/8 {snat}",

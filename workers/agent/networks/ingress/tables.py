@@ -4,7 +4,7 @@ Each script runs as one transaction, so a packet sees either the old table or th
 contains only the differences, so its cost does not depend on the size of the table.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 
@@ -30,18 +30,29 @@ class Table:
     name: str
     sets: Mapping[str, Elements] = field(default_factory=dict)
     chains: Mapping[str, Chain] = field(default_factory=dict)
+    family: str = "ip"
+
+    @property
+    def reference(self) -> str:
+        return f"{self.family} {self.name}"
 
 
-def render_delete(name: str) -> str:
+def round_robin(values: Sequence[str]) -> str:
+    """Return an expression that evaluates to each of the values in turn."""
+    entries = ", ".join(f"{index} : {value}" for index, value in enumerate(values))
+    return f"numgen inc mod {len(values)} map {{ {entries} }}"
+
+
+def render_delete(name: str, family: str = "ip") -> str:
     """Return a script that deletes a table, and succeeds even if it does not exist."""
-    return f"add table ip {name}\ndelete table ip {name}\n"
+    return f"add table {family} {name}\ndelete table {family} {name}\n"
 
 
 def render_replace(table: Table) -> str:
     """Return a script that replaces the entire table."""
     return (
-        render_delete(table.name)
-        + f"add table ip {table.name}\n"
+        render_delete(table.name, table.family)
+        + f"add table {table.reference}\n"
         + _join_lines(_add_commands(table))
     )
 
@@ -64,6 +75,7 @@ def _schema(table: Table) -> tuple[dict[str, str], dict[str, str]]:
 def _diff_commands(old: Table, new: Table) -> Iterator[str]:
     added = Table(
         new.name,
+        family=new.family,
         chains={name: chain for name, chain in new.chains.items() if name not in old.chains},
     )
     changed = {
@@ -75,38 +87,38 @@ def _diff_commands(old: Table, new: Table) -> Iterator[str]:
     yield from _add_commands(added)
     for name, new_set in new.sets.items():
         before = old.sets[name].elements
-        yield from _element_commands("delete", new.name, name, before - new_set.elements)
-        yield from _element_commands("add", new.name, name, new_set.elements - before)
+        yield from _element_commands("delete", new.reference, name, before - new_set.elements)
+        yield from _element_commands("add", new.reference, name, new_set.elements - before)
     for name, rules in changed.items():
-        yield f"flush chain ip {new.name} {name}"
-        yield from _rule_commands(new.name, name, rules)
+        yield f"flush chain {new.reference} {name}"
+        yield from _rule_commands(new.reference, name, rules)
     for name in removed:
-        yield f"flush chain ip {new.name} {name}"
-        yield f"delete chain ip {new.name} {name}"
+        yield f"flush chain {new.reference} {name}"
+        yield f"delete chain {new.reference} {name}"
 
 
 def _add_commands(table: Table) -> Iterator[str]:
     """Yield commands in dependency order: elements refer to chains, and rules refer to sets."""
     for name, chain in table.chains.items():
         hook = f" {{ {chain.hook} }}" if chain.hook else ""
-        yield f"add chain ip {table.name} {name}{hook}"
+        yield f"add chain {table.reference} {name}{hook}"
     for name, elements in table.sets.items():
         keyword = "map" if " : " in elements.kind else "set"
-        yield f"add {keyword} ip {table.name} {name} {{ type {elements.kind}; }}"
-        yield from _element_commands("add", table.name, name, elements.elements)
+        yield f"add {keyword} {table.reference} {name} {{ type {elements.kind}; }}"
+        yield from _element_commands("add", table.reference, name, elements.elements)
     for name, chain in table.chains.items():
-        yield from _rule_commands(table.name, name, chain.rules)
+        yield from _rule_commands(table.reference, name, chain.rules)
 
 
 def _element_commands(
     verb: str, table: str, name: str, elements: AbstractSet[str]
 ) -> Iterator[str]:
     if elements:
-        yield f"{verb} element ip {table} {name} {{ {', '.join(sorted(elements))} }}"
+        yield f"{verb} element {table} {name} {{ {', '.join(sorted(elements))} }}"
 
 
 def _rule_commands(table: str, chain: str, rules: Iterable[str]) -> Iterator[str]:
-    return (f"add rule ip {table} {chain} {rule}" for rule in rules)
+    return (f"add rule {table} {chain} {rule}" for rule in rules)
 
 
 def _join_lines(lines: Iterable[str]) -> str:

@@ -1,0 +1,214 @@
+"""nginx, which resolves its upstreams only once, in front of services on three nodes."""
+
+import contextlib
+import http.client
+import json
+import shutil
+import subprocess
+import threading
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from tests.interop.docker_hosts import DockerBackedNode, docker_host
+from tests.interop.test_overlay_networks import ctl
+from tests.support.cluster import wait
+from tests.support.namespaces import enter_network_namespace
+from tests.support.networks import Host, NetNode, lan
+from tests.support.paths import ROOT
+from tests.support.releases import UpgradableNode, check_out, install_release
+
+NGINX = shutil.which("nginx") or ""
+pytestmark = [pytest.mark.interop, pytest.mark.skipif(not NGINX, reason="not installed: nginx")]
+
+SERVE = "cd $(mktemp -d); echo $TASK >index.html; exec busybox httpd -f -p ${PORT:-80}"
+CONFIG = """
+daemon off; master_process off; user root root; pid TEMP/pid; events {}
+http {
+  access_log off;
+  client_body_temp_path TEMP; proxy_temp_path TEMP; fastcgi_temp_path TEMP;
+  uwsgi_temp_path TEMP; scgi_temp_path TEMP;
+  server { listen 8000; LOCATIONS }
+}
+"""
+
+
+def create(manager: NetNode, name: str, *args: str) -> None:
+    flags = ("--network=app", "--restart-condition=none", "--stop-grace-period=1s")
+    flags += ("--update-order=start-first", "--update-monitor=1s", "--env=TASK={{.Task.ID}}")
+    ctl(manager, "service", "create", f"--name={name}", *flags, *args)
+
+
+def nginx_command(directory: Path, *upstreams: str) -> list[str]:
+    locations = (f"location /{name} {{ proxy_pass http://{name}/; }}" for name in upstreams)
+    config = CONFIG.replace("LOCATIONS", " ".join(locations)).replace("TEMP", str(directory))
+    (directory / "nginx.conf").write_text(config)
+    return [NGINX, "-e", "stderr", "-c", f"{directory}/nginx.conf"]
+
+
+def get(address: str, path: str) -> str:
+    """Return the ID of the task that responded, or a description of the failure."""
+    try:
+        with contextlib.closing(http.client.HTTPConnection(address, timeout=10)) as connection:
+            connection.request("GET", path)
+            response = connection.getresponse()
+            if response.status == 200:
+                return response.read().decode().strip()
+            return f"failed: {address}{path}: {response.status}"
+    except OSError as error:
+        return f"failed: {address}{path}: {error!r}"
+
+
+@contextlib.contextmanager
+def traffic(client: Host, urls: Sequence[tuple[str, str]]) -> Iterator[Counter[str]]:
+    """Count responses until the block exits. Once all URLs work, no request may fail."""
+    counts, stop = Counter[str](), threading.Event()
+
+    def send() -> None:
+        while not stop.wait(0.05):
+            counts.update([get(*url) for url in urls])
+
+    with ThreadPoolExecutor(1) as thread:
+        thread.submit(enter_network_namespace, f"/run/netns/{client.name}").result()
+        for url in urls:
+            wait(lambda url=url: "failed" not in thread.submit(get, *url).result(), str(url))
+        sender = thread.submit(send)
+        try:
+            yield counts
+        finally:
+            stop.set()
+        sender.result()
+    assert {} == {key: count for key, count in counts.items() if "failed" in key}
+
+
+def inspect(manager: NetNode, name: str) -> dict:
+    return json.loads(ctl(manager, "service", "inspect", "--format=json", name))[0]
+
+
+def task_ids(manager: NetNode, name: str) -> set[str]:
+    return set().union(*manager.tasks_by_node(inspect(manager, name)["ID"]).values())
+
+
+def wait_all_respond(manager: NetNode, name: str, counts: Counter[str]) -> None:
+    before = {task: counts[task] for task in task_ids(manager, name)}
+    assert before
+    wait(lambda: all(counts[task] > count for task, count in before.items()), "every task")
+
+
+def restart(node: NetNode) -> None:
+    result = node.swarmd("restart")
+    assert 0 == result.returncode, result.stderr
+
+
+@pytest.fixture(scope="module")
+def net():
+    with lan() as network:
+        yield network
+
+
+@pytest.fixture(scope="module")
+def nodes(net):
+    with contextlib.ExitStack() as stack:
+        engines = [stack.enter_context(docker_host(net)) for _ in range(3)]
+        manager, *workers = (stack.enter_context(DockerBackedNode(engine)) for engine in engines)
+        manager.start()
+        for worker in workers:
+            worker.environment["SWARMD_JOIN_ADDR"] = manager.address
+            worker.environment["SWARMD_JOIN_TOKEN"] = manager.worker_token
+            worker.start()
+        ctl(manager, "network", "create", "app")
+        yield [manager, *workers]
+
+
+def test_nginx_loses_no_request_during_updates_and_restarts(net, nodes, tmp_path):
+    manager, upstreams = nodes[0], ("containers", "processes")
+    health = ("--health-cmd=busybox wget -qO- 127.0.0.1:${PORT:-80}", "--health-interval=1s")
+    flags, command = ("--replicas=0", "--update-parallelism=2", *health), ("sh", "-c", SERVE)
+    create(manager, "containers", *flags, "busybox", *command)
+    create(manager, "processes", *flags, "--label=swarmd.port=auto", "-p9000:80", "host", *command)
+
+    # The container runs the host's nginx. Both proxies start before their upstreams have tasks.
+    nginx = nginx_command(tmp_path, *upstreams)
+    libraries = [path for path in ("/usr", "/lib", "/lib64") if Path(path).exists()]
+    mounts = [f"--mount=type=bind,src={path},dst={path},readonly" for path in libraries]
+    mounts.append(f"--mount=type=bind,src={tmp_path},dst={tmp_path}")
+    create(manager, "host-proxy", "-p8001:8000", "host", *nginx)
+    create(manager, "container-proxy", "-p8002:8000", *mounts, "busybox", *nginx)
+    ctl(manager, "service", "scale", "containers=3", "processes=3")
+
+    endpoints = [inspect(manager, name)["Endpoint"] for name in upstreams]
+    assert all(vip["Addr"] for endpoint in endpoints for vip in endpoint["VirtualIPs"])
+    address = manager.host.address
+    urls = [(f"{address}:{port}", f"/{name}") for port in (8001, 8002) for name in upstreams]
+    with traffic(net.host(), urls) as counts:
+        for name in upstreams:
+            wait_all_respond(manager, name, counts)
+            ctl(manager, "service", "update", "--force", name)
+        for node in reversed(nodes):
+            restart(node)
+        for name in upstreams:
+            wait_all_respond(manager, name, counts)
+    assert endpoints == [inspect(manager, name)["Endpoint"] for name in upstreams]
+    ctl(manager, "service", "rm", "host-proxy", "container-proxy", *upstreams)
+
+
+@pytest.mark.parametrize(("image", "port"), [("host", 8003), ("busybox", 8004)])
+def test_start_first_waits_until_replacement_listens(net, nodes, image, port):
+    manager, name = nodes[0], f"slow-{image}"
+    flags = ("--label=swarmd.port=auto",) if image == "host" else ()
+    create(manager, name, f"-p{port}:80", *flags, image, "sh", "-c", f"sleep 2; {SERVE}")
+    with traffic(net.host(), [(f"{node.host.address}:{port}", "/") for node in nodes]) as counts:
+        ctl(manager, "service", "update", "--force", name)
+        wait_all_respond(manager, name, counts)
+
+
+def test_container_reaches_itself_through_virtual_ip_and_published_port(nodes):
+    manager = nodes[0]
+    placement = f"--constraint=node.id=={manager.id}"
+    create(manager, "self", "-p80:80", placement, "busybox", "sh", "-c", SERVE)
+    (task,) = task_ids(manager, "self")
+    for address in ("self", manager.host.address):
+        wait(lambda address=address: task in manager.http_get("self", address), address)
+
+
+class UpgradableNetNode(NetNode, UpgradableNode):
+    """A node on a simulated host that can switch releases."""
+
+
+def test_upgrade_adds_virtual_ips_and_rollback_removes_them(net, tmp_path):
+    with UpgradableNetNode(net.host()) as node:
+        node.environment["SWARMD_NETWORKS"] = "auto"
+        old = install_release(check_out("1ac778c", node.root / "source"), node.root / "old")
+        new = install_release(ROOT, node.root / "new")
+        node.use(old)
+        node.start()
+        ctl(node, "network", "create", "app")
+        create(node, "web", "--label=swarmd.port=auto", "-p9000:80", "host", "sh", "-c", SERVE)
+        tasks = task_ids(node, "web")
+
+        node.use(new)
+        restart(node)
+        vips = lambda: inspect(node, "web")["Endpoint"]["VirtualIPs"]  # noqa: E731
+        wait(lambda: all(vip.get("Addr") for vip in vips()), "virtual IPs")
+        assert tasks == task_ids(node, "web")
+        create(node, "proxy", "-p8001:8000", "host", *nginx_command(tmp_path, "web"))
+        urls = [(f"{node.host.address}:8001", "/web")]
+        with traffic(net.host(), urls) as counts:
+            ctl(node, "service", "update", "--force", "web")
+            wait_all_respond(node, "web", counts)
+
+        ctl(node, "service", "rm", "proxy")
+        (new / "remove-network-rules").touch()  # as deploy/install --back does
+        node.use(old)
+        restart(node)
+        state = subprocess.check_output(
+            node.host.enter("sh", "-c", "nft list tables; ip route show table local"), text=True
+        )
+        assert "swarmd-vip" not in state
+        assert "proto 93" not in state
+        ctl(node, "service", "scale", "web=3")
+        with traffic(net.host(), [(f"{node.host.address}:9000", "/")]) as counts:
+            wait_all_respond(node, "web", counts)
