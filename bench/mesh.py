@@ -19,9 +19,10 @@ import click
 import psutil
 
 from bench.figures import Figure, show
-from tests.support.mesh import MeshLan, MeshNode, mesh
+from tests.support.mesh import MeshLan, MeshNode, Server, mesh
+from tests.support.networks import Host
 
-_SERVER = """
+SERVER = """
 import socket, sys, threading
 def serve(connection):
     with connection:
@@ -104,7 +105,7 @@ def measure(runs: int, seconds: float, proxies: tuple[str, ...]) -> Iterator[Fig
     with tempfile.TemporaryDirectory() as home, mesh(Path(home), nodes=2) as net:
         entry, other = net.nodes
         server = net.process(other, 81)
-        with _run_process(other, sys.executable, "-c", _SERVER, "82"):
+        with run_process(other, sys.executable, "-c", SERVER, "82"):
             server.task.chosen_ports[80] = 82
             net.publish(8080, server)
             paths: dict[str, tuple[MeshNode, int, psutil.Process | None]] = {
@@ -116,11 +117,11 @@ def measure(runs: int, seconds: float, proxies: tuple[str, ...]) -> Iterator[Fig
                 config = Path(home) / "haproxy"
                 config.write_text(_HAPROXY.format(port=9000, address=other.address, target=82))
                 argv = ("haproxy", "-db", "-f", str(config))
-                proxy = stack.enter_context(_run_process(entry, *argv, wait_ready=False))
+                proxy = stack.enter_context(run_process(entry, *argv, wait_ready=False))
                 paths["HAProxy"] = (entry, 9000, proxy)
                 for port, command in enumerate(proxies, 9001):
                     argv = (*command.split(), str(port), other.address, "82")
-                    proxy = stack.enter_context(_run_process(entry, *argv, wait_ready=False))
+                    proxy = stack.enter_context(run_process(entry, *argv, wait_ready=False))
                     paths[command] = (entry, port, proxy)
                 time.sleep(1)
                 for name, (node, port, proxy) in paths.items():
@@ -138,7 +139,9 @@ def _measure_path(
         ("c", "sequential connections", "1/s", 1),
     ):
         before = _cpu_seconds(proxy)
-        samples = [_run_client(net, node, port, kind, seconds) / scale for seconds in times]
+        samples = [
+            run_client(net.client, node.address, port, kind, seconds) / scale for seconds in times
+        ]
         yield Figure(name, statistics.median(samples), unit)
         if proxy and kind == "s":
             gibs = sum(rate * seconds for rate, seconds in zip(samples, times, strict=True)) / 1024
@@ -153,7 +156,7 @@ def _measure_many_services(
     yield Figure("1 service: rule update", _time_update(net, node, runs), "ms")
     net.publish_many(500, task)
     yield Figure("500 services: rule update", _time_update(net, node, runs), "ms")
-    rates = [_run_client(net, node, 8080, "c", seconds) for _ in range(runs)]
+    rates = [run_client(net.client, node.address, 8080, "c", seconds) for _ in range(runs)]
     yield Figure("500 services: new connections", statistics.median(rates), "1/s")
 
 
@@ -167,9 +170,11 @@ def _time_update(net: MeshLan, node: MeshNode, runs: int) -> float:
     return statistics.median(times)
 
 
-def _run_client(net: MeshLan, node: MeshNode, port: int, kind: str, seconds: float) -> float:
-    argv = (sys.executable, "-c", _CLIENT, node.address, str(port), kind, str(seconds))
-    result = subprocess.run(net.client.enter(*argv), capture_output=True, text=True, check=True)
+def run_client(
+    client: Host | MeshNode | Server, address: str, port: int, kind: str, seconds: float
+) -> float:
+    argv = (sys.executable, "-c", _CLIENT, address, str(port), kind, str(seconds))
+    result = subprocess.run(client.enter(*argv), capture_output=True, text=True, check=True)
     return float(result.stdout)
 
 
@@ -180,7 +185,7 @@ def _cpu_seconds(proxy: psutil.Process | None) -> float:
 
 
 @contextlib.contextmanager
-def _run_process(node: MeshNode, *argv: str, wait_ready: bool = True) -> Iterator[psutil.Process]:
+def run_process(node: MeshNode, *argv: str, wait_ready: bool = True) -> Iterator[psutil.Process]:
     pipe = subprocess.PIPE if wait_ready else None
     process = subprocess.Popen(node.enter(*argv), stdout=pipe, env=os.environ)
     try:
