@@ -57,11 +57,12 @@ _CLIENT = """
 import socket, sys
 address, port, count, kind, source_port, timeout = sys.argv[1:]
 for _ in range(int(count)):
-    sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM if kind == "udp" else socket.SOCK_STREAM)
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    sock = socket.socket(family, socket.SOCK_DGRAM if kind == "udp" else socket.SOCK_STREAM)
     with sock:
         sock.settimeout(float(timeout))
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        sock.bind(("0.0.0.0", int(source_port)))
+        sock.bind(("", int(source_port)))
         try:
             sock.connect((address, int(port)))
             if kind == "udp":
@@ -109,6 +110,7 @@ class MeshNode:
     program: "subprocess.Popen[str]"
     log: Path
     running: list[api.Task] = field(default_factory=list)
+    advertised: str = ""
 
     @property
     def id(self) -> str:
@@ -223,7 +225,11 @@ class MeshLan:
                 FoundNetwork(id="front"),
             ],
             nodes=[
-                FoundNode(id=node.id, host=node.address, addresses=_addresses(node.peer.address))
+                FoundNode(
+                    id=node.id,
+                    host=node.advertised or node.address,
+                    addresses=_addresses(node.peer.address),
+                )
                 for node in self.nodes
             ],
             services=self._services.values(),

@@ -19,6 +19,7 @@ from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress import conntrack, liveness, plan, readiness, routes, ruleset
 from workers.agent.networks.ingress.balancer import Balancer
 from workers.agent.networks.ingress.drain import has_dns, wait_dns_expired, wait_drained
+from workers.agent.networks.ingress.ipv6_proxy import IPv6Proxy
 from workers.agent.networks.ingress.plan import (
     Attachment,
     Backend,
@@ -56,6 +57,7 @@ class RoutingMesh(TrafficRouter):
         self._readiness = ReadinessTracker(clock)
         self._unready: set[TaskPort] = set()
         self._balancer = Balancer(node_id, discovery, self._local_state, clock)
+        self._ipv6_proxy = IPv6Proxy(clock)
         self._error = ""
         self._draining: set[str] = set()
         self._unreachable: frozenset[str] = frozenset()
@@ -197,6 +199,7 @@ class RoutingMesh(TrafficRouter):
     async def _reconcile_loop(self, attachment: Attachment, table: ManagedTable) -> None:
         async with asyncio.TaskGroup() as group:
             watchers = [
+                group.create_task(self._ipv6_proxy.run()),
                 group.create_task(self._watch_nodes(attachment)),
                 group.create_task(self._watch_rules(table)),
             ]
@@ -250,6 +253,7 @@ class RoutingMesh(TrafficRouter):
                 extra=fields(by=table.modified_by),
             )
         await table.apply(ruleset.build_table(desired))
+        self._ipv6_proxy.update(desired)
         self._error, self._is_installed = "", True
         old_ports, self._ports = self._ports, ports
         await asyncio.to_thread(_flush_conntrack, old_ports, ports, self._find_newly_dead(peers))

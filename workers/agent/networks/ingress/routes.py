@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from swarmd.logs import fields, get_logger
 from swarmd.system.commands import CommandError, run_async, run_json
-from workers.agent.networks.ingress import tables, virtual_ips
+from workers.agent.networks.ingress import ipv6_proxy, tables, virtual_ips
 from workers.agent.networks.ingress.plan import Plan
 from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS, MARK, MARK_MASK, NAME, mark
 
@@ -113,6 +113,7 @@ async def remove() -> None:
 async def remove_mesh() -> None:
     """Remove the routing mesh's nftables table, routing rules and routes."""
     await _delete_table(NAME, "ip")
+    await _delete_table(ipv6_proxy.TABLE, "ip6")
     await _remove_marks(parse_marks(await run_json("ip", "-4", "-j", "rule", "show")))
 
 
