@@ -257,7 +257,7 @@ async def _report_dns_demand(link: ParentLink, discovery: Discovery, dialer: Dia
     async for _ in discovery.changes():
         # Every capable node attaches to ingress at startup, but most have no services to resolve.
         is_attached = dialer.certificates.identity.node_id in discovery.nodes
-        needed = is_attached and bool(discovery.services)
+        needed = is_attached and bool(discovery.services or discovery.tasks)
         if needed != reported:
             link.report(Networked(needed))
             reported = needed

@@ -19,6 +19,7 @@ from tests.support.docker_engine import IMAGE, remove_task_files
 from tests.support.networks import lan
 
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(180)]
+SERVE = ("sh", "-c", "echo hello >/tmp/index.html; exec httpd -f -h /tmp")
 
 
 @pytest.fixture(scope="module")
@@ -74,6 +75,30 @@ def deploy_with_socket(manager, node, *flags: str) -> tuple[api.Task, str]:
     mount = f"--mount=type=bind,src={node.engine.socket},dst=/docker.sock,ro"
     (task,) = manager.tasks(deploy(manager, node, mount, "--read-only", *flags))
     return task, f"unix:///proc/{task.status.container.pid}/root/docker.sock"
+
+
+def create_attachable(manager, name: str, *flags: str) -> str:
+    return docker(manager, "network", "create", "--driver=overlay", "--attachable", *flags, name)
+
+
+def fetch(host: str, attempts: int = 25) -> tuple[str, ...]:
+    """Return a command that prints a server's page as soon as it is reachable."""
+    request = f"printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 2 {host} 80 | grep hello"
+    return "sh", "-c", f"for _ in $(seq {attempts}); do {request} && exit; sleep 0.5; done; exit 1"
+
+
+def attachments(manager) -> list[api.Task]:
+    request = api.ListTasksRequest(filters={"runtimes": ["attachment"]})
+    return list(manager.call("ListTasks", request).tasks)
+
+
+def test_first_request_of_a_standalone_container_succeeds(nodes):
+    """This test runs first, while there are no services and no node has started its DNS server."""
+    manager, worker = nodes
+    create_attachable(manager, "early")
+    docker(manager, "run", "-d", "--name=first", "--net=early", IMAGE, *SERVE)
+    assert "hello" == docker(worker, "run", "--rm", "--net=early", IMAGE, *fetch("first", 1))
+    docker(manager, "rm", "-f", "first")
 
 
 def test_containers_start_together_on_a_new_network(manager):
@@ -169,3 +194,60 @@ def test_info_and_version_describe_the_node(manager, node):
     assert node.engine.api.version()["Version"] == version["Version"] == info["ServerVersion"]
     assert [manager.id] == [peer["NodeID"] for peer in info["Swarm"]["RemoteManagers"]]
     assert node is manager or node.host.address == info["Swarm"]["NodeAddr"]
+
+
+def test_standalone_containers_use_attachable_networks(nodes):
+    manager, worker = nodes
+    network = create_attachable(manager, "open", "--subnet=10.77.0.0/24")
+    create_attachable(manager, "second")
+    create = ("service", "create", "-d", "--no-resolve-image", "--name=site", "--network=second")
+    manager.wait_running(docker(manager, *create, IMAGE, *SERVE), 1)
+    run = ("run", "-d", "--name=box", "--network=open", "--ip=10.77.0.50", "--network-alias=crate")
+    docker(worker, *run, IMAGE, *SERVE)
+    assert "open" == docker(worker, "inspect", "--format={{.HostConfig.NetworkMode}}", "box")
+    for host in ("10.77.0.50", "box", "crate"):
+        assert "hello" == docker(
+            manager, "run", "--rm", f"--net={network[:12]}", IMAGE, *fetch(host)
+        )
+
+    docker(worker, "network", "connect", "second", "box")
+    assert "already exists" in docker(worker, "network", "connect", "second", "box", fails=True)
+    assert "hello" == docker(worker, "exec", "box", *fetch("site"))
+    docker(worker, "network", "disconnect", "second", "box")
+    wait(lambda: len(attachments(manager)) == 1, "the release of unused addresses")
+
+    docker(worker, "rm", "-f", "box")
+    docker(worker, *run, IMAGE, *SERVE)  # the address can be reused immediately
+    docker(worker, "rm", "-f", "box")
+    wait(lambda: not attachments(manager), "the release of the last address")
+    docker(manager, "network", "rm", "open")
+    wait(lambda: not worker.engine.api.networks(names=["open"]), "the removal of the bridge")
+
+
+def test_failed_attachment_leaves_nothing_behind(manager):
+    create_attachable(manager, "spare")
+    docker(manager, "network", "create", "--driver=overlay", "closed")
+    for flags, message in (
+        (["--net=closed"], "not manually attachable"),
+        (["--net=missing"], "network missing not found"),
+        (["--net=spare", "--ip=10.250.0.9"], "not an address of network spare"),
+        (["--net=spare", "--name=a b"], "Invalid container name"),
+    ):
+        assert message in docker(manager, "run", "--rm", *flags, IMAGE, "true", fails=True)
+        assert [] == attachments(manager)
+
+
+def test_attachment_survives_a_shutdown_and_ends_when_the_node_leaves(nodes):
+    """This test removes the worker from the cluster, so it must be the last."""
+    manager, worker = nodes
+    create_attachable(manager, "lasting")
+    docker(worker, "run", "-d", "--name=kept", "--network=lasting", IMAGE, *SERVE)
+    docker(worker, "kill", "kept")
+    assert 0 == worker.swarmd("stop", "--tasks").returncode
+    worker.run()
+    docker(worker, "start", "kept")
+    assert "hello" == docker(manager, "run", "--rm", "--net=lasting", IMAGE, *fetch("kept"))
+    left = worker.swarmd("leave")
+    assert 0 == left.returncode, left.stderr
+    (container,) = worker.engine.api.containers()
+    assert {} == container["NetworkSettings"]["Networks"]

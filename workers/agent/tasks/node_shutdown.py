@@ -25,7 +25,12 @@ _REPORT_SECONDS: Final = 5.0
 
 async def shut_down(agent: Agent, task_set: TaskSet, clock: Clock) -> None:
     """Notify the manager, stop every task, and report the result."""
-    managers = task_set.begin_shutdown()
+    # Standalone containers belong to the engine, and need their addresses again after a reboot.
+    managers = [
+        manager
+        for manager in task_set.begin_shutdown()
+        if not manager.task.spec.HasField("attachment")
+    ]
     log.info("node is shutting down: stopping tasks", extra=fields(tasks=len(managers)))
     is_announced = await agent.announce_shutdown(Phase.STOPPING)
     if is_announced and any(manager.task.networks for manager in managers):

@@ -5,7 +5,7 @@ assigns its address, and the node deletes it when the container detaches.
 """
 
 from random import Random
-from typing import Any
+from typing import Any, Final
 
 from swarmd import api, ids
 from swarmd.api import networks, times
@@ -15,6 +15,8 @@ from swarmd.errors import InvalidArgumentError, NotFoundError, PermissionDeniedE
 from swarmd.rpc.authorize import get_caller
 from swarmd.store import ReadTx, Store, WriteTx, by
 from workers.manager.ipam import address_pool
+
+_SHORT_ID_LENGTH: Final = 12
 
 
 class Attachments(resource_pb2_grpc.ResourceAllocatorServicer):
@@ -39,6 +41,7 @@ class Attachments(resource_pb2_grpc.ResourceAllocatorServicer):
 
         def attach(tx: WriteTx) -> api.Task:
             network = _get_attachable_network(tx, request.config.target)
+            _check_driver(network, tx.nodes.get(node_id) or api.Node())
             if networks.spans_nodes(network):
                 # The allocator assigns the address later and cannot report errors to the caller.
                 address_pool.check_capacity(tx, network, node_id, *request.config.addresses[:1])
@@ -73,18 +76,30 @@ class Attachments(resource_pb2_grpc.ResourceAllocatorServicer):
 
 
 def _get_attachable_network(tx: ReadTx, target: str) -> api.Network:
-    """Look up an attachable network by ID, then by name."""
+    """Look up an attachable network by ID, name or short ID."""
     named = tx.networks.find(by.name(target))
+    if not named and len(target) >= _SHORT_ID_LENGTH:
+        named = [network for network in tx.networks.find() if network.id.startswith(target)]
     network = tx.networks.get(target) or (named[0] if len(named) == 1 else None)
     if network is None:
         raise NotFoundError("network", target)
     if not network.spec.attachable:
         raise PermissionDeniedError(f"network {target} not manually attachable")
-    if networks.driver(network) == networks.NODES:  # Docker Engine could not create it
-        raise PermissionDeniedError(
-            f"network {target} uses swarmd's overlay driver, which Docker Engine cannot attach to"
-        )
     return network
+
+
+def _check_driver(network: api.Network, node: api.Node) -> None:
+    """Raise PermissionDeniedError if the node cannot set up the network."""
+    name, is_swarmd_node = network.spec.annotations.name, networks.NODES in networks.drivers(node)
+    if networks.driver(network) != networks.NODES:
+        if is_swarmd_node:
+            raise PermissionDeniedError(f"network {name} is available only on Docker Engine nodes")
+    elif not is_swarmd_node:
+        raise PermissionDeniedError(
+            f"network {name} uses swarmd's overlay driver, which this node does not support"
+        )
+    elif not networks.can_attach(node, network):
+        raise PermissionDeniedError(f"network {name} is encrypted, but this node has no WireGuard")
 
 
 def _build_attachment(
@@ -93,6 +108,9 @@ def _build_attachment(
     task = api.Task(node_id=node_id, desired_state=api.TaskState.RUNNING)
     task.spec.attachment.container_id = request.container_id
     task.spec.networks.add(target=network.id, addresses=request.config.addresses)
+    if networks.driver(network) == networks.NODES:
+        task.spec.networks[0].aliases.extend(request.config.aliases)
+        task.spec.restart.condition = api.RestartPolicy.NONE
     task.status.state = api.TaskState.NEW
     task.status.timestamp.CopyFrom(times.timestamp(now))
     task.status.message = "created"

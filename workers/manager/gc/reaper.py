@@ -13,7 +13,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults, runs, services, tasks
+from swarmd.api import defaults, endpoints, runs, services, tasks
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, iter_cooperatively, wait_event
 from swarmd.errors import SwarmError
@@ -191,6 +191,9 @@ def history_limit(tx: ReadTx, service: api.Service | None) -> int:
 
 def is_dead(task: api.Task) -> bool:
     """Return whether the task is removed and stopped, or is an orphan without a service."""
+    if task.spec.HasField("attachment") and endpoints.addresses(task.networks):
+        # Docker Engine deletes its attachments, but a swarmd agent only completes them.
+        return tasks.is_terminal(task)
     orphan = task.status.state >= api.TaskState.ORPHANED and not tasks.belongs_to_service(task)
     return orphan or tasks.is_removable(task)
 

@@ -55,9 +55,9 @@ class EngineClient:
         except (OSError, HTTPException, ValueError) as error:
             raise self._unavailable_error(error) from error
 
-    async def fetch(self, method: str, path: str) -> Any:
+    async def fetch(self, method: str, path: str, body: Any = None) -> Any:
         """Return the JSON of a successful response, or raise the engine's error as HttpError."""
-        status, value = await self.request(method, path)
+        status, value = await self.request(method, path, body)
         if status >= HTTPStatus.BAD_REQUEST:
             raise HttpError(status, str(value.get("message") if isinstance(value, dict) else value))
         return value

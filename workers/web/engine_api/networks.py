@@ -8,15 +8,16 @@ from urllib.parse import quote, urlencode
 from grpc import StatusCode, aio
 
 from swarmd import api
-from swarmd.api import service_warnings, tasks
+from swarmd.api import network_addresses, service_warnings, tasks
 from swarmd.api.networks import OVERLAY, is_encrypted, is_ingress, is_predefined, overlay_drivers
 from swarmd.docker_json.networks import network_to_json, read_network
 from swarmd.docker_json.tables import lowercase_keys
 from swarmd.errors import NotFoundError, UnavailableError
+from workers.agent.executors.engine_bridges import OWNER_LABEL, bridge_name
 from workers.web.cluster import Cluster
 from workers.web.engine_api import local_tasks, queries
 from workers.web.engine_api.host_processes import container_name
-from workers.web.engine_api.overlays import OWNER_LABEL, Overlays, bridge_name, is_bridge
+from workers.web.engine_api.overlays import Overlays, is_bridge
 from workers.web.engine_api.timestamps import parse_nanoseconds
 from workers.web.http.messages import HandlerResult, HttpError, Response, json_response
 from workers.web.http.routes import Call, Route
@@ -123,10 +124,17 @@ async def _describe_services(cluster: Cluster, network_id: str) -> dict[str, Any
         addresses = [
             ip for link in task.networks if link.network.id == network_id for ip in link.addresses
         ]
-        if not addresses:
+        if not addresses or not tasks.is_of_service(task):
             continue
         name, endpoint = task.service_annotations.name, task.endpoint
-        vip = next((ip.addr for ip in endpoint.virtual_ips if ip.network_id == network_id), "")
+        vip = next(
+            (
+                network_addresses.virtual_ip(ip)
+                for ip in endpoint.virtual_ips
+                if ip.network_id == network_id
+            ),
+            "",
+        )
         ports = [
             f"Target: {port.target_port}, Publish: {port.published_port}" for port in endpoint.ports
         ]

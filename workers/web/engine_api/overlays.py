@@ -10,16 +10,11 @@ from typing import Final, Self
 from swarmd import api
 from swarmd.api import networks
 from swarmd.docker_json.tables import JsonObject
+from workers.agent.executors.engine_bridges import OWNER_LABEL, bridge_name
 from workers.web.engine_api import local_tasks
 from workers.web.host import Host
 
-OWNER_LABEL: Final = "swarmd.node-state"
-_SHORT_ID_LENGTH: Final = 12
-
-
-def bridge_name(network: api.Network) -> str:
-    """Return the name that the agent gives to the overlay's network in the engine."""
-    return f"{network.spec.annotations.name}.{network.id[:8]}"
+SHORT_ID_LENGTH: Final = 12
 
 
 def is_bridge(engine_network: JsonObject) -> bool:
@@ -50,7 +45,7 @@ class Overlays:
             network
             for network in self.by_bridge.values()
             if reference == network.spec.annotations.name
-            or (len(reference) >= _SHORT_ID_LENGTH and network.id.startswith(reference))
+            or (len(reference) >= SHORT_ID_LENGTH and network.id.startswith(reference))
         ]
         return max(matches, key=lambda network: network.meta.version.index, default=None)
 

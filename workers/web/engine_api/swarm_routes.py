@@ -3,6 +3,7 @@
 from typing import Final
 
 from workers.web.engine_api import (
+    attachments,
     events,
     host_processes,
     info,
@@ -25,6 +26,7 @@ ROUTES: Final = (
     *logs.ROUTES,
     *payloads.ROUTES,
     *networks.ROUTES,
+    *attachments.ROUTES,
     *volumes.ROUTES,
     *events.ROUTES,
     *host_processes.ROUTES,

@@ -13,11 +13,11 @@ from docker.utils import parse_repository_tag
 from swarmd import api
 from swarmd.api import defaults, networks, resources, tasks, times
 from swarmd.api.enums import enum_name
-from workers.agent.executors import AttachedNetwork, MountedVolume
+from workers.agent.executors import AttachedNetwork, MountedVolume, engine_bridges
 from workers.agent.executors.docker import mounts, ports
 from workers.agent.executors.errors import RejectedError
 
-OWNER_LABEL: Final = "swarmd.node-state"
+OWNER_LABEL: Final = engine_bridges.OWNER_LABEL
 TASK_LABEL: Final = "com.docker.swarm.task"
 TASK_ID_LABEL: Final = "com.docker.swarm.task.id"
 _IMAGE_ID: Final = re.compile(r"(sha256:)?[0-9a-f]{64}")
@@ -111,7 +111,7 @@ def environment(task: api.Task, spec: api.ContainerSpec) -> list[str]:
 
 def network_name(network: AttachedNetwork) -> str:
     """Return the unique name of an overlay network in the engine. The Engine API hides it."""
-    return f"{network.name}.{network.id[:8]}"
+    return engine_bridges.format_name(network.name, network.id)
 
 
 def network(task: api.Task, overlays: Sequence[AttachedNetwork] = ()) -> str:

@@ -18,6 +18,7 @@ from swarmd.state.dns_clients import DnsClients
 from swarmd.state.state_dir import StateDir
 from workers.agent.executors import Dependencies
 from workers.agent.executors.docker import container, description, ownership, requirements
+from workers.agent.executors.docker.attachment import AttachmentController
 from workers.agent.executors.docker.cluster_socket import ClusterSockets, find_engine_api
 from workers.agent.executors.docker.controller import ControllerContext, DockerController
 from workers.agent.executors.docker.description_cache import DescriptionCache
@@ -27,7 +28,7 @@ from workers.agent.executors.docker.files import TaskFiles
 from workers.agent.executors.docker.networks import BridgeNetworks
 from workers.agent.executors.docker.requirements import EngineFeatures
 from workers.agent.executors.docker.restart_guard import RestartGuard
-from workers.agent.executors.errors import ExecutorError, RejectedError, TemporaryError
+from workers.agent.executors.errors import ExecutorError, TemporaryError
 
 log = get_logger(__name__)
 
@@ -100,16 +101,14 @@ class DockerExecutor:
         self._node = node
 
     def accepts(self, task: api.Task) -> bool:
-        """Accept containers, and network attachments so that they get a specific rejection."""
+        """Accept containers and network attachments."""
         return engine_of(task) is EngineKind.DOCKER
 
     def controller(
         self, task: api.Task, dependencies: Dependencies, directory: Path
-    ) -> DockerController:
+    ) -> DockerController | AttachmentController:
         if task.spec.HasField("attachment"):
-            raise RejectedError(
-                "network attachments: standalone containers can attach only on Docker Swarm nodes"
-            )
+            return AttachmentController(task, dependencies, directory, self._context)
         self._known.add(task.id)
         return DockerController(task, dependencies, directory, self._context)
 

@@ -72,6 +72,9 @@ def _stop_all(address: str, owner: str, tasks_dir: Path, *, remove: bool) -> Non
         list(pool.map(partial(_stop, client, tasks_dir, remove), container_ids))
         if remove:
             for network in client.networks(filters=filters):
+                # Standalone containers keep running, but without the cluster's networks.
+                for user in client.containers(all=True, filters={"network": [network["Name"]]}):
+                    client.disconnect_container_from_network(user["Id"], network["Name"])
                 networks.remove(client, network)
 
 
