@@ -55,12 +55,12 @@ _DESCRIPTION: Final[Table] = (
 _STATUS: Final[Table] = (
     Field("State", "state", EnumName(NODE_STATES)),
     Field("Message", "message", STRING),
-    Field("Addr", "addr", STRING),
+    Field("Addr", "addr", STRING, always=True),
 )
 _MANAGER_STATUS: Final[Table] = (
     Field("Leader", "leader", BOOL),
     Field("Reachability", "reachability", EnumName(REACHABILITIES)),
-    Field("Addr", "addr", STRING),
+    Field("Addr", "addr", STRING, always=True),
 )
 NODE: Final[Table] = (
     *META,

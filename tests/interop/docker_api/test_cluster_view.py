@@ -196,6 +196,14 @@ def test_info_and_version_describe_the_node(manager, node):
     assert node is manager or node.host.address == info["Swarm"]["NodeAddr"]
 
 
+def test_raft_settings_are_stored_and_node_addresses_are_always_present(manager):
+    docker(manager, "swarm", "update", "--snapshot-interval=5000")
+    with APIClient(address(manager), version="auto") as client:
+        assert 5000 == client.inspect_swarm()["Spec"]["Raft"]["SnapshotInterval"]
+        details = client.inspect_node(manager.id)
+    assert "Addr" in details["Status"].keys() & details["ManagerStatus"].keys()
+
+
 def test_standalone_containers_use_attachable_networks(nodes):
     manager, worker = nodes
     network = create_attachable(manager, "open", "--subnet=10.77.0.0/24")

@@ -61,7 +61,7 @@ async def update(call: Call) -> Response:
     spec = read_swarm(body, call.warnings)
     cluster = await call.cluster()
     current = await cluster.swarm()
-    _merge_settings(current.spec, spec)
+    _merge_settings(current.spec, spec, call.warnings)
     request = api.UpdateClusterRequest(
         cluster_id=current.id,
         cluster_version=api.Version(index=version),
@@ -72,8 +72,8 @@ async def update(call: Call) -> Response:
     return Response()
 
 
-def _merge_settings(old: api.ClusterSpec, new: api.ClusterSpec) -> None:
-    """Keep the settings that the client omitted, and reject changes that would have no effect."""
+def _merge_settings(old: api.ClusterSpec, new: api.ClusterSpec, warnings: list[str]) -> None:
+    """Keep the settings that the client omitted, and warn about changes that have no effect."""
     new.acceptance_policy.CopyFrom(old.acceptance_policy)
     if not new.task_defaults.HasField("log_driver"):
         new.task_defaults.CopyFrom(old.task_defaults)
@@ -81,9 +81,10 @@ def _merge_settings(old: api.ClusterSpec, new: api.ClusterSpec) -> None:
         new.task_defaults.ClearField("log_driver")
     for field, value in new.raft.ListFields():
         if value not in (getattr(old.raft, field.name), _RAFT_DEFAULTS.get(field.name)):
-            reason = "swarmd does not use SwarmKit's Raft log; omit this setting"
-            raise HttpError(400, f"cannot set Raft {field.name} to {value}: {reason}")
-    new.raft.CopyFrom(old.raft)
+            reason = "swarmd does not use SwarmKit's Raft log"
+            warnings.append(f"Raft {field.name} is stored but has no effect: {reason}")
+    for field, value in old.raft.ListFields():
+        setattr(new.raft, field.name, getattr(new.raft, field.name) or value)
 
 
 async def unlock_key(call: Call) -> Response:
