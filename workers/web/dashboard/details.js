@@ -278,7 +278,7 @@ export function journalItem(entry, cluster) {
     "",
     "",
     createElement("b", subject),
-    ` ${entry.what}${tasks}${entry.why ? `: ${entry.why}` : ""}`,
+    ` ${entry.event}${tasks}${entry.reason ? `: ${entry.reason}` : ""}`,
   );
   const element = createElement(
     "li",

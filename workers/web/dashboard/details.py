@@ -7,7 +7,7 @@ from typing import Any, Final
 from grpc import aio
 
 from swarmd import api
-from swarmd.api import tasks, times
+from swarmd.api import journal, tasks, times
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeRequest,
     ExplainServiceRequest,
@@ -80,6 +80,8 @@ def entry_view(entry: JournalEntry) -> View:
         "at": times.seconds(entry.at),
         "what": entry.what,
         "why": entry.why,
+        "event": journal.display_event(entry),
+        "reason": journal.display_reason(entry),
         "service": entry.service_name,
         "node": entry.node_id,
         "count": entry.task_count,
