@@ -5,7 +5,6 @@ could run tasks twice.
 """
 
 import contextlib
-import os
 import sqlite3
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -16,6 +15,7 @@ from google.protobuf.message import DecodeError
 
 from swarmd import api
 from swarmd.errors import CannotBootError
+from swarmd.state.state_dir import fsync_path
 
 _FORMAT: Final = 1
 _MIN_FILE_BYTES: Final = 512  # The smallest SQLite page.
@@ -103,11 +103,7 @@ def _create(path: Path) -> None:
     finally:
         connection.close()
     temporary.chmod(0o600)
-    descriptor = os.open(temporary, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+    fsync_path(temporary)
     temporary.replace(path)
 
 
