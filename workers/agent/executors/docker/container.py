@@ -16,6 +16,7 @@ from swarmd.api.enums import enum_name
 from workers.agent.executors import AttachedNetwork, MountedVolume, engine_bridges
 from workers.agent.executors.docker import mounts, ports
 from workers.agent.executors.errors import RejectedError
+from workers.agent.networks.overlay.desired import container_mac
 
 OWNER_LABEL: Final = engine_bridges.OWNER_LABEL
 TASK_LABEL: Final = "com.docker.swarm.task"
@@ -76,7 +77,10 @@ def config(
         "HostConfig": host,
     }
     for overlay in overlays[:1]:
-        endpoint = {"IPAMConfig": {"IPv4Address": overlay.address}}
+        endpoint = {
+            "IPAMConfig": {"IPv4Address": overlay.address},
+            "MacAddress": container_mac(overlay.address),
+        }
         body["NetworkingConfig"] = {"EndpointsConfig": {network_name(overlay): endpoint}}
     if spec.command:
         body["Entrypoint"] = list(spec.command)

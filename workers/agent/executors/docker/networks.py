@@ -21,10 +21,12 @@ from workers.agent.executors.docker.container import OWNER_LABEL, network_name
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import ConflictError
 from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
+from workers.agent.networks.overlay.desired import container_mac
 from workers.agent.networks.overlay.kernel import remove_unmarked
 
 log = get_logger(__name__)
 _BRIDGE: Final = "com.docker.network.bridge.name"
+_GATEWAY_MODE: Final = "com.docker.network.bridge.gateway_mode_ipv4"
 _MTU: Final = "com.docker.network.driver.mtu"
 
 
@@ -60,6 +62,12 @@ class BridgeNetworks:
             if _matches(inspected, network):
                 return
             await self._remove_outdated(name)
+        options = {_BRIDGE: network.bridge, _MTU: str(network.mtu)}
+        firewall = (self._engine.info.get("FirewallBackend") or {}).get("Driver", "")
+        if firewall.startswith("nftables") and not network.is_internal:
+            # This backend has no DOCKER-USER chain and would drop routing mesh traffic.
+            # swarmd's own filter protects the bridge.
+            options[_GATEWAY_MODE] = "nat-unprotected"
         pool = IPAMPool(
             subnet=network.subnet, gateway=network.gateway, iprange=f"{network.gateway}/32"
         )
@@ -68,7 +76,7 @@ class BridgeNetworks:
                 lambda client: client.create_network(
                     name,
                     driver="bridge",
-                    options={_BRIDGE: network.bridge, _MTU: str(network.mtu)},
+                    options=options,
                     ipam=IPAMConfig(pool_configs=[pool]),
                     check_duplicate=True,
                     internal=network.is_internal,
@@ -96,7 +104,10 @@ class BridgeNetworks:
     async def _connect(self, container: str, network: AttachedNetwork) -> None:
         await self._engine.call(
             lambda client: client.connect_container_to_network(
-                container, network_name(network), ipv4_address=network.address
+                container,
+                network_name(network),
+                ipv4_address=network.address,
+                mac_address=container_mac(network.address),
             )
         )
 
