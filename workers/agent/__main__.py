@@ -155,6 +155,7 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
         clock,
         encryption=Encryption(node_id, state_dir.wireguard_key),
         disabled=config.networks == "off",
+        data_path=config.data_path_addr,
     )
 
     async def configure(node: api.Node) -> None:
