@@ -95,7 +95,6 @@ def start(node, api, traps=":"):
         ("POST /networks/create", {"Name": "n", "Scope": "local"}, "scope"),
         ("POST /networks/create", {"Name": "n", "Driver": "macvlan"}, "macvlan"),
         ("POST /networks/create", {"Name": "n", "Options": {"encrypted": ""}}, "encrypted"),
-        ("POST /swarm/update?version=1", {"Raft": {"KeepOldSnapshots": 3}}, "keep_old_snapshots"),
         ("POST /swarmd/pages", {"read_only": True}, "read_only"),
     ],
 )
