@@ -284,7 +284,7 @@ async def _report_status(
             "task_states": ", ".join(sorted(by_state)),
             "engines": ", ".join(engines.names),
             "networks": networks.unavailable_reason or "carried",
-            "ports": mesh.unavailable_reason or mesh.port_conflicts,
+            "ports": mesh.unavailable_reason or mesh.port_conflicts or networks.ingress_error,
             "manager": agent.manager,
             "refused": agent.rejection,
             **_outage_status(agent, tasks),
