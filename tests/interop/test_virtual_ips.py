@@ -5,6 +5,7 @@ import http.client
 import json
 import shutil
 import subprocess
+import sys
 import threading
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -25,6 +26,24 @@ NGINX = shutil.which("nginx") or ""
 pytestmark = [pytest.mark.interop, pytest.mark.skipif(not NGINX, reason="not installed: nginx")]
 
 SERVE = "cd $(mktemp -d); echo $TASK >index.html; exec busybox httpd -f -p ${PORT:-80}"
+UDP_SERVER = """
+import os, socket
+server = socket.socket(type=socket.SOCK_DGRAM)
+server.bind(("", 8125))
+while True:
+    server.sendto(os.environb[b"TASK"], server.recvfrom(9000)[1])
+"""
+UDP_CLIENT = """
+import contextlib, socket, sys, time
+output = open(sys.argv[1], "w", buffering=1)
+for _ in range(1000):
+    with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as client:
+        client.settimeout(2)
+        client.connect(("echo", 8125))
+        client.send(bytes(4000))  # larger than the MTU
+        print(client.recv(100).decode(), file=output)
+    time.sleep(0.2)
+"""
 CONFIG = """
 daemon off; master_process off; user root root; pid TEMP/pid; events {}
 http {
@@ -172,6 +191,15 @@ def test_container_reaches_itself_through_virtual_ip_and_published_port(nodes):
     (task,) = task_ids(manager, "self")
     for address in ("self", manager.host.address):
         wait(lambda address=address: task in manager.http_get("self", address), address)
+
+
+def test_host_processes_share_udp_flows(nodes, tmp_path):
+    manager, output = nodes[0], tmp_path / "responders"
+    create(manager, "echo", "--mode=global", "host", sys.executable, "-c", UDP_SERVER)
+    create(manager, "sender", "host", sys.executable, "-c", UDP_CLIENT, str(output))
+    tasks = task_ids(manager, "echo")
+    assert 3 == len(tasks)
+    wait(lambda: output.exists() and tasks == set(output.read_text().split()[-3:]), "every task")
 
 
 class UpgradableNetNode(NetNode, UpgradableNode):
