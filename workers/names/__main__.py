@@ -25,12 +25,13 @@ from workers.program import run_worker
 
 
 async def main(link: ParentLink) -> None:
-    """Serve until cancelled. The redirect rules stay installed if any services remain."""
+    """Serve until cancelled. The redirect rules stay installed if services or tasks remain."""
     state_dir = StateDir(link.config.state_dir)
     try:
         await _serve(link, state_dir)
     finally:
-        if not _load_snapshot(state_dir).services:
+        discovery = _load_snapshot(state_dir).discovery
+        if not (discovery.services or discovery.tasks):
             with contextlib.suppress(CommandError):
                 await remove()
 

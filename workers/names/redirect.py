@@ -8,7 +8,7 @@ Connections to the target port of a host process are redirected to the port that
 to it.
 
 The table is restored if another program changes it. Like tasks, it remains when swarmd stops,
-unless no service has a DNS name.
+unless no service or task has a DNS name.
 """
 
 import asyncio
