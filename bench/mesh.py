@@ -61,6 +61,7 @@ if kind == b"c":
         count += 1
 else:
     connection, buffer = connect(), bytearray(1 << 20)
+    start = time.perf_counter()
     while time.perf_counter() - start < seconds:
         if kind == b"s":
             count += connection.recv_into(buffer)
@@ -173,7 +174,7 @@ def _time_update(net: MeshLan, node: MeshNode, runs: int) -> float:
 def run_client(
     client: Host | MeshNode | Server, address: str, port: int, kind: str, seconds: float
 ) -> float:
-    argv = (sys.executable, "-c", _CLIENT, address, str(port), kind, str(seconds))
+    argv = (sys.executable, "-Sc", _CLIENT, address, str(port), kind, str(seconds))
     result = subprocess.run(client.enter(*argv), capture_output=True, text=True, check=True)
     return float(result.stdout)
 
