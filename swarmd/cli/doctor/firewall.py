@@ -80,8 +80,8 @@ class Rules:
             for family, name in re.findall(r"^table (ip|inet) (\S+)", listing, re.MULTILINE)
             # nft also lists the tables of iptables-nft, but cannot load them.
             if not (family == "ip" and f"*{name}\n" in iptables)
-            # The isolation rules refer to cgroups, and reject VXLAN from the simulated peer.
-            and name != "swarmd-filter"
+            # swarmd's own rules would reject the probes, which come from neither a node nor a task.
+            and not name.startswith("swarmd")
         }
         return cls(iptables, tables)
 
@@ -105,7 +105,7 @@ class Rules:
             return f"firewall-cmd --permanent {change} && firewall-cmd --reload"
         for table, content in self.nftables.items():
             chain = re.search(r"chain (\S+) \{\s+type filter hook input", content)
-            if chain and "swarmd" not in table and re.search(r"\b(drop|reject)\b", content):
+            if chain and re.search(r"\b(drop|reject)\b", content):
                 from_nodes = f"ip saddr NODE_SUBNET {port.protocol} dport {port.number} accept"
                 rule = 'iifname "sw*" accept' if port.from_tasks else from_nodes
                 return f"nft 'insert rule {table} {chain[1]} {rule}'  # also in /etc/nftables.conf"
