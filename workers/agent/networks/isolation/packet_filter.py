@@ -11,6 +11,7 @@ from swarmd import api
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.system.commands import CommandError, run_async
+from workers.agent.networks.ingress import rollback
 from workers.agent.networks.ingress.rules import ManagedTable
 from workers.agent.networks.isolation import processes, ruleset
 from workers.agent.networks.isolation.forwarding import Forwarding
@@ -52,7 +53,8 @@ class PacketFilter:
         """Call `on_modified` whenever another program changes the rules, until cancelled."""
         await self._has_table.wait()
         assert self._table is not None
-        with contextlib.closing(self._table) as table:
+        table = self._table
+        try:
             while True:
                 await table.wait_modified()
                 async with self._lock:
@@ -61,6 +63,10 @@ class PacketFilter:
                         self._installed, self._bridge_script = None, ""
                         on_modified()
                 await clock.sleep(_RESTORE_INTERVAL)
+        finally:
+            table.close()
+            if rollback.is_pending():  # outdated rules would block new nodes and networks
+                await _delete_tables()
 
     async def _install(self, policy: Policy, tasks: list[api.Task]) -> None:
         if tasks and processes.cgroup_mount() is None:
@@ -106,6 +112,10 @@ class PacketFilter:
 async def remove(directory: Path) -> None:
     """Restore the forwarding settings, and then remove the rules. Raises OSError."""
     await asyncio.to_thread(Forwarding(directory).restore)
+    await _delete_tables()
+
+
+async def _delete_tables() -> None:
     for family in ruleset.FAMILIES:
         with contextlib.suppress(CommandError):  # without nft or the family, there is no table
             await run_async("nft", "-f", "-", stdin=ruleset.render_delete(family))
