@@ -1,0 +1,57 @@
+"""Isolation of containers, in a cluster of one node with Docker Engine and one without."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.interop.docker_hosts import DockerBackedNode, docker_host
+from tests.interop.test_overlay_networks import ctl, task_address
+from tests.support.cluster import wait
+from tests.support.networks import NetNode, lan
+
+pytestmark = pytest.mark.interop
+
+SERVE = "cd $(mktemp -d); echo response >index.html; exec busybox httpd -f -p 80"
+
+
+@pytest.fixture(scope="module")
+def manager() -> Iterator[DockerBackedNode]:
+    with (
+        lan() as net,
+        docker_host(net) as engine,
+        DockerBackedNode(engine) as node,
+        NetNode(net.host(), "--networks=auto", "--engine-addr=supervisor://") as worker,
+    ):
+        node.run()
+        worker.join(node.address, node.worker_token)
+        yield node
+
+
+def test_container_reaches_only_its_own_network(manager):
+    for network in ("front", "back"):
+        ctl(manager, "network", "create", network)
+    services = [("web", "front", "busybox"), ("api", "back", "busybox"), ("db", "back", "host")]
+    for port, (name, network, image) in enumerate(services, 8080):
+        ctl(
+            manager,
+            *("service", "create", f"--name={name}", f"--network={network}"),
+            *(f"--publish={port}:80", "--restart-condition=none"),
+            *("--constraint=node.role==manager", image, "sh", "-c", SERVE),
+        )
+    wait(lambda: "response" in manager.http_get("api", "db"), "a response within the network")
+    addresses = [
+        task_address(manager, name, network)
+        for name in ("api", "db")
+        for network in ("back", "ingress")
+    ]
+    assert all(addresses)
+    for address in (*addresses, manager.host.address):
+        assert "response" not in manager.http_get("web", address), address
+    for port in (8080, 8081, 8082):
+        request = rf"printf 'GET / HTTP/1.0\r\n\r\n' | nc -w 10 {manager.host.address} {port}"
+        output = manager.engine.docker("exec", manager.container("web"), "sh", "-c", request)
+        assert "response" in output, port
+
+
+def test_node_check_includes_nodes_without_docker(manager):
+    assert ctl(manager, "node", "check") == "all 2 nodes can reach each other\n"
