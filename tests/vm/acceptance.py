@@ -166,6 +166,21 @@ def test_tasks_do_not_inherit_the_oom_score_of_the_unit(guest, workload):
     assert guest.check(f"cat /proc/{workload.pids()['redis']}/oom_score_adj") == "0"
 
 
+def test_virtual_ip_and_isolation_work_in_the_cgroup_of_the_unit(guest):
+    guest.check("""
+        swarmctl network create front
+        swarmctl network create back
+        swarmctl service create --name api --network back host busybox httpd -f -p 81 -h /srv/www
+        swarmctl service create --name peer --network back host \
+          sh -c 'until busybox wget -O /run/peer http://api:81/; do sleep 1; done; sleep 1d'
+        swarmctl service create --name outsider --network front host \
+          sh -c 'timeout 5 busybox wget -O- http://127.0.0.1:81/; echo $? >/run/outsider; sleep 1d'
+    """)
+    guest.wait("grep hello /run/peer && test -s /run/outsider", seconds=60)
+    assert guest.check("cat /run/outsider") != "0"
+    guest.check("swarmctl service rm api peer outsider")
+
+
 def test_systemctl_starts_a_node_that_swarmd_stopped(guest, workload):
     pids = workload.pids()
     guest.check("swarmd stop; systemctl start swarmd; swarmd status")
