@@ -156,13 +156,14 @@ class ServiceOptions:
         example="engine",
         if_invalid=DockerSocket.ENGINE,
     )
-    isolate: bool = _option(
+    isolate: bool | None = _option(
         "swarmd.isolate",
         option_types.BOOLEAN,
         Scope.PROCESS,
-        "Restrict a host process on an overlay network to that network and its published ports",
-        default="true",
+        "Restrict a host process to its overlay networks and published ports. On by default, unless"
+        " its only network is its stack's default network",
         example="false",
+        if_invalid=True,
     )
     auto_port: bool = _option(
         labels.PORT,

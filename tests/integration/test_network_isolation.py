@@ -166,6 +166,15 @@ def test_host_mode_port_and_exempt_service_are_open(cluster, port, flag):
     assert connects(cluster.outsider, cluster.nodes[1].host.address, port)
 
 
+def test_default_network_of_a_stack_is_isolated_only_on_request(cluster):
+    cluster.ctl("network", "create", "shop_default")
+    flags = ("--network=shop_default", "--label=com.docker.stack.namespace=shop")
+    cluster.serve("shop_web", 1, 93, *flags)
+    cluster.serve("shop_db", 1, 94, *flags, "--isolate")
+    assert connects(cluster.outsider, cluster.nodes[1].host.address, 93)
+    assert not connects(cluster.outsider, cluster.nodes[1].host.address, 94)
+
+
 def test_vxlan_from_outside_the_cluster_is_dropped(cluster):
     attachment = cluster.task("db").networks[0]
     vxlan_id, db = attachment.network.driver_state.options[VXLAN_IDS], cluster.address("db")

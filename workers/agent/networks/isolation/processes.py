@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.api import networks, options
+from swarmd.api import labels, networks, options
 from swarmd.api.engines import EngineKind, engine_of
 from workers.agent.executors.supervisor import cgroup
 from workers.agent.executors.supervisor.port_allocator import PORT_RANGE
@@ -36,10 +36,18 @@ class Process:
 
 def is_isolated(task: api.Task) -> bool:
     """Return whether the task is a host process that is restricted to its networks."""
-    return (
-        bool(_network_ids(task))
-        and engine_of(task) is EngineKind.SUPERVISOR
-        and options.of_task(task).isolate
+    network_ids = _network_ids(task)
+    if not network_ids or engine_of(task) is not EngineKind.SUPERVISOR:
+        return False
+    if (isolate := options.of_task(task).isolate) is not None:
+        return isolate
+    # A stack attaches its default network implicitly. Programs that were converted from
+    # supervisord or systemd publish no ports, and must stay reachable on the host's addresses.
+    stack = task.service_annotations.labels.get(labels.STACK)
+    return not stack or any(
+        attachment.network.spec.annotations.name != f"{stack}_default"
+        for attachment in task.networks
+        if attachment.network.id in network_ids
     )
 
 
