@@ -236,6 +236,7 @@ def test_upgrade_adds_virtual_ips_and_rollback_removes_them(net, tmp_path):
             node.host.enter("sh", "-c", "nft list tables; ip route show table local"), text=True
         )
         assert "swarmd-vip" not in state
+        assert "swarmd-ipv6" not in state
         assert "proto 93" not in state
         ctl(node, "service", "scale", "web=3")
         with traffic(net.host(), [(f"{node.host.address}:9000", "/")]) as counts:

@@ -73,7 +73,7 @@ class Balancer:
                 await self._clock.sleep(_RESYNC_INTERVAL)
         finally:
             if rollback.is_pending():
-                await routes.remove_virtual_ips()
+                await routes.remove_for_rollback()
 
     def _report(self, error: BaseException) -> None:
         if str(error) != self.error:

@@ -92,11 +92,17 @@ async def set_virtual_ips(vips: Collection[virtual_ips.VirtualIP]) -> None:
         await run_async("ip", "-4", "-force", "-batch", "-", stdin=_join_lines(commands))
 
 
-async def remove_virtual_ips() -> None:
+async def _remove_virtual_ips() -> None:
     """Remove the routes and nftables tables of all virtual IPs."""
     await set_virtual_ips(())
     await _delete_table(virtual_ips.TABLE, "ip")
     await _delete_table(virtual_ips.ARP_TABLE, "bridge")
+
+
+async def remove_for_rollback() -> None:
+    """Remove the routes and tables that 0.2.0 would neither update nor delete."""
+    await _remove_virtual_ips()
+    await _delete_table(ipv6_proxy.TABLE, "ip6")
 
 
 async def _delete_table(name: str, family: str) -> None:
@@ -106,7 +112,7 @@ async def _delete_table(name: str, family: str) -> None:
 
 async def remove() -> None:
     """Remove everything that load balancing has added to this host."""
-    await remove_virtual_ips()
+    await _remove_virtual_ips()
     await remove_mesh()
 
 
