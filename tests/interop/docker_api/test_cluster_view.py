@@ -204,6 +204,17 @@ def test_raft_settings_are_stored_and_node_addresses_are_always_present(manager)
     assert "Addr" in details["Status"].keys() & details["ManagerStatus"].keys()
 
 
+def test_default_endpoint_mode_is_reported_and_replaces_no_task(manager):
+    network = docker(manager, "network", "create", "--driver=overlay", "plain")
+    service = manager.create_service("sleep", "1000", task={"networks": [{"target": network}]})
+    (task,) = manager.wait_running(service, 1)
+    mode = "--format={{.Spec.EndpointSpec.Mode}}"
+    assert "vip" == docker(manager, "service", "inspect", mode, service)
+    docker(manager, "service", "scale", "--detach", f"{service}=2")
+    assert task in manager.wait_running(service, 2)
+    assert 2 == len(manager.tasks(service))
+
+
 def test_standalone_containers_use_attachable_networks(nodes):
     manager, worker = nodes
     network = create_attachable(manager, "open", "--subnet=10.77.0.0/24")

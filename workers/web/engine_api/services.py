@@ -35,10 +35,18 @@ async def list_services(call: Call) -> Response:
     )
     if modes := filters.get("mode"):
         services = [service for service in services if _mode(service) in modes]
-    results = [to_json(SERVICE, service) for service in services]
+    results = [_to_json(service) for service in services]
     if with_status and services:
         await _add_task_counts(cluster, results)
     return json_response(results)
+
+
+def _to_json(service: api.Service) -> JsonObject:
+    """Convert a service. Traefik ignores its virtual IPs unless the spec has an endpoint mode."""
+    result = to_json(SERVICE, service)
+    if service.endpoint.virtual_ips:
+        result["Spec"].setdefault("EndpointSpec", {"Mode": "vip"})
+    return result
 
 
 def _mode(service: api.Service) -> str:
@@ -58,7 +66,7 @@ async def inspect(call: Call) -> Response:
     service = await (await call.cluster()).find("service", call.params["id"])
     if insert_defaults:
         service.spec.CopyFrom(defaults.interpolate(service.spec))
-    return json_response(to_json(SERVICE, service))
+    return json_response(_to_json(service))
 
 
 async def create(call: Call) -> Response:
@@ -88,6 +96,10 @@ async def update(call: Call) -> Response:
     spec = read_service(body, call.warnings)
     call.warnings.extend([*await _resolve_networks(call, spec), *service_warnings.of_spec(spec)])
     service = await cluster.find("service", call.params["id"])
+    if not service.spec.HasField("endpoint") and not spec.endpoint.ByteSize():
+        spec.ClearField("endpoint")  # Storing the default from `_to_json` would replace the tasks.
+    if spec.task.container.image == f"{service.spec.task.container.image}:latest":
+        spec.task.container.image = service.spec.task.container.image  # The CLI adds this tag.
     _set_credentials(spec, service, call.request.headers.get(_AUTHORIZATION, ""), source)
     if 0 < service.spec_version.index < version:
         # The client has the current spec. Only the update status has changed since it read it.
