@@ -44,7 +44,9 @@ def network() -> None:
 @click.option(
     "--config-from", help="Use the settings of a network created on each node with --config-only"
 )
-@click.option("--ipv6", is_flag=True, help="Also assign IPv6 addresses")
+@click.option(
+    "--ipv6", is_flag=True, help="Assign IPv6 addresses (not supported on overlay networks)"
+)
 @click.option("--scope", type=click.Choice(["swarm"]), help="Network scope")
 @click.option("--ipam-driver", help="IP address management (IPAM) driver")
 @click.option(
