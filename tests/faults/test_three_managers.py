@@ -157,7 +157,7 @@ def test_status_shows_quorum_details(managers: DocumentedCluster) -> None:
         return sorted(quorum_line(node.swarmd("status").stdout)[0] for node in managers.nodes)
 
     # Leadership can change between the status calls.
-    wait(lambda: ["follows", "follows", "leads"] == roles(), "exactly one leader")
+    wait(lambda: ["etcd follower", "etcd follower", "etcd leader"] == roles(), "exactly one leader")
 
 
 def quorum_line(output: str) -> list[str]:
