@@ -241,3 +241,29 @@ def test_upgrade_adds_virtual_ips_and_rollback_removes_them(net, tmp_path):
         ctl(node, "service", "scale", "web=3")
         with traffic(net.host(), [(f"{node.host.address}:9000", "/")]) as counts:
             wait_all_respond(node, "web", counts)
+
+
+@pytest.mark.parametrize("upgraded", ["manager", "worker"])
+def test_half_upgraded_cluster_routes_traffic_in_both_directions(net, upgraded):
+    with UpgradableNetNode(net.host()) as manager, UpgradableNetNode(net.host()) as worker:
+        nodes = {"manager": manager, "worker": worker}
+        old = install_release(check_out("1ac778c", manager.root / "source"), manager.root / "old")
+        new = install_release(ROOT, manager.root / "new")
+        for role, node in nodes.items():
+            node.environment["SWARMD_NETWORKS"] = "auto"
+            node.use(new if role == upgraded else old)
+        manager.run()
+        worker.join(manager.address, manager.worker_token)
+        ctl(manager, "network", "create", "app")
+
+        # Each proxy's upstream is on the other node, and both nodes publish both proxies.
+        urls = []
+        for port, client, server in ((8001, manager, worker), (8002, worker, manager)):
+            name = f"web{port}"
+            create(manager, name, f"--constraint=node.id=={server.id}", "host", "sh", "-c", SERVE)
+            flags = (f"-p{port}:8000", f"--constraint=node.id=={client.id}")
+            create(manager, f"proxy{port}", *flags, "host", *nginx_command(client.root, name))
+            urls += [(f"{node.host.address}:{port}", f"/{name}") for node in nodes.values()]
+        with traffic(net.host(), urls) as counts:
+            wait_all_respond(manager, "web8001", counts)
+            wait_all_respond(manager, "web8002", counts)
