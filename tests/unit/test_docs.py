@@ -1,6 +1,8 @@
 """Check that the reference pages match the code and that links in the manual resolve."""
 
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -23,8 +25,11 @@ def anchors(page: Path) -> set[str]:
 
 @pytest.mark.parametrize("name", generate.GENERATORS)
 def test_reference_page_is_up_to_date(name: str):
+    # Use a new process: Click caches each command's help option, so other tests affect the output.
+    script = f"from docs.generate import render; print(render({name!r}), end='')"
+    expected = subprocess.check_output([sys.executable, "-c", script], cwd=ROOT, text=True)
     page = (generate.REFERENCE_DIR / name).read_text()
-    assert page.splitlines() == generate.render(name).splitlines(), "run: python -m docs.generate"
+    assert page.splitlines() == expected.splitlines(), "run: python -m docs.generate"
 
 
 def test_links_resolve():
