@@ -22,7 +22,7 @@ def test_restart_keeps_options_and_switches_to_invoking_version() -> None:
 
         plain_start = [sys.executable, "-m", "swarmd", "start", f"--state-dir={node.state_dir}"]
         started = node._run_command(plain_start)
-        assert "with --hostname, --listen-control-api, --listen-remote-api" in started.stderr
+        assert "options: --hostname, --listen-control-api, --listen-remote-api" in started.stderr
         state_dir = StateDir(node.state_dir)
         assert "rack #4" == options_before(state_dir)["SWARMD_HOSTNAME"]
         assert tasks == node.wait_running(service, 2)
