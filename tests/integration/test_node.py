@@ -1,6 +1,7 @@
 """The real parent process, supervising minimal fake subprocesses."""
 
 import json
+import os
 import shutil
 import signal
 import socket
@@ -186,6 +187,7 @@ def test_subprocesses_run_in_their_own_sessions(tmp_path):
             assert pid == int(session)
 
 
+@pytest.mark.skipif(os.getuid() != 0, reason="reading a node's environment requires root")
 def test_options_are_not_in_subprocess_command_line_or_environment(tmp_path):
     with RunningNode(tmp_path, join_addr="10.9.8.7:4242", agent=["role=worker"]) as node:
         node.wait_ready()

@@ -75,13 +75,13 @@ async def test_describe_skips_an_unreachable_engine(host) -> None:
     assert 1 == len(description.engine.plugins)
 
 
-def choose(*addresses: str, root: Path = Path("/nowhere")) -> Engines:
+def choose(*addresses: str, root: Path) -> Engines:
     return choose_engines(addresses, StateDir(root), FakeClock(), Random(0))
 
 
-async def test_supervisor_engine_is_the_default() -> None:
-    assert ["supervisor"] == choose().names
-    assert ["supervisor"] == choose("supervisor://", "supervisor://").names
+async def test_supervisor_engine_is_the_default(tmp_path: Path) -> None:
+    assert ["supervisor"] == choose(root=tmp_path).names
+    assert ["supervisor"] == choose("supervisor://", "supervisor://", root=tmp_path).names
 
 
 async def test_unix_and_tcp_addresses_select_docker(tmp_path) -> None:
@@ -108,6 +108,6 @@ def test_adopt_is_forwarded_to_engines_that_support_it(host) -> None:
 
 
 @pytest.mark.parametrize("address", ["podman://x", "nonsense", "/var/run/docker.sock"])
-def test_unknown_scheme_is_rejected(address) -> None:
+def test_unknown_scheme_is_rejected(tmp_path: Path, address) -> None:
     with pytest.raises(CannotBootError, match="unknown scheme"):
-        choose(address)
+        choose(address, root=tmp_path)
