@@ -72,7 +72,7 @@ def _parse_name(name: str, zone: tzinfo) -> NextAfter:
 
 def _parse_fields(parts: list[str], zone: tzinfo) -> NextAfter:
     if len(parts) not in (5, 6):
-        raise ValueError(f"five or six fields are needed, not {len(parts)}: {_FIELDS}")
+        raise ValueError(f"expected five or six fields, got {len(parts)}: {_FIELDS}")
     fields = " ".join("*" if part == "?" else part for part in parts)
     try:
         CronSim(fields, datetime.fromtimestamp(0, zone))

@@ -65,7 +65,7 @@ def crash_and_wait_restarted(node: RealNode) -> tuple[int, str]:
 
 
 @pytest.mark.skipif(bool(skip_reason()), reason=skip_reason() or "")
-def test_manager_without_quorum_restarts_its_tasks_also_after_a_reboot():
+def test_tasks_restart_without_quorum_after_crash_or_reboot():
     with manager_cluster(2) as managers:
         survivor, other = managers.nodes
         service = create(survivor, "--mode=global", "host", "sleep", "1000")

@@ -132,7 +132,10 @@ def test_group_assigns_one_volume_per_task_and_reports_shortage(
     create(node, f"{name}-1", group=name), create(node, f"{name}-2", group=name)
     target = tmp_path / "g"
     service = create_service(node, f"group:{name}", target, f"touch {target}/file", replicas=3)
-    wait(lambda: all(plugin.file(f"{name}-{x}", "file").exists() for x in (1, 2)), "one on each")
+    wait(
+        lambda: all(plugin.file(f"{name}-{x}", "file").exists() for x in (1, 2)),
+        "a task on each node",
+    )
     expected = (
         "no suitable node (cannot fulfill requested CSI volume mounts on 1 node"
         f" (none of the 2 volumes in group:{name} is usable: one is in use by another task"

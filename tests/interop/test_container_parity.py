@@ -63,7 +63,7 @@ def create_on_both(
     docker, _ = pair
     command = ("--name=web", "--mode=global", *options, "busybox", "sleep", "1000")
     docker.docker("service", "create", "--detach", "--no-resolve-image", *command)
-    wait(lambda: docker.running("web") == 2, "one on each")
+    wait(lambda: docker.running("web") == 2, "a task on each node")
     return [(engine, engine.docker("ps", "-q", "--filter=name=^web\\.").strip()) for engine in pair]
 
 

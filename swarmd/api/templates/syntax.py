@@ -1,6 +1,6 @@
 """Parser for the supported subset of Go's template syntax.
 
-    template = { text | action }            action   = "{{" … "}}", "{{- … -}}" trims blanks
+    template = { text | action }            action   = "{{" … "}}", "{{- … -}}" trims whitespace
     action   = pipeline | if | with | range, each closed by "end", with "else" between
     pipeline = [ $x [ "," $y ] ":=" ] command { "|" command }
     command  = operand { operand }          operand  = .Field  $x  "text"  1  name  ( pipeline )

@@ -27,7 +27,7 @@ async def find_leader(quorum: Quorum) -> Member:
         await client.close()
         if status.leader == status.header.member_id:
             return member
-    raise AssertionError("a quorum that is ready has a leader")
+    raise AssertionError("no etcd leader found")
 
 
 async def test_stalled_learner_is_replaced(single_member: Member) -> None:

@@ -89,8 +89,8 @@ def test_next_run_is_always_in_the_future(current):
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("", "five or six fields are needed, not 0"),
-        ("* * * *", "five or six fields are needed, not 4"),
+        ("", "expected five or six fields, got 0"),
+        ("* * * *", "expected five or six fields, got 4"),
         ("61 * * * *", "bad minute"),
         ("0 3 30 2 *", "bad day-of-month, or the day does not exist in these months"),
         ("0 3 * * mo", "bad day-of-week"),

@@ -120,5 +120,5 @@ def test_disabled_swarm_cronjob_has_no_schedule():
 
 
 def test_swarm_cronjob_requires_a_schedule():
-    with pytest.raises(InvalidArgumentError, match='schedule "": five or six fields'):
+    with pytest.raises(InvalidArgumentError, match='schedule "": expected five or six fields'):
         schedules.read(for_swarm_cronjob(enable="true"))

@@ -153,6 +153,6 @@ def _describe_missing_engine(task: api.Task) -> str:
             return "this node has no Docker engine: network attachments cannot run here"
         case "generic":
             kind = task.spec.generic.kind
-            return f"this node has no engine for tasks of kind {kind}: it cannot run here"
+            return f"this node has no engine for tasks of kind {kind}"
         case _:
             return "the task specifies no runtime: it cannot run here"

@@ -234,7 +234,7 @@ class Signer:
             try:
                 self._signer, self._root = get_signer(cluster.root_ca), cluster.root_ca
             except BadCertificateError as error:
-                text = f"the cluster's root CA in the store cannot sign: {error}"
+                text = f"invalid root CA in the store: {error}"
                 raise CorruptStateError(text) from error
         return self._signer
 

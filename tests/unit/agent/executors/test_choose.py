@@ -52,7 +52,7 @@ NO_DOCKER = "this node has no Docker engine"
         ),
         (
             api.TaskSpec(generic=api.GenericRuntimeSpec(kind="plugin")),
-            "this node has no engine for tasks of kind plugin: it cannot run here",
+            "this node has no engine for tasks of kind plugin",
         ),
     ],
 )
