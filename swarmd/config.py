@@ -11,6 +11,7 @@ DEFAULT_CONTROL_SOCKET: Final = Path("/var/run/swarmd.sock")
 ENGINE_API_SOCKET: Final = "swarmd-docker.sock"  # in the directory of the control socket
 ENGINE_API_TLS_FILES: Final = ("ca.pem", "cert.pem", "key.pem")
 DEFAULT_REMOTE_API: Final = "0.0.0.0:4242"
+DEFAULT_DATA_PATH_PORT: Final = 4789
 _ADDED_AFTER_0_1: Final = (
     "control_group",
     "default_addr_pool",

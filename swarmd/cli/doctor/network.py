@@ -12,14 +12,13 @@ import psutil
 from swarmd.cli.doctor import firewall
 from swarmd.cli.doctor.findings import Finding, error, ok, skipped, warning
 from swarmd.cli.node_report import NodeReport
-from swarmd.config import NodeConfig
+from swarmd.config import DEFAULT_DATA_PATH_PORT, NodeConfig
 from swarmd.errors import CannotBootError, SwarmError, UnauthenticatedError, UnavailableError
 from swarmd.rpc import sockets
 from swarmd.rpc.channel import check_clock
 from swarmd.security.certificates import parse_chain, parse_identity
 from swarmd.state.state_dir import StateDir
 
-_VXLAN_PORT: Final = 4789
 _DNS_PORT: Final = 25353
 _TASK_PORT: Final = 20000  # an example: host processes may listen on any port
 
@@ -79,7 +78,9 @@ def check_firewall(config: NodeConfig) -> Iterator[Finding]:
         port = int(sockets.split_host_port(config.listen_remote_api)[1])
         ports.append(firewall.Port(port, "tcp", "connections from other nodes"))
     if config.networks != "off":
-        ports.append(firewall.Port(config.data_path_port or _VXLAN_PORT, "udp", "overlay traffic"))
+        ports.append(
+            firewall.Port(config.data_path_port or DEFAULT_DATA_PATH_PORT, "udp", "overlay traffic")
+        )
         ports += [
             firewall.Port(_DNS_PORT, protocol, "DNS queries from tasks", from_tasks=True)
             for protocol in ("udp", "tcp")

@@ -4,6 +4,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, times
+from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.errors import InvalidArgumentError, NotFoundError, OutOfSequenceError
 from swarmd.security import join_tokens, root_ca, unlock_key
 from swarmd.security.identity import MANAGER
@@ -22,7 +23,6 @@ _MIN_CERT_EXPIRY_NANOS: Final = 3600 * 1_000_000_000
 _BLACKLIST_GRACE_SECONDS: Final = 7 * 24 * 3600.0
 _ADDRESS_POOL: Final = "10.0.0.0/8"
 _SUBNET_SIZE: Final = 24
-_VXLAN_PORT: Final = 4789
 
 
 class Clusters(Handlers):
@@ -126,7 +126,7 @@ def redact(cluster: api.Cluster) -> api.Cluster:
         blacklisted_certificates=cluster.blacklisted_certificates,
         defaultAddressPool=cluster.defaultAddressPool or [_ADDRESS_POOL],
         subnetSize=cluster.subnetSize if cluster.defaultAddressPool else _SUBNET_SIZE,
-        VXLANUDPPort=cluster.VXLANUDPPort or _VXLAN_PORT,
+        VXLANUDPPort=cluster.VXLANUDPPort or DEFAULT_DATA_PATH_PORT,
     )
     redacted.spec.ca_config.ClearField("signing_ca_key")
     redacted.spec.ca_config.ClearField("signing_ca_cert")

@@ -24,13 +24,13 @@ from swarmd.api import tasks
 from swarmd.api.networks import CARRIER, NODES, OVERLAY, overlay_drivers
 from swarmd.api.nodes import is_ready
 from swarmd.clock import time_limit
+from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
 from swarmd.ctl.output.table import printable
 
 _PORT: Final = 4791
-_VXLAN_PORT: Final = 4789
 _RETRY_SECONDS: Final = 0.5
 _MIN_ROUNDS: Final = 3  # DNS records take a few seconds to propagate
 _UNRESOLVED_HINTS: Final = {
@@ -108,7 +108,7 @@ def describe_failures(
     addresses: Mapping[str, str],
     names: Mapping[str, str],
     driver: str = OVERLAY,
-    port: int = _VXLAN_PORT,
+    port: int = DEFAULT_DATA_PATH_PORT,
 ) -> list[str]:
     """Describe each failed connection between two nodes. All mappings are keyed by node ID."""
     failures = []
@@ -179,7 +179,7 @@ async def _check_nodes(
         addresses = _task_addresses(await list_tasks(control, service_ids=service_ids))
     silent = [names[node] for node in names if node not in addresses or not results[node].rounds]
     reported = {node: result for node, result in results.items() if result.rounds}
-    port = nodes[0].VXLANUDPPort or _VXLAN_PORT
+    port = nodes[0].VXLANUDPPort or DEFAULT_DATA_PATH_PORT
     failures = describe_failures(reported, addresses, names, driver, port)
     failures += [f"{node}: the probe did not start or produced no output" for node in silent]
     for line in failures or [f"all {len(names)} nodes can reach each other"]:

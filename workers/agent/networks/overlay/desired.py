@@ -9,11 +9,11 @@ from swarmd import api
 from swarmd.api import networks
 from swarmd.api.engines import EngineKind, engine_of
 from swarmd.api.protos.discovery_pb2 import FoundNode, FoundService
+from swarmd.config import DEFAULT_DATA_PATH_PORT
 from workers.agent.networks.overlay import wireguard
 
 VXLAN_IDS: Final = "com.docker.network.driver.overlay.vxlanid_list"
 MTU: Final = "com.docker.network.driver.mtu"
-DEFAULT_PORT: Final = 4789
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +29,7 @@ class HostNetwork:
     """The addresses of the local host processes."""
     peers: frozenset[str] = frozenset()
     """The VXLAN endpoints of the other nodes: WireGuard addresses if the network is encrypted."""
-    port: int = DEFAULT_PORT
+    port: int = DEFAULT_DATA_PATH_PORT
     mtu: int = 0
     """The MTU from the network's options, or 0 for the largest that fits."""
     is_internal: bool = False
@@ -146,7 +146,7 @@ def _build_network(
         node_address=IPv4Interface(attachment.addresses[0]),
         task_addresses=frozenset(task_addresses),
         peers=frozenset(peers),
-        port=node.VXLANUDPPort or DEFAULT_PORT,
+        port=node.VXLANUDPPort or DEFAULT_DATA_PATH_PORT,
         mtu=int(mtu) if mtu.isdecimal() else 0,
         is_internal=network.spec.internal,
         underlay=underlay,

@@ -17,6 +17,7 @@ from swarmd import api
 from swarmd.api import networks
 from swarmd.api.engines import EngineKind, engine_of
 from swarmd.clock import Clock, wait_event
+from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import replace_file
@@ -270,7 +271,7 @@ class OverlayDriver:
         peers = await resolve_peers(self._discovery.nodes, self._dns_cache)
         required = desired.desired_networks(self._node, active_tasks, peers, services)
         encrypted = [network.id for network in required.values() if network.underlay]
-        port = self._node.VXLANUDPPort or desired.DEFAULT_PORT
+        port = self._node.VXLANUDPPort or DEFAULT_DATA_PATH_PORT
         tunnel = wireguard.desired_tunnel(self._node.id, port, encrypted, peers)
         used = desired.networks_in_use(active_tasks) | ({wireguard.DEVICE_ID} if tunnel else set())
         sources = node_sources(peers.values())
