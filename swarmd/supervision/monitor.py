@@ -102,8 +102,8 @@ class ProcessMonitor:
         """Kill the child if its event loop is blocked or never starts."""
         while (remaining := self._timeout - (self._clock.monotonic() - self._last_message_at)) > 0:
             sleep_start = self._clock.monotonic()
-            # Wake up early, because the first message shortens the timeout.
-            delay = min(remaining, self._limits.alive_seconds)
+            # Short sleeps reveal a pause of the whole host, even one that ends near the deadline.
+            delay = min(remaining, _STALL_SECONDS)
             await self._clock.sleep(delay)
             # If this process itself was stopped or starved, heartbeats may be unread: read first.
             if self._clock.monotonic() - sleep_start - delay > _STALL_SECONDS:

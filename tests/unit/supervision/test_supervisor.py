@@ -230,6 +230,14 @@ async def test_stalled_parent_does_not_kill_the_child(harness):
     assert ["KILL"] == child.signals
 
 
+async def test_host_pause_that_ends_near_the_deadline_does_not_kill_the_child(harness):
+    child = await harness.child()
+    await harness.clock.wait_sleepers()
+    harness.clock.advance(seconds=LIMITS.alive_seconds + 0.5)
+    await harness.advance(1)
+    assert [] == child.signals
+
+
 async def test_stop_sends_sigterm(harness):
     child = await harness.child()
     harness.supervisor.stop()
