@@ -73,6 +73,10 @@ class DnsClients:
         except (OSError, ValueError, KeyError, TypeError):
             return None
 
+    def any_registered(self) -> bool:
+        """Return whether any registered task still exists."""
+        return any(link.exists() for link in self._directory.glob("*"))
+
     def _write_record(self, task_dir: Path, client: DnsClient) -> str:
         for directory in (self._directory, task_dir):
             directory.mkdir(mode=PRIVATE_DIR, parents=True, exist_ok=True)

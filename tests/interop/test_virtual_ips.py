@@ -44,6 +44,16 @@ for _ in range(1000):
         print(client.recv(100).decode(), file=output)
     time.sleep(0.2)
 """
+RESOLVER = """
+import socket, sys, time
+output = open(sys.argv[1], "w", buffering=1)
+for _ in range(5000):
+    try:
+        print(socket.gethostbyname("lookup"), file=output)
+    except OSError:
+        print("failed", file=output)
+    time.sleep(0.05)
+"""
 CONFIG = """
 daemon off; master_process off; user root root; pid TEMP/pid; events {}
 http {
@@ -200,6 +210,23 @@ def test_host_processes_share_udp_flows(nodes, tmp_path):
     tasks = task_ids(manager, "echo")
     assert 3 == len(tasks)
     wait(lambda: output.exists() and tasks == set(output.read_text().split()[-3:]), "every task")
+
+
+def test_names_resolve_while_swarmd_is_stopped(nodes, tmp_path):
+    manager, worker, output = nodes[0], nodes[1], tmp_path / "addresses"
+    command = (sys.executable, "-c", RESOLVER, str(output))
+    create(manager, "lookup", f"--constraint=node.id=={worker.id}", "host", *command)
+    lines = lambda: output.read_text().splitlines() if output.exists() else []  # noqa: E731
+    wait(lambda: lines() and lines()[-1] != "failed", "the first response")
+    start = len(lines())
+    for action in ("stop", "start"):
+        result = worker.swarmd(action)
+        assert 0 == result.returncode, result.stderr
+        count = len(lines())
+        wait(lambda count=count: len(lines()) > count + 2, f"responses after swarmd {action}")
+    (virtual_ip,) = inspect(manager, "lookup")["Endpoint"]["VirtualIPs"]
+    assert {virtual_ip["Addr"].partition("/")[0]} == set(lines()[start:])
+    ctl(manager, "service", "rm", "lookup")
 
 
 class UpgradableNetNode(NetNode, UpgradableNode):

@@ -2,26 +2,23 @@
 
 import asyncio
 import contextlib
-import json
-import random
-from pathlib import Path
 
-from swarmd.api.protos.discovery_pb2 import FollowResponse
 from swarmd.clock import SystemClock
 from swarmd.ipc.messages import Ready
 from swarmd.ipc.parent_link import ParentLink
-from swarmd.state.dns_clients import DnsClients
+from swarmd.logs import fields, get_logger
 from swarmd.state.dynamic_ports import DynamicPorts
 from swarmd.state.state_dir import StateDir
 from swarmd.system.commands import CommandError
-from workers.names.forwarder import Forwarder
+from workers.names import standby
 from workers.names.redirect import Redirect, remove
-from workers.names.resolver import Resolver
 from workers.names.server import Server
+from workers.names.setup import create_resolver, load_snapshot
 from workers.names.shared_address import SHARED_ADDRESS, SharedAddress, is_used_by_host
-from workers.names.snapshots import Snapshot
-from workers.names.state_files import read_discovery, watch_file
+from workers.names.state_files import watch_file
 from workers.program import run_worker
+
+log = get_logger(__name__)
 
 
 async def main(link: ParentLink) -> None:
@@ -30,7 +27,7 @@ async def main(link: ParentLink) -> None:
     try:
         await _serve(link, state_dir)
     finally:
-        discovery = _load_snapshot(state_dir).discovery
+        discovery = load_snapshot(state_dir).discovery
         if not (discovery.services or discovery.tasks):
             with contextlib.suppress(CommandError):
                 await remove()
@@ -38,20 +35,17 @@ async def main(link: ParentLink) -> None:
 
 async def _serve(link: ParentLink, state_dir: StateDir) -> None:
     clock = SystemClock()
-    forwarder = Forwarder(
-        clock, random.SystemRandom(), lambda: resolver.snapshot.network_by_address
-    )
-    resolver = Resolver(_load_snapshot(state_dir), DnsClients(state_dir.dns_clients), forwarder)
-    shared_address = SharedAddress(state_dir.tasks)
+    resolver = create_resolver(state_dir, clock)
+    sockets = await asyncio.to_thread(standby.take_over, state_dir)
     async with (
-        Server(resolver, shared_address=shared_address) as server,
+        Server(resolver, shared_address=SharedAddress(state_dir.tasks), sockets=sockets) as server,
         asyncio.TaskGroup() as group,
     ):
         redirect = Redirect(server.port, clock)
         dynamic_ports = DynamicPorts(state_dir.dynamic_ports)
 
         def reload() -> None:
-            resolver.snapshot = _load_snapshot(state_dir, resolver.snapshot)
+            resolver.snapshot = load_snapshot(state_dir, resolver.snapshot)
             addresses = set(resolver.snapshot.network_by_address)
             if addresses and not is_used_by_host():
                 addresses.add(SHARED_ADDRESS)
@@ -62,22 +56,17 @@ async def _serve(link: ParentLink, state_dir: StateDir) -> None:
             group.create_task(redirect.run())
             await redirect.applied.wait()
             link.report(Ready())
-            await asyncio.get_running_loop().create_future()
+            try:
+                await asyncio.get_running_loop().create_future()
+            finally:
+                _start_standby(state_dir, server)
 
 
-def _load_snapshot(state_dir: StateDir, previous: Snapshot | None = None) -> Snapshot:
-    discovery = read_discovery(state_dir.discovery)
-    if discovery is None and previous is not None:
-        return previous
-    return Snapshot(discovery or FollowResponse(), _read_node_id(state_dir.node_report))
-
-
-def _read_node_id(report: Path) -> str:
-    """Return the node ID from the parent's status report, or "" if it is unavailable."""
+def _start_standby(state_dir: StateDir, server: Server) -> None:
     try:
-        return str(json.loads(report.read_bytes())["node_id"])
-    except (OSError, ValueError, KeyError, TypeError):
-        return ""
+        standby.start(state_dir, server.sockets)
+    except OSError as error:
+        log.warning("failed to start the standby DNS server", extra=fields(reason=error))
 
 
 if __name__ == "__main__":

@@ -28,14 +28,23 @@ _MAX_PIPELINED_QUERIES: Final = 64
 _MAX_UNSENT_BYTES: Final = 64 << 10
 _RECEIVE_BUFFER_BYTES: Final = 8 << 10
 _IDLE_SECONDS: Final = 10.0
+_FINISH_SECONDS: Final = 0.5
+
+Sockets = tuple[socket.socket, socket.socket]
+"""A UDP socket and a TCP socket on the same port."""
 
 
 class Server:
     """A DNS server for `async with`. It prefers a fixed port, so redirects survive a restart."""
 
     def __init__(
-        self, resolver: Resolver, port: int = PORT, shared_address: SharedAddress | None = None
+        self,
+        resolver: Resolver,
+        port: int = PORT,
+        shared_address: SharedAddress | None = None,
+        sockets: Sockets | None = None,
     ) -> None:
+        self._inherited = sockets
         self._shared_address = shared_address
         self._resolver = resolver
         self._connections = ConnectionTable(TCP_CONNECTIONS)
@@ -44,16 +53,21 @@ class Server:
         self._tcp_clients: set[asyncio.Task[None]] = set()
         self.port = 0
 
+    @property
+    def sockets(self) -> Sockets:
+        return self._udp, self._tcp
+
     async def __aenter__(self) -> Self:
         """Start listening. Raises OSError if no port is available."""
         try:
-            self._udp, self._tcp = _bind(self._preferred_port)
+            self._udp, self._tcp = self._inherited or _bind(self._preferred_port)
         except OSError as error:
             log.info(
                 "DNS port is unavailable; using a random port",
                 extra=fields(port=self._preferred_port, reason=error),
             )
             self._udp, self._tcp = _bind(0)
+        self._udp.setblocking(False)
         self.port = self._udp.getsockname()[1]
         asyncio.get_running_loop().add_reader(self._udp, self._receive)
         self._server = await asyncio.start_server(
@@ -63,8 +77,10 @@ class Server:
 
     async def __aexit__(self, *_: object) -> None:
         asyncio.get_running_loop().remove_reader(self._udp)
-        self._udp.close()
         self._server.close()
+        if self._udp_queries:  # UDP clients would wait for seconds before they retry
+            await asyncio.wait(self._udp_queries, timeout=_FINISH_SECONDS)
+        self._udp.close()
         pending = self._udp_queries | self._tcp_clients
         for task in pending:
             task.cancel()
@@ -170,13 +186,12 @@ async def _next_query(reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     return b""
 
 
-def _bind(port: int) -> tuple[socket.socket, socket.socket]:
+def _bind(port: int) -> Sockets:
     """Bind a UDP socket and a TCP socket to the same port. Raises OSError."""
     udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     tcp = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
     try:
         udp.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
-        udp.setblocking(False)
         tcp.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         tcp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BUFFER_BYTES)
         udp.bind(("", port))

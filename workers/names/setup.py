@@ -1,0 +1,39 @@
+"""Create a resolver from the files in the state directory."""
+
+import json
+import random
+from pathlib import Path
+
+from swarmd.api.protos.discovery_pb2 import FollowResponse
+from swarmd.clock import Clock
+from swarmd.state.dns_clients import DnsClients
+from swarmd.state.state_dir import StateDir
+from workers.names.forwarder import Forwarder
+from workers.names.resolver import Resolver
+from workers.names.snapshots import Snapshot
+from workers.names.state_files import read_discovery
+
+
+def create_resolver(state_dir: StateDir, clock: Clock) -> Resolver:
+    """Return a resolver with the node's last discovery data."""
+    forwarder = Forwarder(
+        clock, random.SystemRandom(), lambda: resolver.snapshot.network_by_address
+    )
+    resolver = Resolver(load_snapshot(state_dir), DnsClients(state_dir.dns_clients), forwarder)
+    return resolver
+
+
+def load_snapshot(state_dir: StateDir, previous: Snapshot | None = None) -> Snapshot:
+    """Read the discovery data, or return `previous` if the file is unreadable."""
+    discovery = read_discovery(state_dir.discovery)
+    if discovery is None and previous is not None:
+        return previous
+    return Snapshot(discovery or FollowResponse(), _read_node_id(state_dir.node_report))
+
+
+def _read_node_id(report: Path) -> str:
+    """Return the node ID from the parent's status report, or "" if it is unavailable."""
+    try:
+        return str(json.loads(report.read_bytes())["node_id"])
+    except (OSError, ValueError, KeyError, TypeError):
+        return ""
