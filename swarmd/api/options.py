@@ -147,6 +147,14 @@ class ServiceOptions:
         default="false",
         example="true",
     )
+    stop_delay: float | None = _option(
+        "swarmd.stop-delay",
+        option_types.TIMEOUT,
+        Scope.SERVICE,
+        "Time that a task on an overlay network keeps serving after its removal from service"
+        " discovery, if the service has other tasks. 2s by default, or 20s for Traefik backends",
+        example="45s",
+    )
     docker_socket: DockerSocket = _option(
         "swarmd.docker-socket",
         option_types.choice(DockerSocket),

@@ -18,7 +18,7 @@ from swarmd.api.protos.discovery_pb2 import (
 from tests.fakes.clock import FakeClock
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress import plan, readiness, ruleset, tables
-from workers.agent.networks.ingress.drain import wait_dns_expired
+from workers.agent.networks.ingress.drain import stop_delay, wait_dns_expired
 from workers.agent.networks.ingress.listeners import Listener
 from workers.agent.networks.ingress.liveness import LivenessTracker
 from workers.agent.networks.ingress.plan import Attachment, LocalState, Peer, Plan
@@ -151,6 +151,22 @@ async def test_drain_waits_for_dns_ttl_only_if_another_task_can_take_over():
     await clock.wait_sleepers()
     clock.advance(seconds=networks.DNS_TTL_SECONDS)
     await waiting
+
+
+@pytest.mark.parametrize(
+    ("labels", "seconds"),
+    [
+        ({}, 2),
+        ({"traefik.enable": "true"}, 20),
+        ({"traefik.http.routers.web.rule": "Host(`web`)"}, 20),
+        ({"traefik.enable": "false"}, 2),
+        ({"traefik.enable": "true", "traefik.swarm.LBSwarm": "true"}, 2),
+        ({"traefik.enable": "true", "swarmd.stop-delay": "0s"}, 0),
+        ({"swarmd.stop-delay": "45s"}, 45),
+    ],
+)
+def test_stop_delay_covers_the_refresh_interval_of_traefik(labels, seconds):
+    assert seconds == stop_delay(api.Task(service_annotations=api.Annotations(labels=labels)))
 
 
 def make_table(*tasks: tuple[str, str]) -> tables.Table:

@@ -10,17 +10,20 @@ import contextlib
 from typing import Final
 
 from swarmd import api
-from swarmd.api import networks
+from swarmd.api import networks, options
 from swarmd.clock import Clock, time_limit
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress import conntrack
 from workers.agent.networks.ingress.listeners import list_listeners
 
 _DISCOVERY_TIMEOUT: Final = 1.0
+# By default, Traefik lists the tasks every 15 s and applies changes up to 2 s later.
+_TRAEFIK_REFRESH_SECONDS: Final = 20.0
+_TRAEFIK_USES_VIRTUAL_IP: Final = ("traefik.swarm.lbswarm", "traefik.docker.lbswarm")
 
 
 async def wait_dns_expired(task: api.Task, discovery: Discovery, clock: Clock) -> None:
-    """Wait until cached DNS responses that contain the task's address have expired.
+    """Wait until DNS caches and proxies no longer hold the task's address.
 
     Other nodes remove the task from its virtual IPs in the same time. The wait is skipped if the
     task has no DNS name, or if no other task of its service can take over.
@@ -34,7 +37,20 @@ async def wait_dns_expired(task: api.Task, discovery: Discovery, clock: Clock) -
                     break
     others = (other for other in discovery.service_tasks(task.service_id) if other.id != task.id)
     if task.service_id in discovery.services and any(others):
-        await clock.sleep(networks.DNS_TTL_SECONDS)
+        await clock.sleep(stop_delay(task))
+
+
+def stop_delay(task: api.Task) -> float:
+    """Return how long clients may keep using a task's address after its removal from discovery."""
+    if (delay := options.of_task(task).stop_delay) is not None:
+        return delay
+    labels = {key.lower(): text.lower() for key, text in task.service_annotations.labels.items()}
+    is_traefik_backend = (
+        any(key.startswith("traefik.") for key in labels)
+        and labels.get("traefik.enable") != "false"
+        and not any(labels.get(key) == "true" for key in _TRAEFIK_USES_VIRTUAL_IP)
+    )
+    return _TRAEFIK_REFRESH_SECONDS if is_traefik_backend else networks.DNS_TTL_SECONDS
 
 
 def has_dns(network: api.Network) -> bool:
