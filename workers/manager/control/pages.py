@@ -39,6 +39,9 @@ class PagesServicer(pages_pb2_grpc.PagesServicer):
 
 def paginate(reply: Message, max_bytes: int = _PAGE_BYTES) -> Iterator[Message]:
     """Split a list response into pages. A page with a single object may exceed `max_bytes`."""
+    if reply.ByteSize() <= max_bytes:
+        yield reply
+        return
     (field,) = reply.DESCRIPTOR.fields
     page, size = type(reply)(), 0
     for item in getattr(reply, field.name):

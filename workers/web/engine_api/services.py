@@ -1,5 +1,6 @@
 """The /services endpoints."""
 
+import functools
 from random import SystemRandom
 from typing import Any, Final
 
@@ -12,13 +13,21 @@ from workers.web.engine_api import queries
 from workers.web.engine_api.adaptation import adapt
 from workers.web.engine_api.name_generator import generate_name
 from workers.web.engine_api.networks import find_for_service
-from workers.web.http.messages import HttpError, Response, json_response
+from workers.web.http.messages import (
+    HttpError,
+    Response,
+    encode_json,
+    encoded_json_response,
+    json_response,
+)
 from workers.web.http.routes import Call, Route
 
 _FILTERS: Final = ("name", "id", "label", "mode", "runtime")
 _AUTHORIZATION: Final = "x-registry-auth"
 _MODES: Final = ("replicated", "global", "replicated-job", "global-job")
 _AUTH_SOURCES: Final = ("spec", "previous-spec")
+_MAX_CACHED_SERVICES: Final = 4096
+_MAX_CACHED_BYTES: Final = 4096
 
 
 async def list_services(call: Call) -> Response:
@@ -35,10 +44,26 @@ async def list_services(call: Call) -> Response:
     )
     if modes := filters.get("mode"):
         services = [service for service in services if _mode(service) in modes]
-    results = [_to_json(service) for service in services]
+    results = [_encode(service) for service in services]
     if with_status and services:
-        await _add_task_counts(cluster, results)
-    return json_response(results)
+        counts = await _task_counts(cluster, services)
+        results = [
+            b'%b,"ServiceStatus":%b}' % (result.removesuffix(b"}"), counts[service.id])
+            for result, service in zip(results, services, strict=True)
+        ]
+    return encoded_json_response(b"[%b]" % b",".join(results))
+
+
+def _encode(service: api.Service) -> bytes:
+    """Return a service as JSON. Results are cached, because proxies poll the list constantly."""
+    data = service.SerializeToString()
+    convert = _convert if len(data) <= _MAX_CACHED_BYTES else _convert.__wrapped__
+    return convert(data)
+
+
+@functools.lru_cache(maxsize=_MAX_CACHED_SERVICES)
+def _convert(data: bytes) -> bytes:
+    return encode_json(_to_json(api.Service.FromString(data)))
 
 
 def _to_json(service: api.Service) -> JsonObject:
@@ -53,12 +78,11 @@ def _mode(service: api.Service) -> str:
     return (service.spec.WhichOneof("mode") or "replicated").replace("_", "-")
 
 
-async def _add_task_counts(cluster: Cluster, results: list[JsonObject]) -> None:
-    request = api.ListServiceStatusesRequest(services=[service["ID"] for service in results])
+async def _task_counts(cluster: Cluster, services: list[api.Service]) -> dict[str, bytes]:
+    """Return the JSON of each service's status, by service ID."""
+    request = api.ListServiceStatusesRequest(services=[service.id for service in services])
     reply = await cluster.call("ListServiceStatuses", request)
-    counts = {status.service_id: to_json(STATUS, status) for status in reply.statuses}
-    for service in results:
-        service["ServiceStatus"] = counts.get(service["ID"])
+    return {status.service_id: encode_json(to_json(STATUS, status)) for status in reply.statuses}
 
 
 async def inspect(call: Call) -> Response:

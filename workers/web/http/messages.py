@@ -108,10 +108,17 @@ App = Callable[[Request], Awaitable[HandlerResult]]
 
 def json_response(value: Any, status: int = 200) -> Response:
     """Return a response with compact JSON and a trailing newline, as Docker does."""
-    text = json.dumps(value, ensure_ascii=False, separators=(",", ":"))
-    return Response(
-        status=status, headers={"Content-Type": _JSON}, body=text.encode(errors="replace") + b"\n"
-    )
+    return encoded_json_response(encode_json(value), status)
+
+
+def encode_json(value: Any) -> bytes:
+    """Return compact JSON in UTF-8."""
+    return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode(errors="replace")
+
+
+def encoded_json_response(body: bytes, status: int = 200) -> Response:
+    """Return a response for JSON that is already encoded."""
+    return Response(status=status, headers={"Content-Type": _JSON}, body=body + b"\n")
 
 
 def error_response(status: int, message: str) -> Response:
