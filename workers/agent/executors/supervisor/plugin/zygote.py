@@ -11,6 +11,7 @@ If the zygote is unavailable, supervisord forks directly.
 import contextlib
 import ctypes
 import errno
+import gc
 import json
 import os
 import platform
@@ -102,6 +103,7 @@ class Zygote:
 
 def _serve(requests: socket.socket, supervisord: int) -> NoReturn:
     try:
+        gc.disable()  # Finalizers of supervisord's garbage would close reused descriptors.
         os.setsid()
         reset_signals()
         _close_all_except(requests.fileno())
