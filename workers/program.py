@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from swarmd import __version__, logs
+from swarmd.clock import SystemClock
 from swarmd.config import NodeConfig
 from swarmd.errors import (
     CannotBootError,
@@ -47,6 +48,7 @@ from swarmd.rpc.wakeups import batch_grpc_events
 from swarmd.security import unlock_key
 from swarmd.state.state_dir import StateDir
 from swarmd.system.process import configure_process
+from workers.memory_trim import MemoryTrimmer
 
 Main = Callable[[ParentLink], Awaitable[None]]
 log = logs.get_logger(__name__)
@@ -80,11 +82,13 @@ async def _run(name: str, main: Main) -> ExitStatus:
             _send_heartbeats(pipes, float(os.environ.pop(ALIVE_SECONDS, "0.5")))
         )
         worker = group.create_task(_run_main(pipes, main))
+        trimmer = group.create_task(MemoryTrimmer(SystemClock()).run())
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, pipes.stop.set)
         asyncio.get_running_loop().add_signal_handler(signal.SIGINT, pipes.stop.set)
         stopper = group.create_task(_cancel_on_stop(pipes, worker))
         status = await worker
         heartbeats.cancel()
+        trimmer.cancel()
         stopper.cancel()
     return status
 

@@ -9,10 +9,11 @@ from swarmd.system.libc import LIBC
 _MAX_OPEN_FILES: Final = 65536  # matches minfds in supervisord.conf; tasks inherit it
 _OTHERS_WRITE: Final = 0o022
 _SET_DUMPABLE: Final = 4  # PR_SET_DUMPABLE of prctl(2)
+_ARENA_MAX: Final = -8  # M_ARENA_MAX of mallopt(3)
 
 
 def configure_process() -> None:
-    """Raise the open file limit, disable core dumps, and remove write access from other users.
+    """Set the open file limit, the umask and the number of malloc arenas, and disable core dumps.
 
     The open file limit is only raised as far as the hard limit allows.
     """
@@ -22,4 +23,7 @@ def configure_process() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
     # A core dump would contain the unlock key and the CA key. root can still attach a debugger.
     LIBC.prctl(_SET_DUMPABLE, 0, 0, 0, 0)
+    # Each thread would get its own malloc arena, and each arena retains its peak size.
+    if hasattr(LIBC, "mallopt"):
+        LIBC.mallopt(_ARENA_MAX, 1)
     os.umask(os.umask(_OTHERS_WRITE) | _OTHERS_WRITE)

@@ -21,7 +21,6 @@ from workers.manager.addresses import listens_everywhere
 from workers.manager.ca.renewal import CertificateRenewer
 from workers.manager.ca.revocation import Revocation, current_role
 from workers.manager.components import leader_components
-from workers.manager.gc.memory_trim import MemoryTrimmer
 from workers.manager.gossip.introducer import Introducer
 from workers.manager.leadership import Component, Leadership
 from workers.manager.monitoring.wall_clock import ClockJumpMonitor
@@ -129,7 +128,6 @@ class Manager:
             servicers.discovery,
             *self._http_pages(),
             ClockJumpMonitor(self._clock),
-            MemoryTrimmer(self._clock),
         )
         async with asyncio.TaskGroup() as group:
             running = [group.create_task(component.run()) for component in components]

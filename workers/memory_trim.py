@@ -1,7 +1,7 @@
 """Release of freed memory to the operating system, which the C library otherwise retains.
 
 A thousand large requests can leave a 60 MB manager holding a gigabyte. Trimming blocks briefly for
-each gigabyte, so it only runs while the manager is idle.
+each gigabyte, so it only runs while the process is idle.
 """
 
 import asyncio
@@ -17,8 +17,8 @@ from swarmd.system.libc import LIBC
 log = get_logger(__name__)
 
 _POLL_SECONDS: Final = 5.0
-_MIN_GROWTH_BYTES: Final = 64 << 20
-_MIN_RELEASED_BYTES: Final = 8 << 20
+_MIN_GROWTH_BYTES: Final = 4 << 20
+_MIN_RELEASED_BYTES: Final = 1 << 20
 _MAX_CPU_LOAD: Final = 0.2  # fraction of one CPU
 _MEBIBYTE: Final = 1 << 20
 
@@ -29,7 +29,7 @@ def should_trim(resident: int, baseline: int, cpu_load: float) -> bool:
 
 
 class MemoryTrimmer:
-    """A component that calls malloc_trim, if the C library provides it."""
+    """Calls malloc_trim, if the C library provides it."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
