@@ -3,6 +3,7 @@
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.api.protos.settings_pb2 import Setting
 
 REDACTED: Final = "REDACTED"
 
@@ -55,6 +56,12 @@ def _redact_volume(volume: api.Volume) -> None:
         volume.volume_info.volume_context[key] = REDACTED
 
 
+def _redact_setting(setting: Setting) -> None:
+    """Hide the alert webhook and command, which often contain a token."""
+    if setting.id in ("alert_webhook", "alert_command"):
+        setting.value = REDACTED
+
+
 _REDACTORS: Final[dict[type, Any]] = {
     api.Cluster: _redact_cluster,
     api.Secret: _redact_payload,
@@ -62,4 +69,5 @@ _REDACTORS: Final[dict[type, Any]] = {
     api.Service: _redact_service,
     api.Task: _redact_task,
     api.Volume: _redact_volume,
+    Setting: _redact_setting,
 }

@@ -1,7 +1,7 @@
 """The `swarmctl cluster` commands."""
 
 import ipaddress
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Final
 
@@ -9,8 +9,10 @@ import click
 import durationpy
 
 from swarmd import api
+from swarmd.api import cluster_settings
 from swarmd.api.enums import enum_name
 from swarmd.ctl.click_extensions import AliasedGroup
+from swarmd.ctl.client.cluster_settings import get_settings, update_settings
 from swarmd.ctl.client.condition import cluster_details, get_condition
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
@@ -51,7 +53,12 @@ async def inspect(control: Control, name: str, output_format: str, pretty: bool)
     """Show the details of a cluster"""
     current = await resolve(control, "cluster", name)
     if pretty or output_format == "pretty":
-        show_details(_details(current) | cluster_details(await get_condition(control)))
+        settings = {
+            name.replace("_", " ").capitalize(): value
+            for name, value in (await get_settings(control)).items()
+        }
+        condition = cluster_details(await get_condition(control))
+        show_details(_details(current) | {"swarmd settings": settings or None} | condition)
     else:
         show_objects(output_format, [current])
 
@@ -93,6 +100,14 @@ def _format_duration(value: Any) -> str:
     return str(durationpy.to_str(value.ToTimedelta()))
 
 
+def _setting_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add a flag for each entry in the table of cluster settings."""
+    for setting in reversed(list(cluster_settings.DEFINITIONS.values())):
+        text = setting.help + (f" (default {setting.default})" if setting.default else "")
+        command = click.option(setting.flag, metavar=setting.type.metavar, help=text)(command)
+    return command
+
+
 @cluster.command()
 @click.argument("name", metavar="[CLUSTER]", default="default")
 @click.option(
@@ -124,12 +139,15 @@ def _format_duration(value: Any) -> str:
     default=None,
     help="Require an unlock key to start a manager (disable with --no-autolock)",
 )
+@_setting_options
 @with_control
 async def update(control: Control, name: str, **flags: Any) -> None:
     """Update cluster settings
 
     Settings that you do not specify keep their current values.
     """
+    settings = {key: flags[key] for key in cluster_settings.DEFINITIONS if flags[key] is not None}
+    cluster_settings.validate(settings)
     current = await resolve(control, "cluster", name)
     rotated = flags["rotate_join_token"]
     rotation = api.KeyRotation(
@@ -147,6 +165,8 @@ async def update(control: Control, name: str, **flags: Any) -> None:
     click.echo(response.cluster.id)
     if rotation.manager_unlock_key or flags["autolock"]:
         await _show_unlock_key(control)
+    if settings:
+        await update_settings(control, settings)
 
 
 def _apply_flags(spec: api.ClusterSpec, flags: dict[str, Any]) -> api.ClusterSpec:

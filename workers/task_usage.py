@@ -1,0 +1,178 @@
+"""Read the CPU and memory use of a task's processes from the kernel.
+
+The counters of the task's cgroups are used if it has any. A host process on a cgroup v1 host has a
+memory cgroup only if it has a limit, and one started without root may have no cgroup at all; the
+remaining values are sums over its processes. All functions block.
+"""
+
+import contextlib
+import os
+import time
+from collections import defaultdict
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import Final
+
+_V2: Final = ""  # the name of the unified hierarchy in /proc/PID/cgroup
+_TICKS: Final = os.sysconf("SC_CLK_TCK")
+_PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
+
+
+@dataclass(frozen=True, slots=True)
+class Usage:
+    """The resource use of a process and its descendants."""
+
+    cpu_seconds: float
+    memory_bytes: int
+    """The memory in use, without inactive page cache, as in `docker stats`."""
+    resident_bytes: int
+    """The anonymous and mapped memory, which does not grow when the task reads files."""
+    processes: int
+    started_at: float
+    measured_at: float
+    """The time of the measurement on the monotonic clock."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Process:
+    pid: int
+    parent: int
+    cpu_ticks: int
+    """Includes the children that the process has waited for."""
+    start_ticks: int
+    resident_pages: int
+
+
+class UsageReader:
+    """Reads the usage of several tasks at one time. Create a new reader for each measurement."""
+
+    def __init__(self, proc: Path = Path("/proc")) -> None:
+        self._proc = proc
+
+    def read(self, pid: int, owner: str, *, require_cgroup: bool = False) -> Usage | None:
+        """Return the usage of a task, or None if its main process does not exist.
+
+        `owner` is the task or container ID in the name of the task's cgroups. `require_cgroup`
+        guards against a PID from another PID namespace, which belongs to an unrelated process here.
+        """
+        try:
+            main = self._process(pid)
+            cgroups = self._cgroups(pid, owner)
+            if require_cgroup and not cgroups:
+                return None
+            pids = _members(next(iter(cgroups.values()))) if cgroups else self._tree(pid)
+            cpu, memory = _cgroup_cpu(cgroups), _cgroup_memory(cgroups)
+        except OSError:  # The task has exited.
+            return None
+        if cpu is None or memory is None:
+            processes = self._processes(pids)
+            if cpu is None:
+                cpu = sum(process.cpu_ticks for process in processes) / _TICKS
+            if memory is None:
+                memory = (self._resident_bytes(processes),) * 2
+        age = time.clock_gettime(time.CLOCK_BOOTTIME) - main.start_ticks / _TICKS
+        return Usage(cpu, *memory, len(pids), time.time() - age, time.monotonic())
+
+    def _process(self, pid: int) -> _Process:
+        # The second field is the program's name, which can contain any byte.
+        values = (self._proc / f"{pid}/stat").read_bytes().rpartition(b") ")[2].split()
+        if not values or values[0] == b"X":
+            raise ProcessLookupError(pid)
+        cpu_ticks = sum(map(int, values[11:15]))
+        return _Process(pid, int(values[1]), cpu_ticks, int(values[19]), int(values[21]))
+
+    def _processes(self, pids: list[int]) -> list[_Process]:
+        processes = []
+        for pid in pids:
+            with contextlib.suppress(OSError):
+                processes.append(self._process(pid))
+        return processes
+
+    def _resident_bytes(self, processes: list[_Process]) -> int:
+        if len(processes) == 1:
+            return processes[0].resident_pages * _PAGE_BYTES
+        return sum(map(self._proportional_bytes, processes))
+
+    def _proportional_bytes(self, process: _Process) -> int:
+        """Return a process's share of its pages, so that forked workers count them only once."""
+        with contextlib.suppress(OSError):
+            for line in (self._proc / f"{process.pid}/smaps_rollup").read_bytes().splitlines():
+                if line.startswith(b"Pss:"):
+                    return int(line.split()[1]) * 1024
+        return process.resident_pages * _PAGE_BYTES
+
+    def _cgroups(self, pid: int, owner: str) -> dict[str, Path]:
+        """Return the task's own cgroups by controller, even if it moved to a nested cgroup."""
+        cgroups = {}
+        for line in os.fsdecode((self._proc / f"{pid}/cgroup").read_bytes()).splitlines():
+            controllers, _, path = line.partition(":")[2].partition(":")
+            above, found, below = path.partition(owner)
+            for controller in controllers.split(",") if found else ():
+                if controller in self._mounts:
+                    root, mount_point = self._mounts[controller]
+                    own = (above + owner + below.partition("/")[0]).removeprefix(root)
+                    cgroups[controller] = mount_point / own.lstrip("/")
+        return cgroups
+
+    @cached_property
+    def _mounts(self) -> dict[str, tuple[str, Path]]:
+        """The root cgroup and mount point of each controller."""
+        mounts: dict[str, tuple[str, Path]] = {}
+        for line in os.fsdecode((self._proc / "self/mountinfo").read_bytes()).split("\n"):
+            mount, _, source = line.partition(" - ")
+            kind = source.partition(" ")[0]
+            if kind in ("cgroup", "cgroup2"):
+                root, mount_point = mount.split(" ")[3:5]
+                for name in source.split(" ")[2].split(",") if kind == "cgroup" else (_V2,):
+                    mounts.setdefault(name, (root, Path(mount_point)))
+        return mounts
+
+    def _tree(self, pid: int) -> list[int]:
+        pids = [pid]
+        for parent in pids:
+            pids += self._children.pop(parent, ())
+        return pids
+
+    @cached_property
+    def _children(self) -> dict[int, list[int]]:
+        children = defaultdict(list)
+        pids = [int(entry.name) for entry in self._proc.iterdir() if entry.name.isdigit()]
+        for process in self._processes(pids):
+            children[process.parent].append(process.pid)
+        return children
+
+
+def _members(cgroup: Path) -> list[int]:
+    pids: list[int] = []
+    for directory, _, _ in os.walk(cgroup):
+        pids += map(int, Path(directory, "cgroup.procs").read_bytes().split())
+    return pids
+
+
+def _cgroup_cpu(cgroups: dict[str, Path]) -> float | None:
+    if "cpuacct" in cgroups:
+        return int((cgroups["cpuacct"] / "cpuacct.usage").read_bytes()) / 1e9
+    if _V2 in cgroups and (cgroups[_V2] / "cpu.stat").exists():
+        return _counters(cgroups[_V2] / "cpu.stat").get("usage_usec", 0) / 1e6
+    return None
+
+
+def _cgroup_memory(cgroups: dict[str, Path]) -> tuple[int, int] | None:
+    """Return the bytes in use and the resident bytes, or None without a memory cgroup."""
+    if "memory" in cgroups:
+        cgroup, total_file = cgroups["memory"], "memory.usage_in_bytes"
+        names = ("total_inactive_file", "total_rss", "total_mapped_file")
+    elif _V2 in cgroups and (cgroups[_V2] / "memory.current").exists():
+        cgroup, total_file = cgroups[_V2], "memory.current"
+        names = ("inactive_file", "anon", "file_mapped")
+    else:
+        return None
+    counters = _counters(cgroup / "memory.stat")
+    inactive, anonymous, mapped = (counters.get(name, 0) for name in names)
+    return max(0, int((cgroup / total_file).read_bytes()) - inactive), anonymous + mapped
+
+
+def _counters(path: Path) -> dict[str, int]:
+    words = path.read_text().split()
+    return dict(zip(words[::2], map(int, words[1::2]), strict=False))
