@@ -32,6 +32,7 @@ SINCE: Final[dict[str, str]] = {
     "network.encrypted": "0.2.0",
     "network.vip": "0.3.0",
     "pin": "0.3.0",
+    "setting": "0.3.0",
     "service.option": "0.3.0",
 }
 """The first release that can read each kind of object, by the kind's name in the store."""

@@ -19,6 +19,7 @@ from swarmd.api.protos.condition_pb2 import LastBackup
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
 from swarmd.api.protos.pins_pb2 import Pin
+from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.clock import iter_cooperatively
 
 Key = str | int | tuple[str, int]
@@ -173,6 +174,7 @@ SWARMD_KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("breaker", "breakers", Breaker, {}, unique=None),
     Kind("journal", "journal", JournalPage, _JOURNAL_INDEXES, unique=None),
     Kind("backup", "backups", LastBackup, {}, unique=None),
+    Kind("setting", "settings", Setting, {}, unique=None),
     Kind("pin", "pins", Pin, {"service": lambda pin: (pin.service_id,)}, unique=None),
 )
 ALL_KINDS: Final = (*KINDS, *SWARMD_KINDS)

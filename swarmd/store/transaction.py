@@ -15,6 +15,7 @@ from swarmd.api.protos.condition_pb2 import LastBackup
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
 from swarmd.api.protos.pins_pb2 import Pin
+from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.errors import (
     AlreadyExistsError,
     FailedPreconditionError,
@@ -239,6 +240,7 @@ class ReadTx:
     breakers: ReadTable[Breaker]
     journal: ReadTable[JournalPage]
     backups: ReadTable[LastBackup]
+    settings: ReadTable[Setting]
     pins: ReadTable[Pin]
 
     def __init__(self, tables: Mapping[str, Table[Any]]) -> None:
@@ -265,6 +267,7 @@ class WriteTx(ReadTx):
     breakers: WriteTable[Breaker]
     journal: WriteTable[JournalPage]
     backups: WriteTable[LastBackup]
+    settings: WriteTable[Setting]
     pins: WriteTable[Pin]
 
     def __init__(

@@ -12,6 +12,7 @@ from workers.manager.apis.watch import WatchServicer
 from workers.manager.ca.external import LoadCertificates, cross_sign, external_ca, probe_endpoints
 from workers.manager.ca.server import CAServer
 from workers.manager.ca.signer import Signer
+from workers.manager.cluster_settings import SettingsApi
 from workers.manager.condition.server import ConditionApi
 from workers.manager.control.pages import PagesServicer
 from workers.manager.control.server import ControlServicer
@@ -80,6 +81,7 @@ class Servicers:
             LogBroker(store, clock, rng),
             Attachments(store, clock, rng),
             BackupApi(store, clock),
+            SettingsApi(store),
             ConditionApi(store, clock, self.dispatcher.vitals, lambda: self.status.lags),
             GovernorApi(store, clock),
             JournalApi(store),

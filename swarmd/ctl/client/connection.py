@@ -24,11 +24,21 @@ if TYPE_CHECKING:
 
 CALL_TIMEOUT_SECONDS: Final = 30.0
 # The other stubs have long-lived streams.
-_STUBS_WITH_TIMEOUT: Final = ("api", "pages", "ca", "condition", "explain", "governor", "journal")
+_STUBS_WITH_TIMEOUT: Final = (
+    "api",
+    "pages",
+    "ca",
+    "cluster_settings",
+    "condition",
+    "explain",
+    "governor",
+    "journal",
+)
 STUBS: Final = {
     "api": ("control", "ControlStub"),
     "backup": ("backup", "BackupStub"),
     "ca": ("ca", "CAStub"),
+    "cluster_settings": ("settings", "SettingsStub"),
     "condition": ("condition", "ConditionStub"),
     "explain": ("explain", "ExplainStub"),
     "governor": ("governor", "GovernorStub"),
