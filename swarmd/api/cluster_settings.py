@@ -25,7 +25,7 @@ def _parse_enabled(text: str) -> bool:
 
 
 def _parse_percent(text: str) -> int:
-    return option_types.integer(0, 100).parse(text.removesuffix("%"))
+    return option_types.integer(1, 100).parse(text.removesuffix("%"))
 
 
 def _parse_url(text: str) -> str:
@@ -68,9 +68,10 @@ class Definition:
     def parse(self, text: str) -> Any:
         """Return the typed value, or the default for empty text. Raise InvalidArgumentError."""
         text = text.strip() or self.default
+        if len(text) > MAX_VALUE_CHARS or "\0" in text:
+            reason = f"must be at most {MAX_VALUE_CHARS} characters long, without NUL"
+            raise InvalidArgumentError(f"invalid {self.flag}: {reason}")
         try:
-            if len(text) > MAX_VALUE_CHARS or "\0" in text:
-                raise ValueError(f"must be at most {MAX_VALUE_CHARS} characters, without NUL")
             return self.type.parse(text) if text else ""
         except ValueError as error:
             quoted = "" if self.redact else f' "{text[:_MAX_QUOTED_CHARS]}"'
@@ -121,13 +122,13 @@ class ClusterSettings:
     )
     mass_failure_threshold: int = _setting(
         OptionType("PERCENT", _parse_percent),
-        "Pause rescheduling if this share of the nodes fails at once, or never if 0",
+        "Pause rescheduling if more than this share of the nodes fails at once; 100 never pauses",
         default="50%",
     )
     mass_failure_timeout: float = _setting(
-        option_types.TIMEOUT,
-        "Resume rescheduling this long after a mass failure, or only on request if 0",
-        default="10m",
+        option_types.DURATION,
+        "Resume rescheduling this long after a mass failure",
+        default="5m",
     )
 
 

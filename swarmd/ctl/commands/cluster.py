@@ -161,12 +161,12 @@ async def update(control: Control, name: str, **flags: Any) -> None:
         spec=_apply_flags(current.spec, flags),
         rotation=rotation,
     )
+    if settings:
+        await update_settings(control, settings)
     response = await control.api.UpdateCluster(request)
     click.echo(response.cluster.id)
     if rotation.manager_unlock_key or flags["autolock"]:
         await _show_unlock_key(control)
-    if settings:
-        await update_settings(control, settings)
 
 
 def _apply_flags(spec: api.ClusterSpec, flags: dict[str, Any]) -> api.ClusterSpec:
