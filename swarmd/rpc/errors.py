@@ -67,6 +67,12 @@ def from_rpc_error(error: aio.AioRpcError) -> SwarmError:
         return UnavailableError(MANAGER_STOPPED)
     if status is Status.UNKNOWN and message.endswith(_OUT_OF_SEQUENCE):
         return OutOfSequenceError()
+    return from_status(status, message)
+
+
+def from_status(code: int, message: str) -> SwarmError:
+    """Return the exception for a status code and message."""
+    status = Status(code) if code <= max(Status) else Status.UNKNOWN
     error_class = _CLASSES.get(status, SwarmError)
     result = error_class.__new__(error_class, message)  # __init__ would format the message again
     if error_class is SwarmError:

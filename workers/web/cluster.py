@@ -23,6 +23,7 @@ class Cluster:
     """Stubs on one channel. Use `call` for the control API, and `logs` or `watch` for streams."""
 
     def __init__(self, channel: aio.Channel) -> None:
+        self.channel = channel
         self._control: Any = ControlStub(channel)
         self._pages: Any = PagesStub(channel)
         self.logs: Any = LogsStub(channel)

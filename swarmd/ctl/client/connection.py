@@ -80,14 +80,14 @@ class Control:
 
     def __init__(self, channel: "aio.Channel", settings: Settings) -> None:
         self.settings = settings
-        self._channel = channel
+        self.channel = channel
 
     def __getattr__(self, name: str) -> Any:
         if name not in STUBS:
             raise AttributeError(name)
         proto, class_name = STUBS[name]
         module = importlib.import_module(f"swarmd.api.protos.{proto}_pb2_grpc")
-        stub = getattr(module, class_name)(self._channel)
+        stub = getattr(module, class_name)(self.channel)
         if name in _STUBS_WITH_TIMEOUT:
             stub = _TimeoutStub(stub, streaming=name == "pages")
         setattr(self, name, stub)

@@ -1,0 +1,173 @@
+"""Message streams between a client and an operation on a node's agent.
+
+The leader relays each stream over the agent's existing connection, with flow control in both
+directions. The result is a frame rather than the gRPC status, because grpcio discards the status
+and all unread messages if a write fails.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable
+from contextlib import asynccontextmanager, suppress
+from typing import Any, Final, TypeVar
+
+from google.protobuf.message import DecodeError, Message
+from grpc import aio
+
+from swarmd.api.protos.node_calls_pb2 import CallFrame
+from swarmd.api.protos.node_calls_pb2_grpc import NodeCallsStub
+from swarmd.clock import time_limit
+from swarmd.errors import (
+    InvalidArgumentError,
+    Status,
+    SwarmError,
+    TooLargeError,
+    UnavailableError,
+    UnimplementedError,
+)
+from swarmd.rpc.errors import from_rpc_error, from_status
+
+MAX_MESSAGE_BYTES: Final = 1 << 20
+_TIMEOUT_SECONDS: Final = 30.0
+_CONNECTION_LOST: Final = "the connection to the manager was lost, or the leader changed"
+_M = TypeVar("_M", bound=Message)
+
+
+class NodeStream:
+    """One end of a call. It allows one reader and any number of writers.
+
+    Cancelling `send` or `receive` leaves the call open, unlike in grpcio.
+    """
+
+    def __init__(self, call: Any) -> None:
+        self._call = call
+        self._reading: asyncio.Task[CallFrame | SwarmError] | None = None
+        self._writing: asyncio.Task[None] | None = None
+        self._has_ended = False
+
+    async def send(self, message: bytes) -> None:
+        """Send a message, waiting for flow control. If the call has failed, `receive` raises."""
+        check_size(message)
+        await self.write_frame(CallFrame(data=message))
+
+    async def close_send(self) -> None:
+        """Signal that no more messages follow."""
+        await self.write_frame(CallFrame(end_of_data=True))
+
+    async def receive(self) -> bytes | None:
+        """Return the next message, or None after the last. Raise SwarmError if the call failed."""
+        if self._has_ended:
+            return None
+        frame = await self.read_frame()
+        if frame.HasField("data"):
+            return frame.data
+        self._has_ended = True
+        if frame.result.code != Status.OK:
+            raise from_status(frame.result.code, frame.result.message)
+        return None
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        while (message := await self.receive()) is not None:
+            yield message
+
+    async def read_frame(self) -> CallFrame:
+        """Return the next frame. Raise SwarmError if the gRPC call has ended."""
+        if self._reading is None:
+            self._reading = asyncio.create_task(self._read())
+        frame = await asyncio.shield(self._reading)
+        self._reading = None
+        if isinstance(frame, SwarmError):
+            raise frame
+        return frame
+
+    async def write_frame(self, frame: CallFrame) -> None:
+        """Send a frame, or discard it if the gRPC call has ended."""
+        while self._writing is not None and not self._writing.done():
+            await asyncio.shield(self._writing)
+        self._writing = asyncio.create_task(_ignore_failure(self._call.write(frame)))
+        await asyncio.shield(self._writing)
+
+    async def _read(self) -> CallFrame | SwarmError:
+        try:
+            frame = await self._call.read()
+        except aio.AioRpcError as error:
+            failure = from_rpc_error(error)
+            if "Internal error from Core" not in str(failure):  # the status after a failed write
+                return failure
+        except asyncio.CancelledError:  # grpcio raises this if the channel is closed
+            pass
+        else:
+            if isinstance(frame, CallFrame):
+                return frame
+        return UnavailableError(_CONNECTION_LOST)
+
+
+async def _ignore_failure(write: Awaitable[None]) -> None:
+    with suppress(aio.AioRpcError, asyncio.InvalidStateError, asyncio.CancelledError):
+        await write
+
+
+@asynccontextmanager
+async def open_call(
+    channel: aio.Channel, node_id: str, operation: str, request: bytes = b""
+) -> AsyncIterator[NodeStream]:
+    """Start an operation on a node. Leaving the block cancels it.
+
+    Raise UnavailableError if the node cannot be reached, or UnimplementedError if the node or a
+    manager does not support calls.
+    """
+    check_size(request)
+    call: Any = NodeCallsStub(channel).CallNode()
+    try:
+        stream = NodeStream(call)
+        opening = CallFrame.Open(node_id=node_id, operation=operation, request=request)
+        await stream.write_frame(CallFrame(open=opening))
+        try:
+            await stream.read_frame()
+        except UnimplementedError as error:
+            if "NodeCalls" not in str(error):
+                raise
+            raise UnimplementedError(
+                f"a manager does not support {operation}: upgrade swarmd on all managers"
+            ) from error
+        yield stream
+    finally:
+        call.cancel()
+
+
+async def call_node(
+    channel: aio.Channel,
+    node_id: str,
+    operation: str,
+    request: bytes = b"",
+    *,
+    timeout_seconds: float = _TIMEOUT_SECONDS,
+) -> bytes:
+    """Run an operation that sends at most one message, and return that message."""
+    try:
+        async with (
+            time_limit(timeout_seconds),
+            open_call(channel, node_id, operation, request) as stream,
+        ):
+            reply = await stream.receive()
+            await stream.receive()  # raises if the operation failed after it replied
+    except TimeoutError as error:
+        raise UnavailableError(
+            f"node {node_id} did not complete {operation} within {timeout_seconds:g} seconds"
+        ) from error
+    return reply or b""
+
+
+def decode(kind: type[_M], message: bytes) -> _M:
+    """Parse a protobuf message, or raise InvalidArgumentError."""
+    try:
+        return kind.FromString(message)
+    except DecodeError as error:
+        raise InvalidArgumentError(f"invalid {kind.DESCRIPTOR.name}: {error}") from error
+
+
+def check_size(message: bytes) -> None:
+    """Raise TooLargeError if a request or message exceeds the limit."""
+    if len(message) > MAX_MESSAGE_BYTES:
+        raise TooLargeError(
+            f"the message is {len(message):,} bytes, but the limit is {MAX_MESSAGE_BYTES:,}"
+        )

@@ -1,0 +1,1 @@
+"""Operations that clients call on this node through the leader."""

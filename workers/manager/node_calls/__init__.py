@@ -1,0 +1,1 @@
+"""The relay for calls from clients to operations on the nodes."""

@@ -1,0 +1,228 @@
+"""The NodeCalls service, which joins a client's stream to one that the node's agent opens.
+
+Each agent watches the IDs of its open calls, answers the new ones and cancels those that disappear.
+A cancellation therefore never waits behind data that a handler has not read.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from random import Random
+from typing import Any, Final
+
+from swarmd import api, ids
+from swarmd.api import kinds, nodes
+from swarmd.api.protos.node_calls_pb2 import CallFrame, WatchCallsRequest, WatchCallsResponse
+from swarmd.api.protos.node_calls_pb2_grpc import NodeCallsServicer
+from swarmd.clock import Clock
+from swarmd.errors import (
+    InvalidArgumentError,
+    NotFoundError,
+    ResourceExhaustedError,
+    Status,
+    SwarmError,
+    UnavailableError,
+    UnimplementedError,
+)
+from swarmd.rpc.authorize import get_caller
+from swarmd.rpc.node_calls import check_size
+from swarmd.security.identity import Caller
+from swarmd.store import Deleted, Select, Store, Updated, Watcher
+from workers.manager.node_calls.pipe import Pipe
+
+MAX_CALLS_PER_NODE: Final = 64
+ANSWER_TIMEOUT_SECONDS: Final = 15.0
+
+Guard = Callable[[CallFrame.Open, Caller], Awaitable[None]]
+"""A check that runs before an operation is sent to its node. It raises SwarmError to reject it."""
+
+
+class _Call:
+    """An open call. `answered` is also set if the call ends first."""
+
+    def __init__(self, call_id: str, opening: CallFrame.Open, node_name: str) -> None:
+        self.id = call_id
+        self.opening = opening
+        self.node_name = node_name
+        self.to_node, self.to_client = Pipe(), Pipe()
+        self.answered = asyncio.Event()
+        self.result: CallFrame.Result | None = None
+
+
+class NodeCallRelay(NodeCallsServicer):
+    """The servicer for NodeCalls. `guards` are keyed by operation."""
+
+    def __init__(
+        self, store: Store, clock: Clock, rng: Random, guards: Mapping[str, Guard] | None = None
+    ) -> None:
+        self._store = store
+        self._clock = clock
+        self._rng = rng
+        self._guards = guards or {}
+        self._calls: dict[str, dict[str, _Call]] = {}  # by node ID and call ID
+        self._watchers: dict[str, asyncio.Event] = {}
+
+    # Clients.
+
+    async def CallNode(
+        self, request_iterator: AsyncIterator[CallFrame], context: Any
+    ) -> AsyncIterator[CallFrame]:
+        """Relay one call until the client closes its stream."""
+        first = await anext(request_iterator, CallFrame())
+        call = await self._open(first.open, get_caller(context))
+        sending = asyncio.create_task(self._relay_requests(call, request_iterator))
+        timer = asyncio.create_task(self._expire_unanswered(call))
+        watching = asyncio.create_task(self._watch_node(call))
+        try:
+            await call.answered.wait()
+            yield CallFrame(accepted=call.id)
+            async for frame in call.to_client:
+                yield frame
+            yield CallFrame(result=call.result)
+            await sending
+        finally:
+            for task in (sending, timer, watching):
+                task.cancel()
+            self._fail(call, "the client disconnected")
+
+    async def _open(self, opening: CallFrame.Open, caller: Caller) -> _Call:
+        if not (opening.node_id and opening.operation):
+            raise InvalidArgumentError("the first frame must name a node and an operation")
+        check_size(opening.request)
+        node = self._store.view().nodes.get(opening.node_id)
+        if node is None:
+            raise NotFoundError("node", opening.node_id)
+        name = f"node {node.description.hostname or node.id}"
+        _check_node(node, name, opening.operation)
+        if guard := self._guards.get(opening.operation):
+            await guard(opening, caller)
+        calls = self._calls.setdefault(node.id, {})
+        if len(calls) >= MAX_CALLS_PER_NODE:
+            raise ResourceExhaustedError(
+                f"{name} already has {MAX_CALLS_PER_NODE} open calls: close some and try again"
+            )
+        call = _Call(ids.new_id(self._rng), opening, name)
+        calls[call.id] = call
+        self._notify(node.id)
+        return call
+
+    async def _relay_requests(self, call: _Call, frames: AsyncIterator[CallFrame]) -> None:
+        try:
+            async for frame in frames:
+                check_size(frame.data)
+                await call.to_node.put(frame)
+        except SwarmError as error:
+            self._fail(call, str(error), error.status)
+        else:
+            await call.to_node.put(CallFrame(end_of_data=True))
+
+    async def _expire_unanswered(self, call: _Call) -> None:
+        await self._clock.sleep(ANSWER_TIMEOUT_SECONDS)
+        if not call.answered.is_set():
+            self._fail(
+                call,
+                f"{call.node_name} did not respond within {ANSWER_TIMEOUT_SECONDS:g} seconds:"
+                " check that it is connected to a manager that runs the same release",
+            )
+
+    async def _watch_node(self, call: _Call) -> None:
+        node_id = call.opening.node_id
+        changes = Select(api.Node, {Updated, Deleted}, lambda event: event.object.id == node_id)
+        with suppress(SwarmError):  # if the store closes, so do the streams
+            await self._store.follow(partial(self._fail_if_down, call), changes)
+
+    async def _fail_if_down(self, call: _Call, watcher: Watcher) -> None:
+        def check() -> None:
+            node = self._store.view().nodes.get(call.opening.node_id)
+            if node is None or nodes.is_down(node):
+                self._fail(call, f"{call.node_name} is down")
+
+        check()
+        async for _ in watcher:
+            check()
+
+    def _fail(self, call: _Call, message: str, status: Status = Status.UNAVAILABLE) -> None:
+        self._finish(call, CallFrame.Result(code=status, message=message))
+
+    def _finish(self, call: _Call, result: CallFrame.Result) -> None:
+        """End the call with this result, unless it already has one."""
+        if call.result is not None:
+            return
+        call.result = result
+        call.answered.set()
+        call.to_node.close()
+        call.to_client.close()
+        node_id = call.opening.node_id
+        del self._calls[node_id][call.id]
+        if not self._calls[node_id]:
+            del self._calls[node_id]
+        self._notify(node_id)
+
+    def _notify(self, node_id: str) -> None:
+        if changed := self._watchers.get(node_id):
+            changed.set()
+
+    # Agents.
+
+    async def WatchCalls(
+        self, request: WatchCallsRequest, context: Any
+    ) -> AsyncIterator[WatchCallsResponse]:
+        """Stream the calling node's open calls. A new stream replaces the previous one."""
+        node_id = get_caller(context).node_id
+        self._notify(node_id)
+        changed = self._watchers[node_id] = asyncio.Event()
+        try:
+            while self._watchers.get(node_id) is changed:
+                changed.clear()
+                yield WatchCallsResponse(call_ids=self._calls.get(node_id, ()))
+                await changed.wait()
+        finally:
+            if self._watchers.get(node_id) is changed:
+                del self._watchers[node_id]
+
+    async def AnswerCall(
+        self, request_iterator: AsyncIterator[CallFrame], context: Any
+    ) -> AsyncIterator[CallFrame]:
+        """Connect the calling node to one of its own calls."""
+        call_id = (await anext(request_iterator, CallFrame())).accepted
+        call = self._calls.get(get_caller(context).node_id, {}).get(call_id)
+        if call is None or call.answered.is_set():
+            raise NotFoundError("call", call_id)
+        call.answered.set()
+        replying = asyncio.create_task(self._relay_replies(call, request_iterator))
+        try:
+            yield CallFrame(open=call.opening)
+            async for frame in call.to_node:
+                yield frame
+        finally:
+            replying.cancel()
+            self._fail(call, f"{call.node_name} disconnected")
+
+    async def _relay_replies(self, call: _Call, frames: AsyncIterator[CallFrame]) -> None:
+        try:
+            async for frame in frames:
+                if frame.HasField("result"):
+                    self._finish(call, frame.result)
+                    return
+                check_size(frame.data)
+                await call.to_client.put(CallFrame(data=frame.data))
+        except SwarmError as error:
+            self._fail(call, f"{call.node_name}: {error}", error.status)
+        self._fail(call, f"{call.node_name} disconnected")
+
+
+def _check_node(node: api.Node, name: str, operation: str) -> None:
+    """Raise if the node cannot answer a call. A node that has just joined has no description."""
+    if nodes.is_down(node):
+        raise UnavailableError(f"{name} is down")
+    if not nodes.is_described(node) or kinds.reads(node, "node.call"):
+        return
+    if nodes.is_foreign(node):
+        raise UnimplementedError(
+            f"{name} runs Docker Engine, which does not support {operation}:"
+            " use the docker command on that node"
+        )
+    raise UnimplementedError(
+        f"{name} runs an older release of swarmd that does not support {operation}: upgrade it"
+    )
