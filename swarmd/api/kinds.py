@@ -31,6 +31,7 @@ SINCE: Final[dict[str, str]] = {
     "network.carrier": "0.2.0",
     "network.encrypted": "0.2.0",
     "network.vip": "0.3.0",
+    "node.call": "0.3.0",
     "pin": "0.3.0",
     "setting": "0.3.0",
     "service.option": "0.3.0",

@@ -38,6 +38,7 @@ from swarmd.security.certificates import NodeCertificates
 from swarmd.state.state_dir import StateDir
 from swarmd.system.etcd_program import etcd_unavailable_reason
 from workers.agent.agent import Agent
+from workers.agent.calls.server import CallServer
 from workers.agent.certificates.enrollment import enroll
 from workers.agent.certificates.renewal import Renewal
 from workers.agent.csi.volume_set import VolumeSet
@@ -185,6 +186,7 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
             config_cache=ConfigCache(state_dir.tasks_db.with_name("configs")),
             boot_time=psutil.boot_time(),
         )
+        calls = CallServer({}, clock, rng)
         agent = Agent(
             dial=dialer.dial,
             describe=describer.describe,
@@ -199,9 +201,10 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
             certificate_expiry=dialer.certificate_expiry,
             vitals=VitalsSampler(lambda: dialer.certificates).sample,
             wait_address_change=wait_address_change,
-            session_tasks=(discovery.follow,),
+            session_tasks=(discovery.follow, calls.follow),
         )
         group.create_task(tasks.run())
+        group.create_task(calls.run())
         group.create_task(mesh.run(tasks.task_statuses))
         group.create_task(local_endpoints.publish(agent, tasks, networks, discovery, clock))
         group.create_task(renewal.run())

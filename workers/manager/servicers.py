@@ -23,6 +23,7 @@ from workers.manager.journal.server import JournalApi
 from workers.manager.leadership import Component
 from workers.manager.log_broker.server import LogBroker
 from workers.manager.manager_status import ManagerStatus
+from workers.manager.node_calls.server import NodeCallRelay
 from workers.manager.orchestrators.restart_api import GovernorApi
 from workers.manager.scheduler.explain_api import ExplainApi
 from workers.manager.startup.locked import UnlockedServicer
@@ -79,6 +80,7 @@ class Servicers:
             self.discovery,
             UnlockedServicer(),
             LogBroker(store, clock, rng),
+            NodeCallRelay(store, clock, rng),
             Attachments(store, clock, rng),
             BackupApi(store, clock),
             SettingsApi(store),
