@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager, suppress
 from typing import Any, Final, TypeVar
 
 from google.protobuf.message import DecodeError, Message
-from grpc import aio
+from grpc import StatusCode, aio
 
 from swarmd.api.protos.node_calls_pb2 import CallFrame
 from swarmd.api.protos.node_calls_pb2_grpc import NodeCallsStub
@@ -28,8 +28,13 @@ from swarmd.rpc.errors import from_rpc_error, from_status
 
 MAX_MESSAGE_BYTES: Final = 1 << 20
 _TIMEOUT_SECONDS: Final = 30.0
+_PROBE_SECONDS: Final = 15.0
 _CONNECTION_LOST: Final = "the connection to the manager was lost, or the leader changed"
 _M = TypeVar("_M", bound=Message)
+
+
+class _StatusLostError(UnavailableError):
+    """The call ended during a write, so grpcio discarded its status."""
 
 
 class NodeStream:
@@ -90,9 +95,9 @@ class NodeStream:
         try:
             frame = await self._call.read()
         except aio.AioRpcError as error:
-            failure = from_rpc_error(error)
-            if "Internal error from Core" not in str(failure):  # the status after a failed write
-                return failure
+            if "Internal error from Core" in (error.details() or ""):
+                return _StatusLostError(_CONNECTION_LOST)
+            return from_rpc_error(error)
         except asyncio.CancelledError:  # grpcio raises this if the channel is closed
             pass
         else:
@@ -122,7 +127,7 @@ async def open_call(
         opening = CallFrame.Open(node_id=node_id, operation=operation, request=request)
         await stream.write_frame(CallFrame(open=opening))
         try:
-            await stream.read_frame()
+            await _wait_accepted(channel, stream)
         except UnimplementedError as error:
             if "NodeCalls" not in str(error):
                 raise
@@ -132,6 +137,20 @@ async def open_call(
         yield stream
     finally:
         call.cancel()
+
+
+async def _wait_accepted(channel: aio.Channel, stream: NodeStream) -> None:
+    try:
+        await stream.read_frame()
+    except _StatusLostError:
+        # The manager rejected the call without reading it. A call that sends nothing shows why.
+        probe: Any = NodeCallsStub(channel).CallNode(timeout=_PROBE_SECONDS)
+        try:
+            await probe.read()
+        except aio.AioRpcError as error:
+            if error.code() is not StatusCode.DEADLINE_EXCEEDED:
+                raise from_rpc_error(error) from error
+        raise
 
 
 async def call_node(

@@ -120,15 +120,16 @@ async def get_root(channel: aio.Channel, seconds: float = 10) -> bytes:
 
 async def call_status(channel: aio.Channel, method: Any) -> grpc.StatusCode:
     """Call a method with an empty request and return the status code."""
-    kind = f"{'stream' if method.client_streaming else 'unary'}_"
-    kind += "stream" if method.server_streaming else "unary"
+    # A stream of one message looks the same to the server, but grpcio loses the status of a
+    # client-streaming call that is rejected during a write.
+    kind = "unary_stream" if method.server_streaming else "unary_unary"
     make_call = getattr(channel, kind)(
         method_path(method),
         request_serializer=GetMessageClass(method.input_type).SerializeToString,
         response_deserializer=GetMessageClass(method.output_type).FromString,
     )
     request = GetMessageClass(method.input_type)()
-    call = make_call(iter([request]) if method.client_streaming else request, timeout=5)
+    call = make_call(request, timeout=5)
     with contextlib.suppress(aio.AioRpcError):
         if method.server_streaming:
             async for _ in call:
