@@ -9,8 +9,11 @@ get an nsswitch.conf that queries DNS first and an environment that bypasses nsc
 
 import re
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
+
+from workers.agent.executors.supervisor.plugin import mounts
 
 RESOLV_CONF: Final = Path("/etc/resolv.conf")
 NSSWITCH_CONF: Final = Path("/etc/nsswitch.conf")
@@ -71,16 +74,26 @@ def version() -> object:
     return _inode(RESOLV_CONF), _inode(NSSWITCH_CONF)
 
 
-def remount_commands(directory: Path, pid: int) -> list[Sequence[str]]:
-    """Return the commands that restore the mounts that a process has lost."""
-    commands: list[Sequence[str]] = []
+def restore(directory: Path, pid: int) -> None:
+    """Restore the mounts that a process has lost, or raise MountError.
+
+    This runs no program in the process's mount namespace, where the task could have replaced it.
+    """
+    lost = []
     for target in (RESOLV_CONF, NSSWITCH_CONF):
         source = directory / target.name
         expected, actual = _inode(source), _inode(Path(f"/proc/{pid}/root{target}"))
         if expected and actual and expected != actual:
-            mount = ("mount", "--bind", str(source), str(target))
-            commands.append(("nsenter", f"--mount=/proc/{pid}/ns/mnt", "--", *mount))
-    return commands
+            lost.append((str(source), str(target)))
+    if lost:
+        with ThreadPoolExecutor(1) as thread:  # The thread stays in the namespace until it exits.
+            thread.submit(_mount_in_namespace, pid, lost).result()
+
+
+def _mount_in_namespace(pid: int, files: Sequence[tuple[str, str]]) -> None:
+    mounts.enter_mounts_of(pid)
+    for source, target in files:
+        mounts.bind_file(source, target)
 
 
 def _inode(path: Path) -> tuple[int, int] | None:

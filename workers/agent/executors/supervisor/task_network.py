@@ -17,6 +17,7 @@ from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.supervisor import resolver
 from workers.agent.executors.supervisor.leftovers import instance_id
 from workers.agent.executors.supervisor.link import Link
+from workers.agent.executors.supervisor.plugin.mounts import MountError
 from workers.agent.executors.supervisor.port_allocator import PortAllocator
 from workers.agent.networks.dns_scope import dns_client_for
 from workers.agent.networks.isolation import processes
@@ -117,26 +118,14 @@ async def maintain_resolvers(link: Link, tasks_dir: Path, clock: Clock) -> None:
             # If supervisord is down, retry on the next poll.
             with contextlib.suppress(TemporaryError):
                 for status in await link.running():
-                    await _remount(tasks_dir / status.id, status.pid)
+                    await remount(tasks_dir / status.id, status.pid)
                 applied = current
         await clock.sleep(_POLL_SECONDS)
 
 
-async def _remount(directory: Path, pid: int) -> None:
-    for command in await asyncio.to_thread(resolver.remount_commands, directory, pid):
-        await _run(*command)
-
-
-async def _run(*command: str) -> None:
+async def remount(directory: Path, pid: int) -> None:
+    """Restore the resolver mounts of one task, and log a failure."""
     try:
-        process = await asyncio.create_subprocess_exec(
-            *command, stdin=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.PIPE
-        )
-    except OSError as error:
-        reason: object = error
-    else:
-        _, stderr = await process.communicate()
-        if not process.returncode:
-            return
-        reason = stderr.decode(errors="replace").strip()
-    log.warning("failed to restore DNS settings for a host process", extra=fields(reason=reason))
+        await asyncio.to_thread(resolver.restore, directory, pid)
+    except MountError as error:
+        log.warning("failed to restore DNS settings for a host process", extra=fields(reason=error))

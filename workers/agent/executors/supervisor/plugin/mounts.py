@@ -14,7 +14,9 @@ from typing import Any, Final
 
 from swarmd.system.libc import LIBC
 
+_CLONE_FS: Final = 0x200
 _CLONE_NEWNS: Final = 0x20000
+_NS_GET_USERNS: Final = 0xB701
 _MS_RDONLY: Final = 1
 _MS_REMOUNT: Final = 32
 _MS_BIND: Final = 4096
@@ -22,11 +24,15 @@ _MS_REC: Final = 16384
 _MS_SLAVE: Final = 1 << 19
 _MAX_SYMLINKS: Final = 40  # The same limit as the kernel's.
 _OTHERS_WRITE: Final = 0o022
-_unshare, _setns, _mount = LIBC.unshare, LIBC.setns, LIBC.mount
+_unshare, _setns, _mount, _ioctl = LIBC.unshare, LIBC.setns, LIBC.mount, LIBC.ioctl
 
 
 class MountError(Exception):
     """A mount step failed. The message identifies the step."""
+
+
+class ForeignNamespaceError(MountError):
+    """A process is in a mount namespace that swarmd did not create."""
 
 
 def mount_volumes(mounts: list[tuple[str, str, bool]]) -> None:
@@ -59,15 +65,50 @@ def mount_volumes(mounts: list[tuple[str, str, bool]]) -> None:
             raise MountError(f"{failure}: {error.strerror}") from error
 
 
+def share_mounts(pid: int, mounts: list[tuple[str, str, bool]]) -> None:
+    """Enter a task's mount namespace. If the task has left it, repeat its `mounts` in a new one."""
+    try:
+        enter_mounts_of(pid)
+    except ForeignNamespaceError:
+        if not mounts:  # Only the agent that started the task knows them.
+            raise
+        mount_volumes(mounts)
+
+
 def enter_mounts_of(pid: int) -> None:
-    """Enter the mount namespace of another process."""
+    """Enter the mount namespace that `mount_volumes` created for a process.
+
+    Raise ForeignNamespaceError if the process has moved to one that it created itself. Any user can
+    do that, and then controls every path in it, including /etc and the programs in /usr/bin.
+    """
     failure = "cannot enter the task's mount namespace"
     try:
         descriptor = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY)
     except OSError as error:
         raise MountError(f"{failure}: {error.strerror}") from error
-    _call(failure, _setns, descriptor, _CLONE_NEWNS)
-    os.close(descriptor)
+    try:
+        if not _is_owned_by_this_user_namespace(descriptor):
+            raise ForeignNamespaceError(f"{failure}: the task has replaced it with its own")
+        _call(failure, _unshare, _CLONE_FS)  # A thread must stop sharing its root directory.
+        _call(failure, _setns, descriptor, _CLONE_NEWNS)
+    finally:
+        os.close(descriptor)
+
+
+def _is_owned_by_this_user_namespace(namespace: int) -> bool:
+    owner = _ioctl(namespace, _NS_GET_USERNS)
+    if owner < 0:
+        return False
+    try:
+        return os.path.samestat(os.fstat(owner), os.stat("/proc/self/ns/user"))  # noqa: PTH116 - avoids pathlib after fork
+    finally:
+        os.close(owner)
+
+
+def bind_file(source: str, target: str) -> None:
+    """Mount a file over another one. Only root may control either path."""
+    arguments = (source.encode(), target.encode(), None, _MS_BIND, None)
+    _call(f"cannot mount {target}", _mount, *arguments)
 
 
 def open_parent(target: str, *, is_file: bool) -> tuple[int, str]:
