@@ -15,7 +15,7 @@ from swarmd.system.libc import LIBC
 from workers.agent.executors.supervisor.messages import ProgramSettings
 from workers.agent.executors.supervisor.plugin import capabilities
 from workers.agent.executors.supervisor.plugin.execute import explain
-from workers.agent.executors.supervisor.plugin.mounts import enter_mounts_of, mount_volumes
+from workers.agent.executors.supervisor.plugin.mounts import mount_volumes, share_mounts
 
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_NO_NEW_PRIVS: Final = 38
@@ -125,7 +125,7 @@ class Child:
 
     def _set_up_mounts(self) -> None:
         if self.sees_mounts_of:
-            enter_mounts_of(self.sees_mounts_of)
+            share_mounts(self.sees_mounts_of, self.settings.mounts)
         elif self.settings.mounts:
             mount_volumes(self.settings.mounts)
 
