@@ -73,6 +73,12 @@ class Allocator:
         )
 
     async def _follow(self, watcher: Watcher) -> None:
+        await self.allocate_existing()
+        async for events in watcher:
+            await self._observe([event for event in events if not isinstance(event, Committed)])
+
+    async def allocate_existing(self) -> None:
+        """Allocate for the objects that are in the store now, and return."""
         self._ports, self._waiting = PortPool(), {}
         self._addresses.reset()
         await self._prepare()
@@ -88,8 +94,6 @@ class Allocator:
         await self._allocate({service.id for service in services}, None)
         self._needs_repair = {service.id for service in services}
         await self._repair_virtual_ips()
-        async for events in watcher:
-            await self._observe([event for event in events if not isinstance(event, Committed)])
 
     async def _prepare(self) -> None:
         """Create the predefined networks and repair objects written by older versions."""

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults, labels, nodes, restarts, runs, services, tasks
+from swarmd.api import defaults, labels, moves, nodes, restarts, runs, services, tasks
 from swarmd.api.enums import enum_name
 from swarmd.api.words import counted
 from swarmd.store import Created, Deleted, ReadTx, Updated
@@ -83,6 +83,10 @@ def _describe_stop(task: api.Task, successor: api.Task | None, tx: ReadTx) -> No
     service = tx.services.get(task.service_id)
     node_loss = _node_loss_reason(task, tx.nodes.get(task.node_id))
     node_id = task.node_id if node_loss else ""
+    if successor is not None and moves.source_id(successor) == task.id:
+        if task.annotations.labels.get(labels.MOVE) == moves.Reason.REBALANCE:
+            return _note(task, "moved", "the service was rebalanced", successor=successor)
+        return _note(task, "restarted", node_loss or "requested by user", node_id, successor)
     if successor is not None and tasks.was_skipped(task):
         return _note(task, "moved", _exit_reason(task), successor=successor)
     if successor is None and tasks.was_stopped_by_shutdown(task):
@@ -120,6 +124,8 @@ def _describe_deletion(task: api.Task, tx: ReadTx) -> Iterable[Note]:
 def _creation_reason(task: api.Task, service: api.Service | None) -> str:
     if labels.UPDATE in task.annotations.labels:
         return _update_reason(task, service)
+    if moves.source_id(task):
+        return "it replaces a running task"
     if runs.is_failure_hook(task):
         return f"run {task.job_iteration.index} failed"
     if services.is_per_node(service):

@@ -86,15 +86,20 @@ def _predecessor(tx: ReadTx, service: api.Service, history: Sequence[api.Task]) 
 def inherit(tx: ReadTx, task: api.Task, previous: api.Task, service: api.Service) -> None:
     """Make a new task continue from the previous task of its slot."""
     if start_order.keeps_version(tx, service, previous):
-        for name in ("spec", "spec_version", "service_annotations", "log_driver"):
-            task.ClearField(name)
-            if previous.HasField(name):
-                getattr(task, name).CopyFrom(getattr(previous, name))
-        task.endpoint.ClearField("spec")
-        if previous.endpoint.HasField("spec"):
-            task.endpoint.spec.CopyFrom(previous.endpoint.spec)
+        copy_version(task, previous)
     affinity.inherit(task, previous)
     start_order.mark_start_reason(task, previous, service)
+
+
+def copy_version(task: api.Task, previous: api.Task) -> None:
+    """Give a new task the spec of the previous task instead of the service's."""
+    for name in ("spec", "spec_version", "service_annotations", "log_driver"):
+        task.ClearField(name)
+        if previous.HasField(name):
+            getattr(task, name).CopyFrom(getattr(previous, name))
+    task.endpoint.ClearField("spec")
+    if previous.endpoint.HasField("spec"):
+        task.endpoint.spec.CopyFrom(previous.endpoint.spec)
 
 
 def put(tx: WriteTx, task: api.Task, service: api.Service) -> api.Task:

@@ -10,6 +10,7 @@ from workers.manager.orchestrators.dependency_labels import DependencyLabels
 from workers.manager.orchestrators.global_services import GlobalServices
 from workers.manager.orchestrators.jobs import Jobs
 from workers.manager.orchestrators.loop import Loop
+from workers.manager.orchestrators.mover import Mover
 from workers.manager.orchestrators.pins import Pins
 from workers.manager.orchestrators.removals import Removals
 from workers.manager.orchestrators.replicated import Replicated
@@ -31,6 +32,7 @@ class Orchestrator:
             Pins(store, clock, rng),
             DependencyLabels(store, clock, rng),
             updater,
+            Mover(store, clock, rng),
             Replicated(store, clock, rng, updater),
             GlobalServices(store, clock, rng, updater),
             Jobs(store, clock, rng),

@@ -8,7 +8,7 @@ recovers updates in progress.
 from collections.abc import Callable
 
 from swarmd import api
-from swarmd.api import nodes, tasks
+from swarmd.api import moves, nodes, tasks
 from swarmd.clock import iter_cooperatively
 from swarmd.store import ReadTx
 
@@ -42,4 +42,7 @@ def needs_restart(tx: ReadTx, task: api.Task) -> bool:
         return False
     if tasks.is_terminal(task):
         return True
-    return task.node_id != "" and not nodes.can_keep_tasks(tx.nodes.get(task.node_id))
+    node = tx.nodes.get(task.node_id)
+    if not task.node_id or nodes.can_keep_tasks(node):
+        return False
+    return not moves.is_draining(task, node)  # the mover replaces those

@@ -23,6 +23,7 @@ from swarmd.store import (
 )
 from workers.manager.orchestrators import (
     event_filters,
+    moves,
     new_task,
     recovery,
     restart_policy,
@@ -108,7 +109,7 @@ class Replicated(BatchLoop):
             if service.spec.replicated.replicas > services.MAX_TASKS:
                 details = fields(service=service.id, limit=services.MAX_TASKS)
                 log.warning("service has too many tasks: scale it down", extra=details)
-            service_slots = await _classify_slots(tx.tasks.find(by.service(service.id)), service)
+            service_slots = await classify_slots(tx.tasks.find(by.service(service.id)), service)
             self.plan(service_id, plan(tx, service, service_slots, self.clock.now(), self.rng))
 
     def on_plan_finished(self, service_id: str) -> None:
@@ -177,6 +178,8 @@ def restart_replicated(tx: WriteTx, task_id: str, now: float, rng: Random) -> An
         return None
     if not recovery.needs_restart(tx, task) or affinity.keep_for_node(tx, task):
         return None
+    if moves.handle_exit(tx, task, now, rng):
+        return None
     return restarts.restart(tx, task_id, now, rng)
 
 
@@ -195,7 +198,8 @@ def _affects_tasks(event: Any) -> bool:
     return event_filters.is_node_change(event) or not nodes.can_keep_tasks(event.object)
 
 
-async def _classify_slots(service_tasks: Sequence[api.Task], service: api.Service) -> ServiceSlots:
+async def classify_slots(service_tasks: Sequence[api.Task], service: api.Service) -> ServiceSlots:
+    """Group a service's tasks by slot, and separate the occupied slots from the vacant ones."""
     service_slots = ServiceSlots(slots.by_number(service_tasks), {}, {})
     async for number, slot in iter_cooperatively(service_slots.all.items()):
         occupants = restart_policy.occupants(slot, service)

@@ -18,7 +18,7 @@ from enum import Enum, auto
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, labels, services, tasks, times
+from swarmd.api import defaults, labels, moves, services, tasks, times
 from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.new_task import belongs_to_update
 from workers.manager.orchestrators.slots import Slot
@@ -207,6 +207,9 @@ class Rollout:
             self._settled[key] = 0.0  # shut down before it ran, so no delay applies
 
     def _observe_surplus(self, key: Key, occupants: Slot, clean: Slot) -> None:
+        pair = moves.find_pair(occupants)
+        if pair is not None and pair[1] in clean:
+            return  # the mover stops the old task
         kept = max(clean, key=lambda task: (tasks.is_running(task), task.desired_state))
         replaced_id = kept.annotations.labels.get(labels.REPLACES)
         if not tasks.is_running(kept) and any(task.id == replaced_id for task in occupants):

@@ -55,6 +55,11 @@ class Scheduler:
             Select(api.Volume, where=_is_relevant_volume_event),
         )
 
+    async def schedule_existing(self) -> None:
+        """Schedule the tasks that are pending now, and return."""
+        await self._load(self._store.view())
+        await self._commit(list(self._decide()))
+
     async def _follow(self, watcher: Watcher) -> None:
         await self._load(self._store.view())
         while True:

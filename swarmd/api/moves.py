@@ -1,0 +1,121 @@
+"""Moves, which replace a task without changing its service's spec.
+
+A move is requested by a label on the task, or by draining its node. The replacement names the old
+task in a label. The whole state is in the tasks, so any leader can continue a move.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from enum import Enum, StrEnum, auto
+
+from swarmd import api
+from swarmd.api import labels, nodes, tasks
+
+
+class Reason(StrEnum):
+    """The cause of a move."""
+
+    DRAIN = "drain"
+    RESTART = "restart"
+    REBALANCE = "rebalance"
+
+
+class State(Enum):
+    """The progress of a move."""
+
+    WAITING = auto()
+    MOVING = auto()
+    DONE = auto()
+    STOPPED = auto()
+    """The task has stopped and has no replacement."""
+    BLOCKED = auto()
+    """The task has stopped, and no node can run its replacement."""
+    FAILED = auto()
+    """The move was cancelled, and the task keeps running."""
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """The state of a move, the error that delays or ended it, and the replacement."""
+
+    state: State
+    error: str = ""
+    successor: api.Task | None = None
+
+
+def is_draining(task: api.Task, node: api.Node | None) -> bool:
+    """Return whether the task keeps running on a drained node until it has moved.
+
+    Other tasks on such a node stop at once: global tasks, jobs and tasks that are still starting.
+    """
+    if not nodes.is_drained(node) or nodes.is_down(node):
+        return False
+    is_replica = task.slot > 0 and not tasks.belongs_to_job(task)
+    return is_replica and task.desired_state == api.TaskState.RUNNING and tasks.is_running(task)
+
+
+def reason(task: api.Task, node: api.Node | None) -> Reason | None:
+    """Return why the task has to move, or None if it does not."""
+    if is_draining(task, node):
+        return Reason.DRAIN
+    requested = task.annotations.labels.get(labels.MOVE)
+    if requested is None:
+        return None
+    return Reason.REBALANCE if requested == Reason.REBALANCE else Reason.RESTART
+
+
+def source_id(task: api.Task) -> str:
+    """Return the ID of the task that this one replaces in a move, or ""."""
+    return task.annotations.labels.get(labels.MOVED_FROM, "")
+
+
+def find_pair(slot: Iterable[api.Task]) -> tuple[api.Task, api.Task] | None:
+    """Return the old task and its replacement, if a move keeps both in the slot."""
+    wanted = {task.id: task for task in slot if tasks.is_wanted(task)}
+    pairs = ((wanted[source_id(new)], new) for new in wanted.values() if source_id(new) in wanted)
+    return next(pairs, None)
+
+
+def slot_of(task: api.Task) -> int | str:
+    """Return the slot number, or the node ID for a task of a global service."""
+    return task.slot or task.node_id
+
+
+def is_unschedulable(task: api.Task) -> bool:
+    """Return whether the scheduler found no node, as opposed to waiting briefly for one."""
+    error = task.status.err
+    is_unassigned = task.status.state <= api.TaskState.PENDING
+    return is_unassigned and bool(error) and not error.startswith("waiting for ")
+
+
+def describe_failure(task: api.Task) -> str:
+    """Return why a replacement ended."""
+    return task.status.err or ("it exited" if tasks.is_terminal(task) else "its node was lost")
+
+
+def outcome(old: api.Task, slot: Iterable[api.Task]) -> Outcome:
+    """Return the progress of the move of `old`, given the current tasks of its slot."""
+    by_id = {task.id: task for task in sorted(slot, key=tasks.created)}
+    current = by_id.pop(old.id, None)
+    later = [task for task in by_id.values() if tasks.created(task) > tasks.created(old)]
+    successor = next((task for task in reversed(by_id.values()) if tasks.is_wanted_job(task)), None)
+    errors = [task.status.err for task in later if task.status.err]
+    error = errors[-1] if errors else ""
+    if current is not None and tasks.is_wanted_job(current) and not tasks.is_terminal(current):
+        if successor is not None:
+            return Outcome(State.MOVING, error, successor)
+        failure = current.annotations.labels.get(labels.MOVE_ERROR, "")
+        return Outcome(State.FAILED if failure else State.WAITING, failure)
+    if current is not None and tasks.is_assigned(current):
+        return Outcome(State.MOVING, "", successor)
+    return _outcome_after_stop(successor, error)
+
+
+def _outcome_after_stop(successor: api.Task | None, error: str) -> Outcome:
+    if successor is None:
+        return Outcome(State.STOPPED, error)
+    if tasks.is_running(successor) or tasks.has_completed(successor):
+        return Outcome(State.DONE, "", successor)
+    if is_unschedulable(successor):
+        return Outcome(State.BLOCKED, successor.status.err, successor)
+    return Outcome(State.MOVING, error, successor)

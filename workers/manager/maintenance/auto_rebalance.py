@@ -1,0 +1,100 @@
+"""Automatic rebalancing of services with `swarmd.rebalance`.
+
+A service is rebalanced once after a change to a node or to its own spec, and never in response to
+its tasks. A failing destination therefore cannot make tasks move back and forth.
+"""
+
+from collections.abc import Sequence
+from random import Random
+from typing import Any, Final
+
+from swarmd import api
+from swarmd.api import options
+from swarmd.clock import Clock
+from swarmd.errors import SwarmError
+from swarmd.logs import fields, get_logger
+from swarmd.store import Created, Deleted, Event, Select, Store, Updated
+from workers.manager.maintenance import rebalance
+from workers.manager.orchestrators.loop import TimedLoop
+
+log = get_logger(__name__)
+QUIET_SECONDS: Final = 30.0
+"""How long the nodes must be unchanged, so that a flapping node gets no tasks."""
+_LABEL: Final = options.OPTIONS["auto_rebalance"].label
+
+
+class AutoRebalance(TimedLoop):
+    """The leader component that rebalances services once the cluster has been quiet."""
+
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
+        super().__init__(store, clock, rng)
+        self._enabled: set[str] = set()
+        self._due_at: dict[str, float] = {}
+
+    def selects(self) -> Sequence[Select[Any]]:
+        return (
+            Select(api.Service, where=self._is_relevant),
+            Select(api.Node, {Created, Updated}, self._changes_node),
+        )
+
+    async def resync(self) -> None:
+        self._enabled = {s.id for s in self.store.view().services.find() if _is_enabled(s)}
+        self._due_at = dict.fromkeys(self._enabled, self._deadline())
+
+    def handle_event(self, event: Event) -> None:
+        if not isinstance(event, Created | Updated | Deleted):
+            return
+        obj = event.object
+        if isinstance(obj, api.Node):
+            self._due_at = dict.fromkeys(self._enabled, self._deadline())
+        elif not isinstance(event, Deleted) and _is_enabled(obj):
+            self._enabled.add(obj.id)
+            self._due_at[obj.id] = self._deadline()
+        else:
+            self._enabled.discard(obj.id)
+            self._due_at.pop(obj.id, None)
+
+    async def wait_due(self) -> None:
+        first = min(self._due_at.values(), default=None)
+        offset = self.clock.now() - self.clock.monotonic()
+        await self.wait_until(None if first is None else first + offset)
+
+    async def reconcile(self) -> None:
+        now, tx = self.clock.monotonic(), self.store.view()
+        due = sorted(service_id for service_id, at in self._due_at.items() if at <= now)
+        for service_id in due:
+            del self._due_at[service_id]
+        selected = [
+            service
+            for service in filter(None, map(tx.services.get, due))
+            if _is_enabled(service) and not rebalance.why_fixed(service)
+        ]
+        try:
+            response = await rebalance.rebalance(self.store, selected)
+        except SwarmError as error:
+            log.warning("failed to rebalance; retrying", extra=fields(reason=error))
+            unfinished = selected
+        else:
+            unfinished = [s for s in selected if s.spec.annotations.name in response.skipped]
+        for service in unfinished:
+            self._due_at.setdefault(service.id, self._deadline())
+
+    def _deadline(self) -> float:
+        return self.clock.monotonic() + QUIET_SECONDS
+
+    def _is_relevant(self, event: Any) -> bool:
+        service: api.Service = event.object
+        if not isinstance(event, Updated):
+            return _LABEL in service.spec.annotations.labels
+        has_label = any(_LABEL in s.spec.annotations.labels for s in (service, event.old))
+        return has_label and service.spec != event.old.spec
+
+    def _changes_node(self, event: Any) -> bool:
+        if not self._enabled or not isinstance(event, Updated):
+            return bool(self._enabled)
+        new, old = event.object, event.old
+        return bool(new.status.state != old.status.state or new.spec != old.spec)
+
+
+def _is_enabled(service: api.Service) -> bool:
+    return options.of_service(service.spec).auto_rebalance

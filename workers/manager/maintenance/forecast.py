@@ -1,0 +1,230 @@
+"""Prediction of the effect of draining nodes, losing nodes and scaling services.
+
+The change is applied to an in-memory copy of the store. The orchestrators' rules, the allocator and
+the scheduler then run on that copy, and stopping tasks are assumed to exit.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from random import Random
+from typing import Any, Final, Self
+
+from swarmd import api
+from swarmd.api import defaults, moves, nodes, services, tasks
+from swarmd.api.protos.maintenance_pb2 import PlanRequest, PlanResponse, TaskChange
+from swarmd.clock import Clock
+from swarmd.errors import InvalidArgumentError, NotFoundError
+from swarmd.store import ReadTx, Store, WriteTx, by
+from swarmd.store.backend import Row
+from swarmd.store.memory import MemoryBackend
+from swarmd.store.tables import KIND_BY_NAME
+from workers.manager.allocator.allocator import Allocator
+from workers.manager.ipam.address_pool import AddressPool
+from workers.manager.orchestrators import replicated, restarts
+from workers.manager.orchestrators.loop import Change
+from workers.manager.orchestrators.moves import begin
+from workers.manager.orchestrators.updater import shut_down
+from workers.manager.scheduler.scheduler import Scheduler
+
+_KINDS: Final = ("cluster", "node", "service", "task", "network", "volume", "pin")
+_Action = TaskChange.Action
+_Replica = tuple[str, int | str]
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """The objects that affect scheduling, by kind. They are immutable, so a thread may read them."""
+
+    version: int
+    objects: Mapping[str, Sequence[Any]]
+
+    @classmethod
+    def capture(cls, store: Store) -> Self:
+        tx = store.view()
+        tables = {name: getattr(tx, KIND_BY_NAME[name].table) for name in _KINDS}
+        return cls(store.version, {name: table.find() for name, table in tables.items()})
+
+    def to_backend(self) -> MemoryBackend:
+        backend = MemoryBackend()
+        backend.version = self.version
+        backend.rows = {
+            (kind, obj.id): Row(kind, obj.id, obj.meta.version.index, obj.SerializeToString())
+            for kind, objects in self.objects.items()
+            for obj in objects
+        }
+        return backend
+
+
+def check_request(tx: ReadTx, request: PlanRequest) -> None:
+    """Raise an error if the request names unknown objects or an impossible change."""
+    for node_id in (*request.drained_node_ids, *request.lost_node_ids):
+        if tx.nodes.get(node_id) is None:
+            raise NotFoundError("node", node_id)
+    for service_id, replicas in request.replicas.items():
+        service = tx.services.get(service_id)
+        if service is None:
+            raise NotFoundError("service", service_id)
+        prefix = f"cannot scale {service.spec.annotations.name} to {replicas}"
+        if not services.is_replicated(service):
+            raise InvalidArgumentError(f"{prefix}: it is not a replicated service")
+        if replicas > services.MAX_TASKS:
+            raise InvalidArgumentError(f"{prefix}: the limit is {services.MAX_TASKS} replicas")
+
+
+async def forecast(
+    snapshot: Snapshot, request: PlanRequest, clock: Clock, rng: Random
+) -> PlanResponse:
+    """Return what would happen to each replica that the change affects."""
+    async with Store(snapshot.to_backend(), clock) as store:
+        tx, now = store.view(), clock.now()
+        before = _current_tasks(tx)
+        await _apply(store, list(_edit(request)))
+        for service in filter(None, map(tx.services.get, sorted(request.replicas))):
+            slots = await replicated.classify_slots(tx.tasks.find(by.service(service.id)), service)
+            await _apply(store, list(replicated.plan(tx, service, slots, now, rng)))
+        node_ids = sorted({*request.drained_node_ids, *request.lost_node_ids})
+        affected = [task for node_id in node_ids for task in tx.tasks.find(by.node(node_id))]
+        await _apply(store, [partial(_evict, task_id=t.id, now=now, rng=rng) for t in affected])
+        stopping = [task for task in tx.tasks.find() if not tasks.is_wanted_job(task)]
+        await _apply(store, [partial(_exit, task_id=task.id) for task in stopping])
+        addresses = AddressPool()
+        await Allocator(store, clock, rng, addresses).allocate_existing()
+        await Scheduler(store, clock, rng, addresses).schedule_existing()
+        changes = sorted(
+            _compare(tx, before, request),
+            key=lambda change: (change.service_name, change.slot, change.from_node_id),
+        )
+        return PlanResponse(changes=changes, loses_quorum=_loses_quorum(tx, request))
+
+
+async def _apply(store: Store, changes: Sequence[Change]) -> None:
+    for result in await store.batch(changes):
+        if isinstance(result, Exception):
+            raise result
+
+
+def _edit(request: PlanRequest) -> Iterator[Change]:
+    for node_id in sorted({*request.drained_node_ids, *request.lost_node_ids}):
+        yield partial(_edit_node, node_id=node_id, request=request)
+    for service_id, replicas in request.replicas.items():
+        yield partial(_scale, service_id=service_id, replicas=replicas)
+
+
+def _edit_node(tx: WriteTx, node_id: str, request: PlanRequest) -> None:
+    node = tx.nodes.copy(node_id)
+    if node_id in request.drained_node_ids:
+        node.spec.availability = api.NodeSpec.Availability.DRAIN
+    if node_id in request.lost_node_ids:
+        node.status.state = api.NodeStatus.State.DOWN
+    tx.nodes.update(node)
+
+
+def _scale(tx: WriteTx, service_id: str, replicas: int) -> None:
+    service = tx.services.copy(service_id)
+    service.spec.replicated.replicas = replicas
+    tx.services.update(service)
+
+
+def _evict(tx: WriteTx, task_id: str, now: float, rng: Random) -> None:
+    """Take a task off its node, skipping the steps that only serve to avoid downtime."""
+    task = tx.tasks.get(task_id)
+    service = tx.services.get(task.service_id) if task is not None else None
+    if task is None or service is None or not tasks.is_wanted_job(task) or tasks.is_terminal(task):
+        return
+    if services.is_per_node(service):
+        shut_down(tx, task_id)
+        return
+    is_draining = moves.is_draining(task, tx.nodes.get(task.node_id))
+    others = [
+        other
+        for other in restarts.slot_tasks(tx, service, task)
+        if other.id != task_id and tasks.is_wanted(other) and not tasks.is_terminal(other)
+    ]
+    restarts.start(tx, task_id, now)  # a task is only replaced once it is allowed to start
+    if others:
+        shut_down(tx, task_id)
+    elif is_draining and defaults.restart_condition(task.spec):
+        begin(tx, task_id, [task_id], now, rng, stop=True)
+    elif is_draining or services.is_job(service):
+        restarts.restart(tx, task_id, now, rng)
+    else:
+        replicated.restart_replicated(tx, task_id, now, rng)
+
+
+def _exit(tx: WriteTx, task_id: str) -> None:
+    task = tx.tasks.get(task_id)
+    if task is not None and tasks.is_assigned(task) and not _is_lost(tx, task):
+        task = tx.tasks.copy(task_id)
+        task.status.state = api.TaskState.SHUTDOWN
+        tx.tasks.update(task)
+
+
+def _is_lost(tx: ReadTx, task: api.Task) -> bool:
+    return nodes.is_down(tx.nodes.get(task.node_id))
+
+
+def _current_tasks(tx: ReadTx) -> dict[_Replica, api.Task]:
+    """Return the task of each replica, or the more advanced one if it has two."""
+    live = (
+        task
+        for task in tx.tasks.find()
+        if task.service_id and tasks.is_wanted_job(task) and not tasks.is_terminal(task)
+    )
+    ordered = sorted(live, key=lambda task: task.status.state)
+    return {(task.service_id, moves.slot_of(task)): task for task in ordered}
+
+
+def _compare(
+    tx: ReadTx, before: Mapping[_Replica, api.Task], request: PlanRequest
+) -> Iterator[TaskChange]:
+    after = _current_tasks(tx)
+    for key in {**before, **after}:
+        old, new = before.get(key), after.get(key)
+        service = tx.services.get(key[0])
+        if service is None:
+            continue
+        if new is None:
+            assert old is not None
+            action, reason = _without_task(tx, service, old)
+        elif old is not None and old.id == new.id and new.node_id not in request.lost_node_ids:
+            if tasks.is_assigned(old) or not tasks.is_assigned(new):
+                continue
+            action, reason = _Action.START, "it is pending now"
+        elif tasks.is_assigned(new) and not _is_lost(tx, new):
+            action, reason = _Action.START if old is None else _Action.MOVE, ""
+        else:
+            action, reason = _Action.UNAVAILABLE, new.status.err or _why_unavailable(tx, new)
+        is_placed = new is not None and action in (_Action.START, _Action.MOVE)
+        yield TaskChange(
+            action=action,
+            service_id=service.id,
+            service_name=service.spec.annotations.name,
+            slot=key[1] if isinstance(key[1], int) else 0,
+            task_id="" if old is None else old.id,
+            from_node_id="" if old is None else old.node_id,
+            to_node_id=new.node_id if new is not None and is_placed else "",
+            reason=reason,
+        )
+
+
+def _without_task(
+    tx: ReadTx, service: api.Service, old: api.Task
+) -> tuple[TaskChange.Action.ValueType, str]:
+    if services.is_per_node(service):
+        return _Action.STOP, "it runs once per node"
+    stored = tx.tasks.get(old.id)
+    if stored is None or stored.desired_state == api.TaskState.REMOVE:
+        return _Action.STOP, "the service is scaled down"
+    return _Action.UNAVAILABLE, "its restart policy does not allow a replacement"
+
+
+def _why_unavailable(tx: ReadTx, task: api.Task) -> str:
+    return "it waits for its node" if _is_lost(tx, task) else task.status.message
+
+
+def _loses_quorum(tx: ReadTx, request: PlanRequest) -> bool:
+    managers = tx.nodes.find(by.role(api.NodeRole.MANAGER))
+    remaining = sum(not nodes.is_down(node) for node in managers)
+    loses_manager = any(node.id in request.lost_node_ids for node in managers)
+    return loses_manager and remaining <= len(managers) // 2

@@ -1,0 +1,206 @@
+"""Planning for moves, which follow the service's update order, parallelism and delay.
+
+The old task stops once its replacement is running (start-first) or prepared (stop-first). If the
+replacement fits on no node, or the service makes no progress until a timeout, a drain stops the old
+task anyway, as SwarmKit does. Other moves are cancelled and leave it running.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Final
+
+from swarmd import api
+from swarmd.api import breakers, defaults, labels, moves, nodes, options, services, tasks, times
+from swarmd.api.moves import Reason
+from swarmd.store import ReadTx, by
+from workers.manager.orchestrators import recovery, restart_policy, slots, update_plan
+from workers.manager.orchestrators.slots import Slot
+from workers.manager.placement import affinity, fit
+
+TIMEOUT_SECONDS: Final = 600.0
+"""The time without progress after which a restart or rebalance is cancelled."""
+_NONE: Final = api.RestartPolicy.RestartCondition.NONE
+
+
+@dataclass(frozen=True, slots=True)
+class Move:
+    """A task that has to move, and the tasks that should run in its slot, including itself."""
+
+    old: api.Task
+    reason: Reason | None  # None if its node was activated again after the move began
+    slot: Slot
+
+    @property
+    def other(self) -> api.Task | None:
+        """The task that a move or an update created to replace the old one."""
+        others = [task for task in self.slot if task is not self.old]
+        return slots.newest(others) if others else None
+
+
+@dataclass(slots=True)
+class Step:
+    """The next actions for the moves of one service."""
+
+    begin: list[Move] = field(default_factory=list)
+    evict: list[Move] = field(default_factory=list)  # stop the task and create a replacement
+    drop: list[Move] = field(default_factory=list)  # stop the task without a replacement
+    finish: list[tuple[api.Task, api.Task]] = field(default_factory=list)
+    cancel: list[tuple[api.Task, str]] = field(default_factory=list)
+
+
+def wanted_slots(tx: ReadTx, service: api.Service) -> list[Slot]:
+    """Return the tasks that should run, grouped by slot in a deterministic order."""
+    grouped: dict[update_plan.Key, Slot] = {}
+    for task in filter(tasks.is_wanted, tx.tasks.find(by.service(service.id))):
+        grouped.setdefault(moves.slot_of(task), []).append(task)
+    return [grouped[key] for key in update_plan.sort_keys(grouped)]
+
+
+def find_moves(tx: ReadTx, service_slots: Iterable[Slot]) -> list[Move]:
+    """Return the requested and unfinished moves."""
+    found = []
+    for slot in service_slots:
+        pair = moves.find_pair(slot) if len(slot) > 1 else None
+        for task in pair[:1] if pair else sorted(slot, key=tasks.created):
+            reason = moves.reason(task, tx.nodes.get(task.node_id))
+            if reason or pair:
+                found.append(Move(task, reason, slot))
+                break
+    return found
+
+
+@dataclass(frozen=True, slots=True)
+class Planner:
+    """The decisions for one service at one moment."""
+
+    tx: ReadTx
+    service: api.Service
+    now: float
+    stalled_seconds: float
+    """The time since a move was last requested, begun or finished."""
+    nodes_settled: bool
+    """Whether the scheduler's verdicts reflect the nodes, which reconnect after an election."""
+
+    def step(self, service_slots: list[Slot], found: Iterable[Move]) -> Step:
+        """Return the actions to take now."""
+        step, queued = Step(), list[Move]()
+        can_leave = self._has_destination()
+        for move in found:
+            is_drain = move.reason is Reason.DRAIN
+            gives_up = self._timed_out(move) or (is_drain and not can_leave)
+            if (other := move.other) is not None:
+                self._continue(step, move, other, gives_up=gives_up)
+            elif is_drain and defaults.restart_condition(move.old.spec) == _NONE:
+                step.drop.append(move)
+            elif gives_up and is_drain:
+                step.evict.append(move)
+            elif gives_up:
+                step.cancel.append((move.old, "timed out waiting for the service's other tasks"))
+            elif not recovery.needs_restart(self.tx, move.old):
+                queued.append(move)
+        step.begin = self._choose_batch(queued, service_slots) if queued else []
+        return step
+
+    def _continue(self, step: Step, move: Move, new: api.Task, *, gives_up: bool) -> None:
+        old, is_drain = move.old, move.reason is Reason.DRAIN
+        no_room = self.nodes_settled and moves.is_unschedulable(new)
+        if moves.source_id(new) != old.id:
+            self._wait_for_update(step, move, new, gives_up=gives_up, no_room=no_room)
+        elif recovery.needs_restart(self.tx, new) and not gives_up:
+            return  # see moves.handle_exit
+        elif move.reason is Reason.REBALANCE and new.node_id == old.node_id:
+            step.cancel.append((old, "no other node has room for it"))
+        elif tasks.is_terminal(new) and is_drain:
+            step.evict.append(move)
+        elif (
+            self._can_take_over(new)
+            or (is_drain and (gives_up or no_room))
+            or (no_room and move.reason is Reason.RESTART and self._frees_room(old))
+        ):
+            step.finish.append((old, new))
+        elif no_room or gives_up:
+            error = new.status.err or "timed out"
+            step.cancel.append((old, f"its replacement did not start: {error}"))
+
+    def _wait_for_update(
+        self, step: Step, move: Move, new: api.Task, *, gives_up: bool, no_room: bool
+    ) -> None:
+        """Handle a slot in which an update is already replacing the task."""
+        if tasks.is_running(new) or not (gives_up or no_room):
+            return
+        if services.update_paused(self.service):  # the slot must stay on its version
+            evicts = gives_up and move.reason is Reason.DRAIN
+            (step.evict if evicts else step.begin).append(move)
+        elif move.reason is Reason.DRAIN:
+            step.finish.append((move.old, new))
+        elif gives_up:
+            step.cancel.append((move.old, "timed out waiting for the service's update"))
+
+    def _can_take_over(self, new: api.Task) -> bool:
+        if labels.REPLACES not in new.annotations.labels or tasks.is_running(new):
+            return tasks.is_running(new)
+        is_held = breakers.suspends(self.tx.breakers.get(self.service.id), self.service)
+        is_prepared = api.TaskState.READY <= new.status.state < api.TaskState.RUNNING
+        is_delayed = restart_policy.read_restart(new).delay_seconds and (
+            tasks.start_time(new) > self.now
+        )
+        return is_prepared and not is_held and not is_delayed
+
+    def _frees_room(self, old: api.Task) -> bool:
+        """Return whether the replacement can use the old task's node once that task stops."""
+        node = self.tx.nodes.get(old.node_id)
+        return node is not None and nodes.can_take_tasks(node) and fit.satisfies(old.spec, node)
+
+    def _has_destination(self) -> bool:
+        """Return whether a replica could run on a node that is not drained."""
+        return not affinity.has_pins(self.service) and any(
+            nodes.is_active(node)
+            and not nodes.is_down(node)
+            and fit.satisfies(self.service.spec.task, node)
+            for node in self.tx.nodes.find()
+        )
+
+    def _timed_out(self, move: Move) -> bool:
+        limit = TIMEOUT_SECONDS
+        if move.reason is Reason.DRAIN:
+            limit = options.of_service(self.service.spec).drain_timeout
+        delay = times.seconds(update_plan.active_config(self.service).delay)
+        expected = delay + defaults.stop_grace(move.old.spec)
+        return not limit or self.stalled_seconds >= limit + expected
+
+    def _choose_batch(self, queued: list[Move], service_slots: list[Slot]) -> list[Move]:
+        config = update_plan.active_config(self.service)
+        limit = config.parallelism or len(service_slots)
+        moving = sum(self._is_moving(slot, config) for slot in service_slots)
+        unavailable = sum(
+            self._is_unavailable(slot, config) and not self._is_moving(slot, config)
+            for slot in service_slots
+        )
+        batch = []
+        for move in sorted(queued, key=lambda move: move.reason is Reason.REBALANCE):
+            # A restart may be the fix for an unhealthy service, and start-first costs no capacity.
+            exempt = move.reason is Reason.RESTART or update_plan.starts_first(self.service)
+            if not tasks.is_running(move.old) or moving + (0 if exempt else unavailable) < limit:
+                batch.append(move)
+                moving += 1
+        return batch
+
+    def _is_moving(self, slot: Slot, config: api.UpdateConfig) -> bool:
+        """Return whether a move or update occupies the slot, including the delay after a move."""
+        if len(slot) > 1:
+            return True
+        (task,) = slot
+        if not moves.source_id(task) or moves.is_unschedulable(task):
+            return False
+        return not self._has_run_for(task, times.seconds(config.delay))
+
+    def _is_unavailable(self, slot: Slot, config: api.UpdateConfig) -> bool:
+        """Return whether the slot's task is starting, or has not run for long since a failure."""
+        task = slot[0]
+        has_failed = restart_policy.read_restart(task).failures > 0
+        proof_seconds = defaults.monitor(config) if has_failed else 0.0
+        return not moves.is_unschedulable(task) and not self._has_run_for(task, proof_seconds)
+
+    def _has_run_for(self, task: api.Task, seconds: float) -> bool:
+        # A start time in the future means that the clock was set back.
+        return tasks.is_running(task) and not 0 <= self.now - tasks.since(task) < seconds

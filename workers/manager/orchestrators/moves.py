@@ -1,0 +1,149 @@
+"""The store changes that request, begin and end a move. See `swarmd.api.moves`.
+
+Each change verifies its preconditions, because the slot may have changed since it was planned.
+"""
+
+from collections.abc import Collection
+from random import Random
+from typing import Final
+
+from swarmd import api
+from swarmd.api import labels, moves, nodes, services, tasks
+from swarmd.api.moves import Reason
+from swarmd.errors import FailedPreconditionError, NotFoundError
+from swarmd.store import ReadTx, WriteTx
+from workers.manager.orchestrators import new_task, restart_policy, restarts, slots, update_plan
+from workers.manager.orchestrators.updater import shut_down
+from workers.manager.placement import affinity
+from workers.manager.placement.dirty import is_dirty
+
+_MAX_ERROR_CHARS: Final = 500
+
+
+def request(tx: WriteTx, task_id: str, reason: Reason, node_id: str = "") -> None:
+    """Request a task's replacement, preferably on the given node. Raise if it is not possible."""
+    task = tx.tasks.get(task_id)
+    if task is None:
+        raise NotFoundError("task", task_id)
+    service = tx.services.get(task.service_id)
+    problem = ""
+    if service is None or services.is_job(service):
+        problem = "it does not belong to a replicated or global service"
+    elif not tasks.is_wanted(task):
+        problem = "it has been shut down"
+    elif nodes.is_down(tx.nodes.get(task.node_id)):
+        problem = "its node is down"
+    if problem:
+        raise FailedPreconditionError(f"cannot replace task {tasks.name(task)}: {problem}")
+    if labels.MOVE in task.annotations.labels:
+        return
+    task = tx.tasks.copy(task_id)
+    task.annotations.labels.pop(labels.MOVE_ERROR, None)
+    task.annotations.labels[labels.MOVE] = reason
+    if node_id:
+        task.annotations.labels[labels.MOVE_TO] = node_id
+    tx.tasks.update(task)
+
+
+def begin(
+    tx: WriteTx, task_id: str, known: Collection[str], now: float, rng: Random, *, stop: bool
+) -> None:
+    """Create the replacement, and shut down the slot's other tasks, whose IDs are `known`.
+
+    The old task keeps running as long as the update order allows, unless `stop` is set.
+    """
+    old = tx.tasks.get(task_id)
+    service = tx.services.get(old.service_id) if old is not None else None
+    if old is None or service is None or moves.reason(old, tx.nodes.get(old.node_id)) is None:
+        return
+    wanted = [task.id for task in slots.desired(restarts.slot_tasks(tx, service, old))]
+    if set(wanted) != set(known) or nodes.is_down(tx.nodes.get(old.node_id)):
+        return
+    replacement = _build(tx, old, service, now, rng)
+    keeps_old = not stop and _can_keep_running(old, service)
+    if keeps_old and not update_plan.starts_first(service):
+        replacement.annotations.labels[labels.REPLACES] = old.id
+    for other_id in wanted:
+        if other_id != old.id or not keeps_old:
+            shut_down(tx, other_id)
+    new_task.put(tx, replacement, service)
+
+
+def finish(tx: WriteTx, old_id: str, new_id: str) -> None:
+    """Stop the old task, unless its replacement has ended in the meantime."""
+    old, new = tx.tasks.get(old_id), tx.tasks.get(new_id)
+    if old is None or new is None or not tasks.is_wanted(old):
+        return
+    if tasks.is_wanted(new) and not tasks.is_terminal(new):
+        old = tx.tasks.copy(old_id)
+        old.desired_state = api.TaskState.SHUTDOWN
+        tx.tasks.update(old, reason=new_id)  # the journal names the replacement
+
+
+def cancel(tx: WriteTx, task_id: str, error: str) -> None:
+    """Keep the old task, shut down its replacement and record the error."""
+    old = tx.tasks.get(task_id)
+    service = tx.services.get(old.service_id) if old is not None else None
+    if old is None or service is None or not tasks.is_wanted(old):
+        return
+    if pair := moves.find_pair(restarts.slot_tasks(tx, service, old)):
+        shut_down(tx, pair[1].id)
+    old = tx.tasks.copy(task_id)
+    old.annotations.labels.pop(labels.MOVE, None)
+    old.annotations.labels.pop(labels.MOVE_TO, None)
+    old.annotations.labels[labels.MOVE_ERROR] = error[:_MAX_ERROR_CHARS]
+    tx.tasks.update(old)
+
+
+def handle_exit(tx: WriteTx, task: api.Task, now: float, rng: Random) -> bool:
+    """Handle a task that exited or lost its node during a move. Return False for other tasks.
+
+    The restart policy does not apply, because the other task of the move fills the slot.
+    """
+    service = tx.services.get(task.service_id)
+    if service is None or task.desired_state == api.TaskState.READY:
+        return False
+    pair = moves.find_pair(restarts.slot_tasks(tx, service, task))
+    if pair is None:
+        return False
+    old, new = pair
+    if task.id == old.id:
+        shut_down(tx, old.id)
+    elif moves.is_draining(old, tx.nodes.get(old.node_id)):
+        _retry(tx, old, new, service, now, rng)
+    else:
+        cancel(tx, old.id, f"its replacement failed: {moves.describe_failure(new)}")
+    return True
+
+
+def _retry(
+    tx: WriteTx, old: api.Task, failed: api.Task, service: api.Service, now: float, rng: Random
+) -> None:
+    replacement = _build(tx, old, service, now, rng)
+    if tasks.was_skipped(failed):
+        affinity.inherit(replacement, failed)
+    if labels.REPLACES in failed.annotations.labels:
+        replacement.annotations.labels[labels.REPLACES] = old.id
+    node = tx.nodes.get(failed.node_id)
+    restart_policy.mark(replacement, restart_policy.next_restart(failed, replacement, node, rng))
+    shut_down(tx, failed.id)
+    new_task.put(tx, replacement, service)
+
+
+def _build(tx: ReadTx, old: api.Task, service: api.Service, now: float, rng: Random) -> api.Task:
+    task = restarts.build_replacement(tx, old, service, now, rng)
+    node = tx.nodes.get(old.node_id)
+    if is_dirty(service, old, node):  # only an update changes the version of a slot
+        new_task.copy_version(task, old)
+    task.desired_state = api.TaskState.READY
+    task.annotations.labels[labels.MOVED_FROM] = old.id
+    if not task.node_id and tasks.is_running(old) and not affinity.has_pins(service):
+        preferred = old.annotations.labels.get(labels.MOVE_TO, old.node_id)
+        task.annotations.labels[labels.PREVIOUS_NODE] = preferred
+    return task
+
+
+def _can_keep_running(old: api.Task, service: api.Service) -> bool:
+    """Return whether the old task can run while its replacement is scheduled and prepared."""
+    exclusive = bool(old.volumes or old.assigned_generic_resources)
+    return tasks.is_running(old) and (update_plan.starts_first(service) or not exclusive)
