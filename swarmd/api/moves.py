@@ -93,8 +93,8 @@ def describe_failure(task: api.Task) -> str:
     return task.status.err or ("it exited" if tasks.is_terminal(task) else "its node was lost")
 
 
-def outcome(old: api.Task, slot: Iterable[api.Task]) -> Outcome:
-    """Return the progress of the move of `old`, given the current tasks of its slot."""
+def outcome(old: api.Task, slot: Iterable[api.Task], node: api.Node | None) -> Outcome:
+    """Return the progress of the move of `old`, given its node and the tasks of its slot."""
     by_id = {task.id: task for task in sorted(slot, key=tasks.created)}
     current = by_id.pop(old.id, None)
     later = [task for task in by_id.values() if tasks.created(task) > tasks.created(old)]
@@ -104,9 +104,12 @@ def outcome(old: api.Task, slot: Iterable[api.Task]) -> Outcome:
     if current is not None and tasks.is_wanted_job(current) and not tasks.is_terminal(current):
         if successor is not None:
             return Outcome(State.MOVING, error, successor)
-        failure = current.annotations.labels.get(labels.MOVE_ERROR, "")
+        failure = (
+            "" if reason(current, node) else current.annotations.labels.get(labels.MOVE_ERROR, "")
+        )
         return Outcome(State.FAILED if failure else State.WAITING, failure)
-    if current is not None and tasks.is_assigned(current):
+    is_reachable = node is not None and not nodes.is_down(node)
+    if current is not None and tasks.is_assigned(current) and is_reachable:
         return Outcome(State.MOVING, "", successor)
     return _outcome_after_stop(successor, error)
 

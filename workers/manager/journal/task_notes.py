@@ -65,7 +65,10 @@ def _describe_update(
         )
         # A replacement that was prepared in advance is named in the event.
         successor = successor or tx.tasks.get(change.reason)
-        yield _describe_stop(new, successor, tx)
+        if successor is not None and moves.source_id(successor) == new.id:
+            yield _describe_move(new, successor)
+        else:
+            yield _describe_stop(new, successor, tx)
     elif new.status.state == _ASSIGNED > old.status.state:
         yield _note(new, "placed", change.reason)
     elif new.status.state == _ORPHANED > old.status.state:
@@ -79,14 +82,19 @@ def _new_local_restarts(new: api.Task, old: api.Task) -> int:
     return max(0, count - restarts.local_restarts(old.status)) if count else 0
 
 
+def _describe_move(task: api.Task, successor: api.Task) -> Note:
+    requested = task.annotations.labels.get(labels.MOVE)
+    if requested is None:
+        return _note(task, "restarted", "its node is drained", task.node_id, successor)
+    if requested == moves.Reason.REBALANCE:
+        return _note(task, "moved", "the service was rebalanced", successor=successor)
+    return _note(task, "restarted", "requested by user", successor=successor)
+
+
 def _describe_stop(task: api.Task, successor: api.Task | None, tx: ReadTx) -> Note:
     service = tx.services.get(task.service_id)
     node_loss = _node_loss_reason(task, tx.nodes.get(task.node_id))
     node_id = task.node_id if node_loss else ""
-    if successor is not None and moves.source_id(successor) == task.id:
-        if task.annotations.labels.get(labels.MOVE) == moves.Reason.REBALANCE:
-            return _note(task, "moved", "the service was rebalanced", successor=successor)
-        return _note(task, "restarted", node_loss or "requested by user", node_id, successor)
     if successor is not None and tasks.was_skipped(task):
         return _note(task, "moved", _exit_reason(task), successor=successor)
     if successor is None and tasks.was_stopped_by_shutdown(task):

@@ -34,7 +34,7 @@ _Replica = tuple[str, int | str]
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """The objects that affect scheduling, by kind. They are immutable, so a thread may read them."""
+    """The objects that affect scheduling, by kind. Any thread may read them."""
 
     version: int
     objects: Mapping[str, Sequence[Any]]
@@ -144,7 +144,7 @@ def _evict(tx: WriteTx, task_id: str, now: float, rng: Random) -> None:
     restarts.start(tx, task_id, now)  # a task is only replaced once it is allowed to start
     if others:
         shut_down(tx, task_id)
-    elif is_draining and defaults.restart_condition(task.spec):
+    elif is_draining and defaults.restart_condition(task.spec) != api.RestartPolicy.NONE:
         begin(tx, task_id, [task_id], now, rng, stop=True)
     elif is_draining or services.is_job(service):
         restarts.restart(tx, task_id, now, rng)

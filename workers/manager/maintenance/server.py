@@ -56,9 +56,9 @@ class MaintenanceApi(MaintenanceServicer):
     async def Plan(self, request: PlanRequest, context: Any) -> PlanResponse:
         async with self._planning:
             forecast.check_request(self._store.view(), request)
-            snapshot, rng = forecast.Snapshot.capture(self._store), Random(self._rng.random())
+            snapshot = forecast.Snapshot.capture(self._store)
             return await asyncio.to_thread(
-                lambda: asyncio.run(forecast.forecast(snapshot, request, self._clock, rng))
+                lambda: asyncio.run(forecast.forecast(snapshot, request, self._clock, self._rng))
             )
 
     def _get_service(self, service_id: str) -> api.Service:

@@ -104,6 +104,9 @@ class Planner:
     def _continue(self, step: Step, move: Move, new: api.Task, *, gives_up: bool) -> None:
         old, is_drain = move.old, move.reason is Reason.DRAIN
         no_room = self.nodes_settled and moves.is_unschedulable(new)
+        stops_anyway = (is_drain and (gives_up or no_room)) or (
+            no_room and move.reason is Reason.RESTART and self._frees_room(old)
+        )
         if moves.source_id(new) != old.id:
             self._wait_for_update(step, move, new, gives_up=gives_up, no_room=no_room)
         elif recovery.needs_restart(self.tx, new) and not gives_up:
@@ -112,11 +115,7 @@ class Planner:
             step.cancel.append((old, "no other node has room for it"))
         elif tasks.is_terminal(new) and is_drain:
             step.evict.append(move)
-        elif (
-            self._can_take_over(new)
-            or (is_drain and (gives_up or no_room))
-            or (no_room and move.reason is Reason.RESTART and self._frees_room(old))
-        ):
+        elif self._can_take_over(new) or stops_anyway:
             step.finish.append((old, new))
         elif no_room or gives_up:
             error = new.status.err or "timed out"

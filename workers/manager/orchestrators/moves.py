@@ -110,15 +110,16 @@ def handle_exit(tx: WriteTx, task: api.Task, now: float, rng: Random) -> bool:
     if task.id == old.id:
         shut_down(tx, old.id)
     elif moves.is_draining(old, tx.nodes.get(old.node_id)):
-        _retry(tx, old, new, service, now, rng)
+        _retry(tx, pair, service, now, rng)
     else:
         cancel(tx, old.id, f"its replacement failed: {moves.describe_failure(new)}")
     return True
 
 
 def _retry(
-    tx: WriteTx, old: api.Task, failed: api.Task, service: api.Service, now: float, rng: Random
+    tx: WriteTx, pair: tuple[api.Task, api.Task], service: api.Service, now: float, rng: Random
 ) -> None:
+    old, failed = pair
     replacement = _build(tx, old, service, now, rng)
     if tasks.was_skipped(failed):
         affinity.inherit(replacement, failed)

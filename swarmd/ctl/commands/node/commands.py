@@ -297,12 +297,40 @@ async def pause(control: Control, names: tuple[str, ...]) -> None:
     await _set_field(control, names, "availability", _Availability.PAUSE, "paused")
 
 
-@node.command(examples="swarmctl node drain worker1")
+@node.command(
+    examples="""
+    swarmctl node drain worker1
+    swarmctl node drain --wait --timeout 300 worker1
+    """
+)
 @_nodes_argument
+@click.option("-w", "--wait", is_flag=True, help="Wait until the tasks are running elsewhere")
+@click.option(
+    "--timeout",
+    "timeout_seconds",
+    type=click.FloatRange(min=0, min_open=True),
+    help="Maximum time to wait, in seconds (implies --wait; default: no limit)",
+)
 @with_control
-async def drain(control: Control, names: tuple[str, ...]) -> None:
-    """Move tasks off nodes and stop scheduling new ones"""
-    await _set_field(control, names, "availability", _Availability.DRAIN, "drained")
+async def drain(
+    control: Control, names: tuple[str, ...], wait: bool, timeout_seconds: float | None
+) -> None:
+    """Move tasks off nodes and stop scheduling new ones
+
+    Tasks move according to their service's update settings. A task that cannot move is stopped.
+    With --wait, the command fails and names such tasks, and also accepts nodes that are already
+    drained.
+    """
+    if not wait and timeout_seconds is None:
+        await _set_field(control, names, "availability", _Availability.DRAIN, "drained")
+        return
+    from swarmd.ctl.commands.node import draining  # noqa: PLC0415 - deferred for startup time
+
+    selected = {node.id: node for node in [await resolve(control, "node", name) for name in names]}
+    before = await draining.list_leaving(control, selected.values())
+    undrained = tuple(node.id for node in selected.values() if not nodes.is_drained(node))
+    await _set_field(control, undrained, "availability", _Availability.DRAIN, "drained")
+    await draining.wait_until_drained(control, list(selected.values()), before, timeout_seconds)
 
 
 @node.command(examples="swarmctl node promote worker1 worker2")

@@ -1,0 +1,152 @@
+"""Wait for tasks to be replaced by a drain, a rebalance or a restart, and print the progress."""
+
+import asyncio
+import time
+from collections import defaultdict
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import click
+
+from swarmd import api
+from swarmd.api import defaults, moves, nodes, tasks
+from swarmd.api.moves import Outcome, State
+from swarmd.api.words import counted
+from swarmd.clock import time_limit
+from swarmd.ctl.client.connection import Control
+from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
+from swarmd.ctl.output.table import printable
+from swarmd.errors import SwarmError
+from swarmd.rpc.lists import get_status_name
+
+_POLL_SECONDS: Final = 0.5
+_CONFIRM_SECONDS: Final = 3.0  # the scheduler may still use the room that the old task left
+_TRANSIENT_STATUSES: Final = ("UNAVAILABLE", "DEADLINE_EXCEEDED")
+
+
+def timeout_option(command: Callable[..., Any]) -> Callable[..., Any]:
+    return click.option(
+        "--timeout",
+        "timeout_seconds",
+        type=click.FloatRange(min=0, min_open=True),
+        help="Maximum time to wait, in seconds (default: no limit)",
+    )(command)
+
+
+async def follow(
+    control: Control,
+    old_tasks: Sequence[api.Task],
+    timeout_seconds: float | None,
+    *,
+    drained: Collection[str] = (),
+    quiet: bool = False,
+) -> None:
+    """Wait until the tasks have stopped and their replacements are running.
+
+    Raise SwarmError, naming the tasks, if any was not replaced or the timeout expires. `drained`
+    holds the IDs of the nodes whose drain causes the moves.
+    """
+    follower = _Follower(control, [_Move(task) for task in old_tasks], drained, quiet)
+    problem = "could not be replaced"
+    try:
+        async with time_limit(timeout_seconds):
+            await follower.run()
+    except TimeoutError:
+        problem = f"not replaced after {timeout_seconds:g} s; this continues in the background"
+    lines = [f"  {move.line}" for move in follower.moves if not move.succeeded]
+    if lines:
+        raise SwarmError("\n".join([f"{counted(len(lines), 'task')} {problem}:", *lines]))
+
+
+@dataclass(slots=True)
+class _Move:
+    """The last known state of one task's move."""
+
+    old: api.Task
+    state: State = State.WAITING
+    line: str = ""
+    changed_at: float = 0.0
+
+    def __post_init__(self) -> None:
+        self.line = f"{printable(display_name(self.old))}: the manager has not responded"
+
+    @property
+    def is_replica(self) -> bool:
+        return self.old.slot > 0 and not tasks.belongs_to_job(self.old)
+
+    @property
+    def succeeded(self) -> bool:
+        never_restarts = defaults.restart_condition(self.old.spec) == api.RestartPolicy.NONE
+        if self.state is State.STOPPED:  # otherwise, it was scaled away or runs once per node
+            return not (self.is_replica and never_restarts)
+        return self.state is State.DONE
+
+    def has_ended(self, now: float) -> bool:
+        if self.state is State.BLOCKED or (self.state is State.STOPPED and self.is_replica):
+            return now - self.changed_at >= _CONFIRM_SECONDS
+        return self.state not in (State.WAITING, State.MOVING)
+
+
+@dataclass(slots=True)
+class _Follower:
+    control: Control
+    moves: list[_Move]
+    drained: Collection[str]
+    quiet: bool
+    _nodes: Mapping[str, api.Node] = field(default_factory=dict)
+
+    async def run(self) -> None:
+        while self.moves:
+            try:
+                await self._poll()
+            except Exception as error:  # keep waiting during a leader election
+                if get_status_name(error) not in _TRANSIENT_STATUSES:
+                    raise
+            else:
+                if all(move.has_ended(time.monotonic()) for move in self.moves):
+                    return
+            await asyncio.sleep(_POLL_SECONDS)
+
+    async def _poll(self) -> None:
+        service_ids = sorted({move.old.service_id for move in self.moves})
+        slots: defaultdict[tuple[str, int | str], list[api.Task]] = defaultdict(list)
+        for task in await list_tasks(self.control, service_ids=service_ids):
+            slots[task.service_id, moves.slot_of(task)].append(task)
+        self._nodes = {node.id: node for node in await list_all(self.control, "node")}
+        for node in filter(None, map(self._nodes.get, self.drained)):
+            if not nodes.is_drained(node):
+                raise SwarmError(f"node {display_name(node)} is no longer drained")
+        for move in self.moves:
+            old = move.old
+            slot = slots[old.service_id, moves.slot_of(old)]
+            self._record(move, moves.outcome(old, slot, self._nodes.get(old.node_id)))
+
+    def _record(self, move: _Move, outcome: Outcome) -> None:
+        if outcome.state is not move.state:
+            move.state, move.changed_at = outcome.state, time.monotonic()
+        old = move.old
+        name = f"{old.service_annotations.name}.{old.slot or self._hostname(old.node_id)}"
+        previous, move.line = move.line, printable(f"{name}: {self._describe(move, outcome)}")
+        if move.line != previous and move.state is not State.WAITING and not self.quiet:
+            done = sum(other.succeeded for other in self.moves)
+            click.echo(f"[{done}/{len(self.moves)}] {move.line}", err=True)
+
+    def _describe(self, move: _Move, outcome: Outcome) -> str:
+        new = outcome.successor
+        place = f" on {self._hostname(new.node_id)}" if new is not None and new.node_id else ""
+        source = self._hostname(move.old.node_id)
+        is_up = new is None or tasks.is_running(new)
+        text = {
+            State.WAITING: f"still on {source}, waiting for the service's other tasks",
+            State.MOVING: f"stopping on {source}" if is_up else f"starting{place}",
+            State.DONE: f"running{place}",
+            State.STOPPED: "stopped" if move.succeeded else "stopped; restart condition is none",
+            State.BLOCKED: "stopped, and cannot move",
+            State.FAILED: f"still running on {source}",
+        }[outcome.state]
+        return f"{text}: {outcome.error}" if outcome.error else text
+
+    def _hostname(self, node_id: str) -> str:
+        node = self._nodes.get(node_id)
+        return node_id if node is None else display_name(node)
