@@ -29,6 +29,14 @@ SKIPPED: Final = "swarmd.skipped"
 """On a rejected task: another node is tried at once, and the rejection is not a failure."""
 REPLACES: Final = "swarmd.replaces"
 """On a task: the ID of the task that keeps running until this one is prepared."""
+MOVE: Final = "swarmd.move"
+"""On a task: `restart` or `rebalance`, if it is to be replaced without a spec change."""
+MOVE_TO: Final = "swarmd.move-to"
+"""On such a task: the node that its replacement prefers."""
+MOVE_ERROR: Final = "swarmd.move-error"
+"""On a task: why its last move was cancelled."""
+MOVED_FROM: Final = "swarmd.moved-from"
+"""On a task: the ID of the task that it replaces in a move."""
 START_REASON: Final = "swarmd.start-reason"
 """On a task of a version that has run before: `restart`, or `resume` after a node outage."""
 
@@ -88,6 +96,10 @@ _INTERNAL_TASK_LABELS: Final = (
     SKIPPED_NODES,
     SKIPPED,
     REPLACES,
+    MOVE,
+    MOVE_TO,
+    MOVE_ERROR,
+    MOVED_FROM,
     START_REASON,
 )
 

@@ -115,6 +115,24 @@ class ServiceOptions:
         if_invalid=True,
         feature=_SINCE_0_3,
     )
+    auto_rebalance: bool = _option(
+        "swarmd.auto-rebalance",
+        option_types.BOOLEAN,
+        Scope.SERVICE,
+        "Spread the tasks evenly again after a node joins, returns or changes",
+        default="false",
+        example="true",
+        feature=_SINCE_0_3,
+    )
+    drain_timeout: float = _option(
+        "swarmd.drain-timeout",
+        option_types.TIMEOUT,
+        Scope.SERVICE,
+        "Stop the tasks on a drained node if none has moved for this long; 0 stops them at once",
+        default="10m",
+        example="30m",
+        feature=_SINCE_0_3,
+    )
     depends_on: Mapping[str, Condition] = _option(
         labels.DEPENDS_ON,
         option_types.DEPENDENCIES,

@@ -36,6 +36,11 @@ _COMMANDS: Final = {
     "network": LazyCommand(f"{_PACKAGE}.network", "Manage networks", _RESOURCES),
     "volume": LazyCommand(f"{_PACKAGE}.volume", "Manage cluster volumes", _RESOURCES),
     "node": LazyCommand(f"{_PACKAGE}.node.commands", "Manage nodes", _ADMIN),
+    "plan": LazyCommand(
+        f"{_PACKAGE}.plan",
+        "Show what would happen if nodes were drained or lost, or services scaled",
+        _ADMIN,
+    ),
     "cluster": LazyCommand(
         f"{_PACKAGE}.cluster", "Manage cluster settings, join tokens and the unlock key", _ADMIN
     ),

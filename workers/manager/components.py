@@ -21,6 +21,7 @@ from workers.manager.ipam.address_pool import AddressPool
 from workers.manager.journal.journal import Journal
 from workers.manager.key_manager import KeyManager
 from workers.manager.leadership import Component
+from workers.manager.maintenance.auto_rebalance import AutoRebalance
 from workers.manager.orchestrators.orchestrator import Orchestrator
 from workers.manager.scheduler.scheduler import Scheduler
 
@@ -50,4 +51,5 @@ def leader_components(
         VolumeEnforcer(store, clock, rng),
         VolumeManager(store, Drivers(csi_plugins), clock, rng),
         Orchestrator(store, clock, rng),
+        AutoRebalance(store, clock, rng),
     )

@@ -22,6 +22,7 @@ from workers.manager.dispatcher.serving_clock import drain_pending_calls
 from workers.manager.journal.server import JournalApi
 from workers.manager.leadership import Component
 from workers.manager.log_broker.server import LogBroker
+from workers.manager.maintenance.server import MaintenanceApi
 from workers.manager.manager_status import ManagerStatus
 from workers.manager.node_calls.server import NodeCallRelay
 from workers.manager.orchestrators.restart_api import GovernorApi
@@ -86,6 +87,7 @@ class Servicers:
             SettingsApi(store),
             ConditionApi(store, clock, self.dispatcher.vitals, lambda: self.status.lags),
             GovernorApi(store, clock),
+            MaintenanceApi(store, clock, rng),
             JournalApi(store),
             ExplainApi(store),
         )

@@ -32,6 +32,7 @@ _STUBS_WITH_TIMEOUT: Final = (
     "condition",
     "explain",
     "governor",
+    "maintenance",
     "journal",
 )
 STUBS: Final = {
@@ -44,6 +45,7 @@ STUBS: Final = {
     "governor": ("governor", "GovernorStub"),
     "journal": ("journal", "JournalStub"),
     "logs": ("logbroker", "LogsStub"),
+    "maintenance": ("maintenance", "MaintenanceStub"),
     "pages": ("pages", "PagesStub"),
     "watch": ("watch", "WatchStub"),
 }

@@ -7,6 +7,7 @@ from typing import Any
 
 from swarmd import api, ids
 from swarmd.api import labels, nodes, options, services, tasks
+from swarmd.api.moves import find_pair
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.store import (
     Created,
@@ -22,6 +23,7 @@ from swarmd.store import (
 )
 from workers.manager.orchestrators import (
     event_filters,
+    moves,
     new_task,
     recovery,
     restart_policy,
@@ -185,6 +187,8 @@ def restart_global(tx: WriteTx, task_id: str, now: float, rng: Random) -> api.Ta
         return None
     if not recovery.needs_restart(tx, task) or affinity.keep_for_node(tx, task):
         return None
+    if moves.handle_exit(tx, task, now, rng):
+        return None
     if not fit.accepts_updates(service.spec.task, tx.nodes.get(task.node_id)):
         return updater.shut_down(tx, task_id)
     return restarts.restart(tx, task_id, now, rng)
@@ -201,6 +205,8 @@ def _partition(
     tx: ReadTx, occupants: Slot, service: api.Service, node: api.Node
 ) -> tuple[Slot, Slot]:
     """Split a slot into the up-to-date task to keep, if any, and the tasks to shut down."""
+    if find_pair(occupants):
+        return occupants, []  # the mover stops the old task
     dirty = [
         task
         for task in occupants

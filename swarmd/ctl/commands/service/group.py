@@ -20,6 +20,9 @@ _COMMANDS: Final = {
     "rollback": LazyCommand(
         _CHANGE, "Roll back a service to its previous configuration", _LIFECYCLE
     ),
+    "rebalance": LazyCommand(
+        f"{_PACKAGE}.rebalance", "Spread the tasks of services evenly over the nodes", _LIFECYCLE
+    ),
     "resume": LazyCommand(
         f"{_PACKAGE}.resume", "Start tasks delayed by a circuit breaker or backoff", _LIFECYCLE
     ),
