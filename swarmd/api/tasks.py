@@ -7,6 +7,9 @@ from swarmd.api import images, labels, options, times
 
 PINNED_TO: Final = "pinned to "
 """The prefix of the status error of a task that waits for the node it is pinned to."""
+KEPT_ON: Final = "kept on "
+"""The same for a task that a node-loss policy or a pause keeps on a node that is down."""
+WAITS_FOR_NODE: Final = (PINNED_TO, KEPT_ON)
 
 # Cached because each enum lookup costs about a microsecond, and these functions are hot.
 _ASSIGNED: Final = api.TaskState.ASSIGNED
@@ -20,6 +23,7 @@ _REJECTED: Final = api.TaskState.REJECTED
 _STARTED: Final = frozenset({api.TaskState.STARTING, _RUNNING, _COMPLETE, _FAILED})
 _STOPPED_BY_SHUTDOWN: Final = "stopped by node shutdown"
 _STOPPING: Final = "stopping for node shutdown"
+_LEASE_EXPIRED: Final = "lease expired: the node lost contact with the managers"
 _NODE_SPECIFIC_ERRORS: Final = ("command: ", "dir: ", "user: ", "groups: ", "env-file: ")
 _NAMES: Final = {number: state for state, number in api.TaskState.items()}
 
@@ -79,8 +83,8 @@ def mark_stopping(status: api.TaskStatus) -> None:
 
 
 def is_unreachable(task: api.Task) -> bool:
-    """Return whether a running task is about to stop, or is pinned to a node that is down."""
-    return task.status.message.startswith(_STOPPING) or task.status.err.startswith(PINNED_TO)
+    """Return whether a running task is about to stop, or waits for a node that is down."""
+    return task.status.message.startswith(_STOPPING) or task.status.err.startswith(WAITS_FOR_NODE)
 
 
 def mark_stopped_by_shutdown(status: api.TaskStatus, task_id: str) -> None:
@@ -104,9 +108,14 @@ def was_stopped_by_shutdown(task: api.Task) -> bool:
     return reports_shutdown(task.status)
 
 
+def mark_lease_expired(status: api.TaskStatus) -> None:
+    """Turn the status into that of an at-most-one task that its node has stopped."""
+    status.state, status.err = _FAILED, _LEASE_EXPIRED
+
+
 def was_interrupted(task: api.Task) -> bool:
-    """Return whether the task stopped with its node or engine instead of exiting."""
-    return lost_engine(task) or was_stopped_by_shutdown(task)
+    """Return whether the task stopped with its node, engine or lease instead of exiting."""
+    return lost_engine(task) or was_stopped_by_shutdown(task) or task.status.err == _LEASE_EXPIRED
 
 
 def is_host_process(task: api.Task) -> bool:

@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Sequence
 from pathlib import Path
 from random import Random
-from typing import Final
+from typing import Final, Protocol, runtime_checkable
 from urllib.parse import urlsplit
 
 from swarmd import api
@@ -24,6 +24,15 @@ log = get_logger(__name__)
 
 _DOCKER_SCHEMES: Final = ("unix", "tcp")
 _DOCKER_SOCKET: Final = Path("/var/run/docker.sock")
+
+
+@runtime_checkable
+class ResolvesAddress(Protocol):
+    """An executor whose address does not always name a socket."""
+
+    @property
+    def url(self) -> str:
+        """The URL of the engine's socket, or "" before the first connection."""
 
 
 class Engines:
@@ -74,6 +83,13 @@ class Engines:
         for executor in self._executors:
             if isinstance(executor, SweepsOrphans):
                 executor.adopt(task_ids)
+
+    def url_of(self, task: api.Task) -> str:
+        """Return the URL of the socket of the task's engine, or "" if it is not known."""
+        executor = next((engine for engine in self._executors if engine.accepts(task)), None)
+        if executor is None:
+            return ""
+        return executor.url if isinstance(executor, ResolvesAddress) else executor.address
 
     def controller(self, task: api.Task, dependencies: Dependencies, directory: Path) -> Controller:
         """Create a controller on the first engine that accepts the task, or raise RejectedError."""

@@ -9,6 +9,8 @@ exit status and runs the task again under the same ID. After the outage there ar
 
 A manager can also fail while a replacement is waiting for its restart delay in desired state READY.
 The agent then starts that replacement.
+
+Neither applies to at-most-one tasks, which only a manager may start.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -17,7 +19,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, labels, options, restarts, tasks, times
+from swarmd.api import defaults, labels, node_loss, options, restarts, tasks, times
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from workers.agent.session.manager_contact import ManagerContact
@@ -99,7 +101,7 @@ class LocalRestarts:
 
     def record_exit(self, manager: TaskManager) -> None:
         """Schedule a restart of a task that has exited, if its policy requires one."""
-        if not manager.should_run:
+        if not manager.should_run or node_loss.lease_seconds(manager.task):
             return
         task = manager.snapshot()
         if tasks.belongs_to_job(task) and not tasks.cannot_move(task):
@@ -223,7 +225,7 @@ class LocalRestarts:
             if manager.desired_state != api.TaskState.READY or tasks.belongs_to_job(task):
                 continue
             previous = _predecessor(task, self._managers.values())
-            if previous is None or self.may_have_moved(task):
+            if previous is None or self.may_have_moved(task) or node_loss.lease_seconds(task):
                 continue
             backoff = tasks.start_time(task) - tasks.created(task)
             delay = max(backoff, defaults.restart_delay(task.spec))

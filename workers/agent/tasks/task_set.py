@@ -21,6 +21,7 @@ from workers.agent.csi.volume_set import VolumeSet, tasks_using
 from workers.agent.executors import Controller, Dependencies
 from workers.agent.executors.choose import Engines
 from workers.agent.executors.errors import TemporaryError
+from workers.agent.leases.holder import Guard, LeaseHolder
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.session.assignments import changes
 from workers.agent.session.manager_contact import ManagerContact
@@ -58,6 +59,7 @@ class TaskSet:
         router: TrafficRouter | None = None,
         config_cache: ConfigCache | None = None,
         boot_time: float = 0.0,
+        guard: Guard | None = None,
     ) -> None:
         """Initialize the set. Omit `volumes` or `networks` to disable CSI or overlay networks."""
         self._networks = networks
@@ -84,6 +86,7 @@ class TaskSet:
         self._unsupervised: dict[str, TaskManager] = {}
         self.is_shutting_down = False
         self.contact = ManagerContact(clock, self._notify)
+        self.leases = LeaseHolder(guard, self._retry, clock)
         self.restarts = LocalRestarts(
             self._managers,
             contact=self.contact,
@@ -108,6 +111,7 @@ class TaskSet:
                 self._dependencies.configs.update(self._config_cache.load())
                 self._group.create_task(self._config_cache.run())
             self._adopt(self._db.records)
+            self._group.create_task(self.leases.keep_guard_running())
             if self._networks is not None:
                 self._group.create_task(self._networks.run(self.live, self._retry_on_networks))
             while True:
@@ -211,6 +215,7 @@ class TaskSet:
     def _adopt(self, records: Collection[Record]) -> None:
         self._engines.adopt([record.task.id for record in records])
         for record in records:
+            self.leases.adopt(record.task)
             if record.assigned:
                 self._reporter.update(record.task.id, record.task.status)
                 self._managers[record.task.id] = self._start(record.task)
@@ -232,7 +237,7 @@ class TaskSet:
         if manager is not None:
             manager.update(task)
         else:
-            if task.status.err.startswith(tasks.PINNED_TO):
+            if task.status.err.startswith(tasks.WAITS_FOR_NODE):
                 task.status.err = ""  # the manager's note that this node was down
                 self._reporter.update(task.id, task.status)
             self._db.put_status(task.id, task.status)
@@ -259,6 +264,7 @@ class TaskSet:
             starts=self._starts,
             router=self._router,
             on_status=self._on_status,
+            explain_exit=self.leases.explain_exit,
             before_start=self._wait_until_startable,
             clock=self._clock,
             rng=self._rng,
@@ -272,6 +278,7 @@ class TaskSet:
         await manager.run()
         task_id = manager.task.id
         del self._removing[task_id]
+        self.leases.release(task_id)
         self._unsupervised.pop(task_id, None)
         self._notify()
         self._db.delete(task_id)
@@ -290,6 +297,7 @@ class TaskSet:
     def _on_status(self, manager: TaskManager) -> None:
         if manager.has_exited:
             self._unsupervised.pop(manager.task.id, None)
+            self.leases.release(manager.task.id)
             self.restarts.record_exit(manager)
             self._refresh_networking()
         elif manager.started_locally:
@@ -304,6 +312,11 @@ class TaskSet:
             for other in self._unsupervised.values()
         ):
             await self._changed.wait()
+        await self.leases.acquire(task)
+
+    def _retry(self, task_id: str) -> None:
+        if manager := self._managers.get(task_id):
+            manager.retry()
 
     def _missing(self, task: api.Task) -> str:
         """Describe what the task needs to start that only a manager can provide."""

@@ -6,7 +6,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import nodes, times
+from swarmd.api import node_loss, nodes, times
 from swarmd.api.protos.condition_pb2 import (
     GetConditionRequest,
     GetConditionResponse,
@@ -53,6 +53,7 @@ class ConditionApi(ConditionServicer):
             created=times.seconds(cluster.meta.created_at),
             last_backup=times.seconds(backup.taken_at) if backup is not None else None,
             root=root,
+            pause=next((node_loss.describe_pause(pause, now) for pause in view.pauses.find()), ""),
             lags={names[node_id]: lag.seconds for node_id, lag in lags.items() if node_id in names},
             certificates={
                 names[node.id]: validity

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from swarmd.api.node_loss import RESUME_COMMAND
 from swarmd.api.protos.condition_pb2 import Warning as WarningMessage
 from swarmd.api.words import counted
 
@@ -41,6 +42,8 @@ class ClusterState:
     root: Validity | None
     lags: Mapping[str, float] = field(default_factory=dict)
     certificates: Mapping[str, Validity] = field(default_factory=dict)
+    pause: str = ""
+    """The description of the rescheduling pause, if there is one."""
 
 
 def build_warnings(state: ClusterState, now: float) -> Sequence[WarningMessage]:
@@ -52,6 +55,8 @@ def build_warnings(state: ClusterState, now: float) -> Sequence[WarningMessage]:
 
 
 def _iter_warnings(state: ClusterState, now: float) -> Iterator[tuple[str, str]]:
+    if state.pause:
+        yield state.pause, RESUME_COMMAND
     overdue = {
         name: validity.not_after
         for name, validity in state.certificates.items()

@@ -6,4 +6,7 @@ first as a complete set and then incrementally. The agent reports task states wi
 
 A node that misses its heartbeat deadline is marked DOWN and its streams are closed. Sessions do not
 survive a leader change: every node is UNKNOWN until it reconnects or its deadline passes.
+
+`host_probes` shortens the deadline of a dead host, `mass_failure` pauses rescheduling if many nodes
+are lost at once, and `leases` keeps the tasks of at-most-one services from overlapping.
 """

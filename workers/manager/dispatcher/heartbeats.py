@@ -19,11 +19,15 @@ _LOOKAHEAD_SECONDS: Final = 0.5
 UNKNOWN_GRACE_PERIODS: Final = 6  # agents need extra time to find a new leader
 
 
+def configured_period(cluster: api.Cluster) -> float:
+    """Return the cluster's heartbeat period in seconds."""
+    configured = times.seconds(cluster.spec.dispatcher.heartbeat_period)
+    return max(configured, MIN_PERIOD_SECONDS) if configured > 0 else DEFAULT_PERIOD_SECONDS
+
+
 def period(cluster: api.Cluster, rng: Random, now: float) -> float:
     """Return the number of seconds until a node's next heartbeat is due."""
-    configured = times.seconds(cluster.spec.dispatcher.heartbeat_period)
-    seconds = max(configured, MIN_PERIOD_SECONDS) if configured > 0 else DEFAULT_PERIOD_SECONDS
-    return add_jitter(seconds, rng, now)
+    return add_jitter(configured_period(cluster), rng, now)
 
 
 def add_jitter(period_seconds: float, rng: Random, now: float) -> float:

@@ -40,6 +40,10 @@ from workers.manager.dispatcher.heartbeats import (
     Deadlines,
     period,
 )
+from workers.manager.dispatcher.host_probes import HostProbes
+from workers.manager.dispatcher.leases import Leases
+from workers.manager.dispatcher.mass_failure import MassFailure
+from workers.manager.dispatcher.node_loss_api import NodeLossApi
 from workers.manager.dispatcher.messages import (
     incremental_message,
     session_fields,
@@ -107,6 +111,20 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         self._session_feeds = Feeds()
         self._task_feeds = Feeds()
         self._running = asyncio.Event()
+        self._leases = Leases(store, clock, self.serving_clock)
+        self._dead_hosts: set[str] = set()
+        self.probes = HostProbes(
+            store, self._sessions, self._expire_now, own_id=node_id, clock=clock, rng=rng
+        )
+        """The detector of dead hosts. The caller must run it, also on followers."""
+        self._mass_failure = MassFailure(store, self._sessions, self.probes.silent, clock)
+        self.node_loss = NodeLossApi(
+            store,
+            self._leases,
+            self.probes,
+            check_running=self._check_running,
+            record_heartbeat=self._record_heartbeat,
+        )
 
     async def run(self) -> None:
         """Serve agents until cancelled, then close all streams and reject further calls."""
@@ -117,6 +135,8 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
                 group.create_task(self._updates.run())
                 await self._expect_nodes()
                 group.create_task(self._orphans.run())
+                group.create_task(self._leases.run())
+                group.create_task(self._mass_failure.run())
                 group.create_task(self._expire())
                 self._running.set()
                 await self._watch(watcher)
@@ -125,6 +145,8 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
             self._sessions.clear()
             self._heartbeats.clear()
             self._orphans.clear()
+            self._dead_hosts.clear()
+            self.probes.close_streams()
             self._wake_all()
 
     # RPC handlers
@@ -365,15 +387,27 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
 
     async def _expire(self) -> None:
         while True:
-            for node_id in await self._heartbeats.next_due():
-                self._mark_down(node_id)
+            expired = await self._heartbeats.next_due()
+            await self._mass_failure.check(expired)
+            for node_id in expired:
+                if node_id not in self._heartbeats:  # otherwise it has called in the meantime
+                    self._mark_down(node_id)
+                self._dead_hosts.discard(node_id)
+
+    def _expire_now(self, node_id: str) -> None:
+        """Skip the rest of the deadline of a node whose host is known to be down."""
+        if node_id in self._heartbeats:
+            self._dead_hosts.add(node_id)
+            self._heartbeats.set(node_id, 0.0)
 
     def _mark_down(self, node_id: str) -> None:
         registration = self._sessions.remove(node_id)
         if registration is None:
             return
         message = "heartbeat failure"
-        if not registration.session_id:
+        if node_id in self._dead_hosts:
+            message += ": the host is unreachable"
+        elif not registration.session_id:
             message += ' for node in "unknown" state'
         if registration.shutdown:
             message = nodes.SHUT_DOWN

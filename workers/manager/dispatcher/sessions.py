@@ -12,12 +12,14 @@ from swarmd.api.shutdown import Phase
 from swarmd.api.vitals import Vitals
 from swarmd.clock import Clock
 from swarmd.errors import Status, SwarmError, UnavailableError
+from workers.manager.dispatcher.heartbeats import DEFAULT_PERIOD_SECONDS
 
 _MAX_ATTEMPTS: Final = 3
 _RATE_LIMIT_SECONDS: Final = 8.0
 _SETTLED_SECONDS: Final = 60.0  # time on one host after which it counts as the original
 _CLONE_EXPIRY_SECONDS: Final = 180.0  # a rejected agent retries at least once a minute
 _NEVER: Final = float("-inf")
+_OVERDUE_PERIODS: Final = 1.25
 
 
 class NodeNotFoundError(SwarmError):
@@ -64,6 +66,7 @@ class Registration:
     vitals: Vitals | None = None  # from the last heartbeat
     period: float = 0.0  # the last heartbeat period sent to the agent, or 0
     shutdown: Phase | None = None
+    called_at: float = _NEVER  # the last call in this session
 
 
 class Sessions:
@@ -76,6 +79,32 @@ class Sessions:
 
     def __len__(self) -> int:
         return len(self._nodes)
+
+    def __contains__(self, node_id: str) -> bool:
+        return node_id in self._nodes
+
+    def last_call(self, node_id: str) -> float:
+        """Return the monotonic time of the node's last call, or minus infinity."""
+        entry = self._nodes.get(node_id)
+        return _NEVER if entry is None else entry.called_at
+
+    def is_expected(self, node_id: str) -> bool:
+        """Return whether the node is registered and has not announced a shutdown."""
+        return node_id in self._nodes and not self._nodes[node_id].shutdown
+
+    def is_responsive(self, node_id: str) -> bool:
+        """Return whether the node has a session and its heartbeats are on time."""
+        entry = self._nodes.get(node_id)
+        return entry is not None and bool(entry.session_id) and not self._is_overdue(entry)
+
+    def overdue(self) -> list[str]:
+        """Return the nodes that have missed a heartbeat without announcing a shutdown."""
+        entries = self._nodes.items()
+        return [key for key, entry in entries if self._is_overdue(entry) and not entry.shutdown]
+
+    def _is_overdue(self, entry: Registration) -> bool:
+        silence = self._clock.monotonic() - max(entry.called_at, entry.registered_at)
+        return silence > _OVERDUE_PERIODS * (entry.period or DEFAULT_PERIOD_SECONDS)
 
     def expect(self, node_id: str, host: str = "") -> None:
         """Add a node that was connected to the previous leader from `host`."""
@@ -136,6 +165,7 @@ class Sessions:
         """Create a session for the node, invalidating the previous one."""
         previous, now = self._nodes.get(node_id), self._clock.monotonic()
         entry = Registration(ids.new_id(self._rng), now, host=host, original_host=host)
+        entry.called_at = now
         if previous is not None:
             entry.registered_at, entry.attempts = previous.registered_at, previous.attempts
             entry.clones = previous.clones
@@ -159,7 +189,7 @@ class Sessions:
         even if the cluster setting has changed.
         """
         entry = self._nodes[node_id]
-        entry.used = True
+        entry.used, entry.called_at = True, self._clock.monotonic()
         entry.period = period or entry.period
         return entry.period
 

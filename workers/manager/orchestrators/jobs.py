@@ -11,13 +11,15 @@ from random import Random
 from typing import Any
 
 from swarmd import api, ids
-from swarmd.api import labels, runs, services, tasks
+from swarmd.api import labels, nodes, runs, services, tasks
+from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.clock import Clock
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, by, get_cluster
 from workers.manager.orchestrators import (
     event_filters,
     job_plan,
     new_task,
+    restart_policy,
     restarts,
     slots,
     updater,
@@ -40,9 +42,13 @@ class Jobs(BatchLoop):
             Select(api.Service, where=event_filters.service_filter(services.is_job)),
             Select(api.Task, where=event_filters.is_job_task_exit),
             Select(api.Node, actions={Updated}, where=event_filters.is_node_lost),
+            Select(Pause, actions={Deleted}),
         )
 
     async def resync(self) -> None:
+        self._queue_all()
+
+    def _queue_all(self) -> None:
         jobs = [
             service for service in self.store.view().services.find() if services.is_job(service)
         ]
@@ -52,7 +58,9 @@ class Jobs(BatchLoop):
         if not isinstance(event, Created | Updated | Deleted):
             return
         obj = event.object
-        if isinstance(obj, api.Node):
+        if isinstance(obj, Pause):
+            self._queue_all()
+        elif isinstance(obj, api.Node):
             node_tasks = self.store.view().tasks.find(by.node(obj.id))
             self._to_reconcile.update((task.service_id, None) for task in node_tasks)
         else:
@@ -84,8 +92,16 @@ def plan_changes(tx: ReadTx, service: api.Service, now: float, rng: Random) -> I
     restart = partial(restarts.restart, now=now, rng=rng)
     yield from _plan_new_tasks(tx, plan, template, job_tasks, rng)
     yield from map(_shut_down, plan.shut_down)
-    yield from (partial(restart, task_id=task.id) for task in plan.restart)
+    due = (task for task in plan.restart if not _is_paused(tx, task))
+    yield from (partial(restart, task_id=task.id) for task in due)
     yield from (partial(remove, task_id=task.id) for task in plan.remove)
+
+
+def _is_paused(tx: ReadTx, task: api.Task) -> bool:
+    """Return whether a rescheduling pause postpones the restart of a task on a down node."""
+    if not len(tx.pauses) or tasks.is_terminal(task) or not nodes.is_down(tx.nodes.get(task.node_id)):
+        return False
+    return restart_policy.should_restart(task, tx.tasks.find(by.slot(task.service_id, task.slot)))
 
 
 def _shut_down(task: api.Task) -> Change:

@@ -124,7 +124,7 @@ def _retire(
 ) -> None:
     old = tx.tasks.copy(task.id)
     old.desired_state = api.TaskState.SHUTDOWN
-    if old.status.err.startswith(tasks.PINNED_TO):
+    if old.status.err.startswith(tasks.WAITS_FOR_NODE):
         old.status.err = ""
     if details is not None:
         # Annotate the old task too, because the new task's status is soon overwritten.

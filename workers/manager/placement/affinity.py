@@ -11,7 +11,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import labels, nodes, options, runs, services, tasks
 from swarmd.store import ReadTx, WriteTx
-from workers.manager.placement import fit
+from workers.manager.placement import fit, loss_policy
 
 MAX_SKIPPED_NODES: Final = 16
 """The number of nodes that are skipped in a row before the restart policy applies."""
@@ -85,40 +85,50 @@ def can_skip_node(tx: ReadTx, task: api.Task) -> bool:
 
 
 def waits_for_node(tx: ReadTx, task: api.Task) -> bool:
-    """Return whether the task's node is down and no other node may run its replica.
+    """Return whether the task's node is down and its replica may not move, at least for now.
 
-    Such a task is not replaced: it may still be running, and it resumes when the node boots.
+    Such a task is not replaced: it may still be running, and it continues when the node returns.
     """
-    node, service = tx.nodes.get(task.node_id), tx.services.get(task.service_id)
-    if node is None or service is None or services.is_job(service):
-        return False
-    if not nodes.is_down(node) or nodes.is_drained(node) or not tasks.is_assigned(task):
-        return False
-    spec = service.spec.task
-    if not fit.satisfies(spec, node):
-        return False
-    if has_pins(service):
-        return True
-    if services.is_global(service):
-        keeps = tasks.is_host_process(task) or options.of_service(service.spec).pin
-        return keeps and tasks.is_running(task)
-    constrained = tasks.is_host_process(task) and bool(tasks.node_constraint(spec))
-    # A reinstalled host joins as a new node with the same hostname.
-    return constrained and not _has_other_node(tx, spec, frozenset({node.id}))
+    return bool(_wait_message(tx, task, delay_passed=False))
 
 
-def keep_for_node(tx: WriteTx, task: api.Task) -> bool:
+def keep_for_node(tx: WriteTx, task: api.Task, *, delay_passed: bool = False) -> bool:
     """Return whether the task `waits_for_node`, and if so explain that in its status.
 
     The agent overwrites the explanation when it reconnects.
     """
-    waits = tasks.is_wanted(task) and waits_for_node(tx, task)
-    error = pin_message(tx, task, task.node_id) if waits else ""
-    if waits and task.status.err != error:
+    error = _wait_message(tx, task, delay_passed=delay_passed) if tasks.is_wanted(task) else ""
+    if error and task.status.err != error:
         task = tx.tasks.copy(task.id)
         task.status.err = error
         tx.tasks.update(task)
-    return waits
+    return bool(error)
+
+
+def _wait_message(tx: ReadTx, task: api.Task, *, delay_passed: bool) -> str:
+    node, service = tx.nodes.get(task.node_id), tx.services.get(task.service_id)
+    if node is None or service is None or services.is_job(service):
+        return ""
+    if not nodes.is_down(node) or nodes.is_drained(node) or not tasks.is_assigned(task):
+        return ""
+    if not fit.satisfies(service.spec.task, node):
+        return ""
+    if _is_tied_to(tx, service, task, node):
+        return pin_message(tx, task, node.id)
+    reason = loss_policy.reason_to_keep(tx, service, task, delay_passed=delay_passed)
+    return reason and f"{tasks.KEPT_ON}{node.description.hostname or node.id} (down){reason}"
+
+
+def _is_tied_to(tx: ReadTx, service: api.Service, task: api.Task, node: api.Node) -> bool:
+    """Return whether no other node may run the task's replica."""
+    if has_pins(service):
+        return True
+    if services.is_global(service):
+        return tasks.is_running(task)
+    spec = service.spec.task
+    constrained = tasks.is_host_process(task) and bool(tasks.node_constraint(spec))
+    # A reinstalled host joins as a new node with the same hostname.
+    return constrained and not _has_other_node(tx, spec, frozenset({node.id}))
 
 
 def pin_message(tx: ReadTx, task: api.Task, node_id: str, reason: str = "") -> str:

@@ -1,0 +1,59 @@
+"""The rules for tasks on lost nodes that managers, agents and clients share."""
+
+from typing import TYPE_CHECKING, Final
+
+from swarmd import api
+from swarmd.api import options, services, tasks, times
+from swarmd.api.option_types import NodeLoss
+
+if TYPE_CHECKING:
+    from swarmd.api.protos.node_loss_pb2 import Pause
+
+PROBE_FEATURE: Final = "node.probe"
+"""The key in `kinds.SINCE` of the nodes that answer the leader's probe requests."""
+KILL_SECONDS: Final = 2.0
+"""The time that a node has to kill a task after its lease has expired."""
+MAX_CLOCK_DRIFT: Final = 0.02
+"""The largest supported difference between the rates of two hosts' clocks."""
+RESUME_COMMAND: Final = "swarmctl cluster resume"
+
+_LABEL: Final = options.OPTIONS["node_loss"].label
+
+
+def is_at_most_one(spec: api.ServiceSpec) -> bool:
+    """Return whether the service's new tasks need a lease."""
+    return (
+        _LABEL in spec.annotations.labels
+        and options.of_service(spec).node_loss is NodeLoss.AT_MOST_ONE
+    )
+
+
+def lease_seconds(task: api.Task) -> float:
+    """Return the duration of the lease that the task needs in order to run, or 0 for none."""
+    if _LABEL not in task.service_annotations.labels:
+        return 0.0
+    values = options.of_task(task)
+    return values.node_loss_lease if values.node_loss is NodeLoss.AT_MOST_ONE else 0.0
+
+
+def lease_id(service: api.Service, task: api.Task) -> str:
+    """Return the ID of the replica's lease. It uses the name to cover a recreated service too."""
+    replica = task.node_id if services.is_per_node(service) else task.slot
+    return f"{service.spec.annotations.name}.{replica}"
+
+
+def runs_without_lease(task: api.Task, node: api.Node | None) -> bool:
+    """Return whether the task may be running and would continue if its node were disconnected."""
+    if node is None or not tasks.is_assigned(task):
+        return False
+    return not (lease_seconds(task) and options.is_supported(options.OPTIONS["node_loss"], node))
+
+
+def describe_pause(pause: "Pause", now: float) -> str:
+    """Return the cause and the remaining time of a rescheduling pause."""
+    cause = f"{len(pause.node_ids)} of {pause.total_nodes} nodes were lost at once"
+    if not pause.timeout_seconds:
+        return f"rescheduling is paused because {cause}"
+    elapsed = max(0.0, now - times.seconds(pause.meta.created_at))
+    remaining = times.format_duration(max(0.0, pause.timeout_seconds - elapsed))
+    return f"rescheduling is paused for up to {remaining} because {cause}"

@@ -1,0 +1,54 @@
+"""Probe other nodes for the leader, which needs a second opinion before it marks one as down."""
+
+import contextlib
+from collections.abc import Iterable
+from typing import Any, Final
+
+from grpc import aio
+
+from swarmd.api import addresses
+from swarmd.api.protos.node_loss_pb2 import FollowProbesRequest, ReportProbesRequest
+from swarmd.api.protos.node_loss_pb2_grpc import NodeLossStub
+from swarmd.clock import Clock
+from swarmd.errors import UnimplementedError
+from swarmd.logs import fields, get_logger
+from swarmd.rpc.errors import from_rpc_error
+from swarmd.system.ping import Pinger
+
+log = get_logger(__name__)
+
+_PROBES: Final = 4
+_INTERVAL_SECONDS: Final = 0.25
+_CALL_SECONDS: Final = 5.0
+_RETRY_SECONDS: Final = 2.0
+
+
+async def follow(channel: aio.Channel, clock: Clock) -> None:
+    """Answer the leader's requests until cancelled. Return if the leader does not send any."""
+    stub: Any = NodeLossStub(channel)
+    while True:
+        call = stub.FollowProbes(FollowProbesRequest())
+        try:
+            async for request in call:
+                report = await probe(request.addresses, clock)
+                await stub.ReportProbes(report, timeout=_CALL_SECONDS)
+        except aio.AioRpcError as failure:
+            error = from_rpc_error(failure)
+            log.debug("the stream of probe requests ended", extra=fields(reason=error))
+            if isinstance(error, UnimplementedError):
+                return
+        finally:
+            call.cancel()
+        await clock.sleep(_RETRY_SECONDS)
+
+
+async def probe(hosts: Iterable[str], clock: Clock) -> ReportProbesRequest:
+    """Ping IP addresses. One that this node cannot send to is left out of the report."""
+    silent, reachable = set(filter(addresses.parse, hosts)), set[str]()
+    with contextlib.closing(Pinger()) as pinger:
+        for _ in range(_PROBES):
+            if silent := pinger.send(silent):
+                await clock.sleep(_INTERVAL_SECONDS)
+                reachable |= pinger.receive()
+                silent -= reachable
+    return ReportProbesRequest(reachable=sorted(reachable), unreachable=sorted(silent))

@@ -1,0 +1,132 @@
+"""The rescheduling pause that follows the loss of many nodes at once.
+
+Such a loss usually means that the managers were cut off and the tasks are still running. Nodes that
+disappear together reach their deadlines at different times, so those that are merely overdue count
+too. The pause is stored before the first of them is marked down, and the orchestrators keep the
+tasks of down nodes while it exists.
+"""
+
+import asyncio
+import math
+from collections.abc import Callable, Collection
+from typing import Final
+
+from swarmd.api import node_loss, times
+from swarmd.api.protos.node_loss_pb2 import Pause
+from swarmd.clock import Clock
+from swarmd.errors import FailedPreconditionError, SwarmError
+from swarmd.logs import fields, get_logger
+from swarmd.store import Store, WriteTx, get_cluster
+from workers.manager import cluster_settings
+from workers.manager.dispatcher.sessions import Sessions
+
+MIN_LOST_NODES: Final = 2
+WINDOW_SECONDS: Final = 60.0
+"""Nodes that are marked down within this time count as one failure."""
+SETTLE_SECONDS: Final = 30.0
+"""How long the remaining nodes have to return once the loss is below the threshold."""
+_POLL_SECONDS: Final = 1.0
+
+log = get_logger(__name__)
+
+
+def is_mass_failure(lost: int, total: int, threshold_percent: int) -> bool:
+    """Return whether a loss exceeds the threshold. A threshold of 0 disables the pause."""
+    return lost >= MIN_LOST_NODES and 0 < threshold_percent * total < 100 * lost
+
+
+def resume(tx: WriteTx) -> bool:
+    """End the pause, and return whether there was one."""
+    pauses = tx.pauses.find()
+    for pause in pauses:
+        tx.pauses.delete(pause.id)
+    return bool(pauses)
+
+
+class MassFailure:
+    """Starts and ends the pause. `silent` returns the nodes whose hosts do not answer probes."""
+
+    def __init__(
+        self, store: Store, sessions: Sessions, silent: Callable[[], Collection[str]], clock: Clock
+    ) -> None:
+        self._store = store
+        self._sessions = sessions
+        self._silent = silent
+        self._clock = clock
+        self._lost_at: dict[str, float] = {}
+        self._overdue: list[str] = []
+        self._scanned_at = -math.inf
+        self._started = asyncio.Event()
+
+    async def run(self) -> None:
+        """End each pause when its nodes return or it times out, until cancelled."""
+        self._lost_at.clear()
+        while True:
+            self._started.clear()
+            for pause in self._store.view().pauses.find():
+                await self._supervise(pause)
+            await self._started.wait()
+
+    async def check(self, expired: Collection[str]) -> None:
+        """Start a pause if necessary. Call this before marking the `expired` nodes as down."""
+        while (pause := self._evaluate(expired)) is not None:
+            try:
+                await self._store.update(lambda tx: tx.pauses.create(pause))
+            except FailedPreconditionError as error:  # a manager runs an older release
+                log.warning("cannot pause rescheduling", extra=fields(reason=error))
+                return
+            except SwarmError as error:
+                log.warning("failed to pause rescheduling; retrying", extra=fields(reason=error))
+                await self._clock.sleep(_POLL_SECONDS)
+            else:
+                log.warning(node_loss.describe_pause(pause, self._clock.now()))
+                self._lost_at.clear()  # the same nodes must not cause a second pause
+                self._started.set()
+
+    def _evaluate(self, expired: Collection[str]) -> Pause | None:
+        view, now = self._store.view(), self._clock.monotonic()
+        cluster = get_cluster(view)
+        if cluster is None or len(view.pauses):
+            return None
+        sessions = self._sessions
+        self._lost_at = {
+            node_id: lost_at
+            for node_id, lost_at in self._lost_at.items()
+            if now - lost_at < WINDOW_SECONDS and not sessions.is_responsive(node_id)
+        } | {node_id: now for node_id in expired if sessions.is_expected(node_id)}
+        if now - self._scanned_at >= _POLL_SECONDS:  # not once for every node that goes down
+            self._overdue, self._scanned_at = sessions.overdue(), now
+        overdue = (node_id for node_id in self._overdue if not sessions.is_responsive(node_id))
+        lost = set(filter(view.nodes.get, (*self._lost_at, *overdue, *self._silent())))
+        total = len(sessions) + sum(node_id not in sessions for node_id in lost)
+        settings = cluster_settings.read(view)
+        if not is_mass_failure(len(lost), total, settings.mass_failure_threshold):
+            return None
+        return Pause(
+            id=cluster.id,
+            node_ids=sorted(lost),
+            total_nodes=total,
+            timeout_seconds=settings.mass_failure_timeout,
+        )
+
+    async def _supervise(self, pause: Pause) -> None:
+        """Wait until the pause has ended. The time under earlier leaders counts."""
+        age = max(0.0, self._clock.now() - times.seconds(pause.meta.created_at))
+        severe_at = self._clock.monotonic()
+        deadline = severe_at - age + (pause.timeout_seconds or math.inf)
+        while self._store.view().pauses.get(pause.id) == pause:
+            view, now = self._store.view(), self._clock.monotonic()
+            silent = self._silent()
+            missing = sum(
+                node_id in silent or not self._sessions.is_responsive(node_id)
+                for node_id in filter(view.nodes.get, pause.node_ids)
+            )
+            threshold = cluster_settings.read(view).mass_failure_threshold
+            if is_mass_failure(missing, pause.total_nodes, threshold):
+                severe_at = now
+            if not missing or now >= min(deadline, severe_at + SETTLE_SECONDS):
+                (result,) = await self._store.batch([resume])
+                if result is True:
+                    log.info("rescheduling resumed", extra=fields(missing_nodes=missing))
+                    return
+            await self._clock.sleep(_POLL_SECONDS)

@@ -1,0 +1,124 @@
+"""Replacement of the tasks that were kept on a down node, once their delay or a pause ends.
+
+`affinity.waits_for_node` makes the other orchestrators keep these tasks.
+"""
+
+from collections.abc import Iterable, Sequence
+from functools import partial
+from random import Random
+from typing import Any
+
+from swarmd import api
+from swarmd.api import nodes, services, tasks, times
+from swarmd.api.protos.node_loss_pb2 import Pause
+from swarmd.clock import Clock
+from swarmd.store import Committed, Deleted, Event, Select, Store, Updated, WriteTx, by
+from workers.manager.orchestrators import event_filters, recovery, restarts
+from workers.manager.orchestrators.loop import TimedLoop
+from workers.manager.placement import affinity, loss_policy
+
+
+class LostTasks(TimedLoop):
+    """The loop that times `swarmd.node-loss.delay` and reacts to the end of a pause."""
+
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
+        super().__init__(store, clock, rng)
+        self._down_since: dict[str, float] = {}  # monotonic times, by node
+        self._to_check: dict[str, None] = {}
+        self._due: dict[str, float] = {}  # monotonic times, by task
+
+    def selects(self) -> Sequence[Select[Any]]:
+        return (
+            Select(api.Node, {Updated, Deleted}, _changes_loss),
+            Select(api.Service, {Updated}, self._may_release_tasks),
+            Select(api.Task, {Updated}, self._is_on_down_node),
+            Select(Pause, {Deleted}),
+        )
+
+    async def resync(self) -> None:
+        # The last write to a down node is at least as recent as its loss.
+        down = filter(nodes.is_down, self.store.view().nodes.find())
+        now, monotonic = self.clock.now(), self.clock.monotonic()
+        self._down_since = {
+            node.id: monotonic - max(0.0, now - times.seconds(node.meta.updated_at))
+            for node in down
+        }
+        self._check_nodes(self._down_since)
+
+    def handle_event(self, event: Event) -> None:
+        if isinstance(event, Committed):
+            return
+        obj = event.object
+        if isinstance(obj, api.Task):
+            self._to_check[obj.id] = None
+        elif isinstance(obj, api.Service):
+            service_tasks = self.store.view().tasks.find(by.service(obj.id))
+            self._to_check |= {
+                task.id: None for task in service_tasks if task.node_id in self._down_since
+            }
+        elif isinstance(obj, Pause):
+            self._check_nodes(self._down_since)
+        elif isinstance(event, Updated) and nodes.is_down(obj):
+            self._down_since[obj.id] = self.clock.monotonic()
+            self._check_nodes([obj.id])
+        else:
+            self._down_since.pop(obj.id, None)
+
+    async def wait_due(self) -> None:
+        first = min(self._due.values(), default=None)
+        offset = self.clock.now() - self.clock.monotonic()
+        await self.wait_until(None if first is None else first + offset)
+
+    async def reconcile(self) -> None:
+        now = self.clock.monotonic()
+        to_check, self._to_check = self._to_check, {}
+        to_check |= {task_id: None for task_id, due in self._due.items() if due <= now}
+        release = partial(_release, now=self.clock.now(), rng=self.rng)
+        changes = []
+        for task_id in to_check:
+            self._due.pop(task_id, None)
+            if (due := self._due_time(task_id)) is not None:
+                if due > now:
+                    self._due[task_id] = due
+                changes.append(partial(release, task_id=task_id, delay_passed=due <= now))
+        await self.commit(changes)
+
+    def _due_time(self, task_id: str) -> float | None:
+        """Return when the delay of a kept task ends, or None if the task is not kept."""
+        tx = self.store.view()
+        task = tx.tasks.get(task_id)
+        service = tx.services.get(task.service_id) if task is not None else None
+        if task is None or service is None or not services.is_replicated(service):
+            return None
+        if task.node_id not in self._down_since or not _is_kept(task):
+            return None
+        return self._down_since[task.node_id] + loss_policy.delay_seconds(service)
+
+    def _check_nodes(self, node_ids: Iterable[str]) -> None:
+        tx = self.store.view()
+        for node_id in node_ids:
+            kept = filter(_is_kept, tx.tasks.find(by.node(node_id)))
+            self._to_check |= {task.id: None for task in kept}
+
+    def _may_release_tasks(self, event: Any) -> bool:
+        return bool(self._down_since) and event_filters.is_service_change(event)
+
+    def _is_on_down_node(self, event: Any) -> bool:
+        return bool(self._down_since) and _is_kept(event.object)
+
+
+def _is_kept(task: api.Task) -> bool:
+    return task.status.err.startswith(tasks.KEPT_ON) and tasks.is_wanted(task)
+
+
+def _changes_loss(event: Any) -> bool:
+    return isinstance(event, Deleted) or nodes.is_down(event.object) != nodes.is_down(event.old)
+
+
+def _release(tx: WriteTx, task_id: str, delay_passed: bool, now: float, rng: Random) -> None:
+    """Replace a task, unless its node has returned or there is still a reason to keep it."""
+    task = tx.tasks.get(task_id)
+    if task is None or not recovery.needs_restart(tx, task):
+        return
+    if not affinity.keep_for_node(tx, task, delay_passed=delay_passed):
+        restarts.restart(tx, task_id, now, rng)

@@ -1,0 +1,35 @@
+"""The reasons to keep a task on a node that is down, apart from pins."""
+
+from swarmd import api
+from swarmd.api import node_loss, options, services, times
+from swarmd.api.option_types import NodeLoss
+from swarmd.store import ReadTx
+
+
+def delay_seconds(service: api.Service) -> float:
+    """Return how long a node must be down before the service's tasks are replaced."""
+    values = options.of_service(service.spec)
+    return values.node_loss_delay if values.node_loss is NodeLoss.REPLACE else 0.0
+
+
+def reason_to_keep(
+    tx: ReadTx, service: api.Service, task: api.Task, *, delay_passed: bool = False
+) -> str:
+    """Return why an assigned task of a down node is not replaced yet, or "" if it is."""
+    if task.desired_state <= api.TaskState.READY:
+        return ""  # it was never allowed to start
+    if node_loss.lease_seconds(task):
+        lease = tx.leases.get(node_loss.lease_id(service, task))
+        if lease is not None and lease.task_id == task.id:
+            return " until its lease expires"
+    elif node_loss.is_at_most_one(service.spec):
+        return " because it has no lease and may still be running"
+    if services.is_global(service):
+        return ""
+    if options.of_service(service.spec).node_loss is NodeLoss.NEVER:
+        return "; to replace it, drain or remove the node"
+    if len(tx.pauses):
+        return f" while rescheduling is paused; to replace it: {node_loss.RESUME_COMMAND}"
+    if (delay := delay_seconds(service)) and not delay_passed:
+        return f" for {times.format_duration(delay)}"
+    return ""
