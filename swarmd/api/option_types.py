@@ -12,6 +12,8 @@ _T_co = TypeVar("_T_co", covariant=True)
 _Choice = TypeVar("_Choice", bound=StrEnum)
 _TRUE: Final = ("true", "t", "yes", "on", "1")
 _FALSE: Final = ("false", "f", "no", "off", "0")
+_MIN_LEASE_SECONDS: Final = 5
+_MAX_LEASE_SECONDS: Final = 24 * 3600
 
 
 class Condition(StrEnum):
@@ -20,6 +22,14 @@ class Condition(StrEnum):
     STARTED = "started"
     HEALTHY = "healthy"
     COMPLETED = "completed"
+
+
+class NodeLoss(StrEnum):
+    """The action taken if a task's node is down."""
+
+    REPLACE = "replace"
+    NEVER = "never"
+    AT_MOST_ONE = "at-most-one"
 
 
 class Overlap(StrEnum):
@@ -102,6 +112,13 @@ def _duration(text: str) -> float:
     return seconds
 
 
+def _lease(text: str) -> float:
+    seconds = times.seconds(times.read_duration(text))
+    if not _MIN_LEASE_SECONDS <= seconds <= _MAX_LEASE_SECONDS:
+        raise ValueError("must be from 5s to 24h")
+    return seconds
+
+
 def _timeout(text: str) -> float:
     seconds = times.seconds(times.read_duration(text))
     if seconds < 0:
@@ -155,6 +172,7 @@ ON_OFF: Final = OptionType("on|off", _boolean, switch=("off", "on"))
 AUTO: Final = OptionType("auto", _auto, switch=("", "auto"))
 COMMAND: Final = OptionType("COMMAND", str)
 DURATION: Final = OptionType("DURATION", _duration)
+LEASE: Final = OptionType("DURATION", _lease)
 TIMEOUT: Final = OptionType("DURATION", _timeout)
 SCHEDULE: Final = OptionType("CRON", _schedule)
 TIME_ZONE: Final = OptionType("ZONE", calendars.read_zone)

@@ -17,12 +17,13 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import images, kinds, labels, listening, option_types
-from swarmd.api.option_types import Condition, Missed, OptionType, Overlap
+from swarmd.api.option_types import Condition, Missed, NodeLoss, OptionType, Overlap
 from swarmd.errors import InvalidArgumentError
 
 PREFIX: Final = "swarmd."
 _SINCE_0_3: Final = "service.option"
 _MAX_QUOTED_CHARS: Final = 200
+_FIXED_AT_START: Final = ("docker_socket", "node_loss", "node_loss_lease")
 
 
 class Scope(Enum):
@@ -79,7 +80,7 @@ class Option:
 
     @property
     def replaces_tasks(self) -> bool:
-        return self.scope is Scope.PROCESS or self.name == "docker_socket"
+        return self.scope is Scope.PROCESS or self.name in _FIXED_AT_START
 
     @property
     def default_value(self) -> Any:
@@ -132,6 +133,35 @@ class ServiceOptions:
         default="10m",
         example="30m",
         feature=_SINCE_0_3,
+    )
+    node_loss: NodeLoss = _option(
+        "swarmd.node-loss",
+        option_types.choice(NodeLoss),
+        Scope.SERVICE,
+        "Whether to replace the tasks of a node that is down. With at-most-one, the node stops"
+        " them first",
+        default="replace",
+        example="at-most-one",
+        if_invalid=NodeLoss.NEVER,
+        feature="service.node-loss",
+    )
+    node_loss_delay: float = _option(
+        "swarmd.node-loss.delay",
+        option_types.TIMEOUT,
+        Scope.SERVICE,
+        "Time to wait for a node that is down before its tasks are replaced",
+        default="0s",
+        example="5m",
+        feature="service.node-loss",
+    )
+    node_loss_lease: float = _option(
+        "swarmd.node-loss.lease",
+        option_types.LEASE,
+        Scope.SERVICE,
+        "Time within which a node without a manager stops an at-most-one task",
+        default="30s",
+        example="2m",
+        requires="node_loss",
     )
     depends_on: Mapping[str, Condition] = _option(
         labels.DEPENDS_ON,
@@ -482,10 +512,12 @@ def in_use(values: ServiceOptions) -> list[Option]:
 
 def node_requirements(task: api.Task) -> list[Option]:
     """Return the options of a task that the agent of an older release would ignore."""
-    if not images.is_host(task.spec.container.image):
-        return []
-    used = in_use(of_task(task))
-    return [option for option in used if option.feature and option.scope is Scope.PROCESS]
+    values = of_task(task)
+    required = [OPTIONS["node_loss"]] if values.node_loss is NodeLoss.AT_MOST_ONE else []
+    used = in_use(values) if images.is_host(task.spec.container.image) else []
+    return required + [
+        option for option in used if option.feature and option.scope is Scope.PROCESS
+    ]
 
 
 def is_supported(option: Option, node: api.Node) -> bool:
@@ -495,6 +527,13 @@ def is_supported(option: Option, node: api.Node) -> bool:
 
 def task_settings(spec: api.ServiceSpec) -> dict[str, object]:
     """Return the option values that a task cannot change once it has started."""
+    values, settings = of_service(spec), _engine_settings(spec)
+    if values.node_loss is NodeLoss.AT_MOST_ONE:
+        settings["node_loss_lease"] = values.node_loss_lease
+    return settings
+
+
+def _engine_settings(spec: api.ServiceSpec) -> dict[str, object]:
     if not images.is_host(spec.task.container.image):
         # The engine binds a host-mode port when it creates the container.
         text = spec.annotations.labels.get(labels.LISTEN, "")

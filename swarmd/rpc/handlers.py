@@ -33,7 +33,7 @@ _GENERATED_PACKAGE: Final = "swarmd.api.protos."
 _SERVED_PROTOS: Final = (
     *("autolock", "backup", "ca", "condition", "control", "discovery", "dispatcher", "explain"),
     *("governor", "health", "journal", "logbroker", "pages", "quorum", "raft", "resource"),
-    *("node_calls", "watch"),
+    *("node_calls", "node_loss", "watch"),
 )
 
 ServicerMethod = Callable[[Any, Any], Any]

@@ -80,6 +80,11 @@ class StateDir:
         return self.root / "worker" / "tasks.db"
 
     @property
+    def leases(self) -> Path:
+        """The directory with the deadlines of at-most-one tasks."""
+        return self.root / "worker" / "leases"
+
+    @property
     def attachments(self) -> Path:
         """This node's overlay network attachments, stored as an otherwise empty api.Node."""
         return self.root / "worker" / "attachments"

@@ -18,6 +18,7 @@ from swarmd.api import network_addresses
 from swarmd.api.protos.condition_pb2 import LastBackup
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
+from swarmd.api.protos.node_loss_pb2 import Lease, Pause
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.clock import iter_cooperatively
@@ -174,6 +175,8 @@ SWARMD_KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("breaker", "breakers", Breaker, {}, unique=None),
     Kind("journal", "journal", JournalPage, _JOURNAL_INDEXES, unique=None),
     Kind("backup", "backups", LastBackup, {}, unique=None),
+    Kind("lease", "leases", Lease, {}, unique=None),
+    Kind("pause", "pauses", Pause, {}, unique=None),
     Kind("setting", "settings", Setting, {}, unique=None),
     Kind("pin", "pins", Pin, {"service": lambda pin: (pin.service_id,)}, unique=None),
 )

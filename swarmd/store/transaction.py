@@ -14,6 +14,7 @@ from swarmd.api import defaults, kinds
 from swarmd.api.protos.condition_pb2 import LastBackup
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
+from swarmd.api.protos.node_loss_pb2 import Lease, Pause
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.errors import (
@@ -240,6 +241,8 @@ class ReadTx:
     breakers: ReadTable[Breaker]
     journal: ReadTable[JournalPage]
     backups: ReadTable[LastBackup]
+    leases: ReadTable[Lease]
+    pauses: ReadTable[Pause]
     settings: ReadTable[Setting]
     pins: ReadTable[Pin]
 
@@ -267,6 +270,8 @@ class WriteTx(ReadTx):
     breakers: WriteTable[Breaker]
     journal: WriteTable[JournalPage]
     backups: WriteTable[LastBackup]
+    leases: WriteTable[Lease]
+    pauses: WriteTable[Pause]
     settings: WriteTable[Setting]
     pins: WriteTable[Pin]
 

@@ -43,12 +43,13 @@ from workers.agent.certificates.enrollment import enroll
 from workers.agent.certificates.renewal import Renewal
 from workers.agent.csi.volume_set import VolumeSet
 from workers.agent.executors.choose import Engines, choose_engines
+from workers.agent.leases.guard_client import GuardClient
 from workers.agent.networks import local_endpoints
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress.mesh import RoutingMesh
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.overlay.encryption import Encryption
-from workers.agent.session import description, peers_file
+from workers.agent.session import description, peers_file, witness
 from workers.agent.session.address_monitor import wait_address_change
 from workers.agent.session.description import Describer
 from workers.agent.session.dialer import Dialer
@@ -185,6 +186,7 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
             router=mesh,
             config_cache=ConfigCache(state_dir.tasks_db.with_name("configs")),
             boot_time=psutil.boot_time(),
+            guard=GuardClient(state_dir.leases, engines.url_of),
         )
         calls = CallServer({}, clock, rng)
         agent = Agent(
@@ -201,7 +203,7 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
             certificate_expiry=dialer.certificate_expiry,
             vitals=VitalsSampler(lambda: dialer.certificates).sample,
             wait_address_change=wait_address_change,
-            session_tasks=(discovery.follow, calls.follow),
+            session_tasks=(discovery.follow, partial(witness.follow, clock=clock), calls.follow),
         )
         group.create_task(tasks.run())
         group.create_task(calls.run())

@@ -206,6 +206,7 @@ class Agent:
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(logs.run())
+                group.create_task(self._tasks.leases.renew(channel, session.id))
                 for session_task in self._session_tasks:
                     group.create_task(session_task(channel))
                 group.create_task(self._watch_description(description))

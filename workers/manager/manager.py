@@ -125,6 +125,7 @@ class Manager:
             autolock,
             renewer,
             servicers.dispatcher.serving_clock,
+            servicers.dispatcher.probes,
             servicers.discovery,
             *self._http_pages(),
             ClockJumpMonitor(self._clock),

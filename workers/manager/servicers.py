@@ -78,6 +78,7 @@ class Servicers:
             WatchServicer(store),
             CAServer(store, signer, rng, self.status.why_single_manager),
             self.dispatcher,
+            self.dispatcher.node_loss,
             self.discovery,
             UnlockedServicer(),
             LogBroker(store, clock, rng),

@@ -34,6 +34,7 @@ _STUBS_WITH_TIMEOUT: Final = (
     "governor",
     "maintenance",
     "journal",
+    "node_loss",
 )
 STUBS: Final = {
     "api": ("control", "ControlStub"),
@@ -46,6 +47,7 @@ STUBS: Final = {
     "journal": ("journal", "JournalStub"),
     "logs": ("logbroker", "LogsStub"),
     "maintenance": ("maintenance", "MaintenanceStub"),
+    "node_loss": ("node_loss", "NodeLossStub"),
     "pages": ("pages", "PagesStub"),
     "watch": ("watch", "WatchStub"),
 }

@@ -16,6 +16,7 @@ from swarmd.ctl.client.cluster_settings import get_settings, update_settings
 from swarmd.ctl.client.condition import cluster_details, get_condition
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
+from swarmd.ctl.commands.rescheduling import resume
 from swarmd.ctl.output.formats import (
     inspect_format_option,
     list_format_option,
@@ -211,6 +212,9 @@ def read_pem(path: Path) -> bytes:
             return file.read(_MAX_PEM_BYTES)
     except OSError as error:
         raise click.ClickException(f"{path}: {error.strerror}") from error
+
+
+cluster.add_command(resume)
 
 
 @cluster.command(examples="swarmctl cluster join-token worker")

@@ -145,7 +145,7 @@ def _row(entry: NamedTask, *, no_trunc: bool, brief: bool) -> dict[str, Any]:
     # The message of a pinned task ends with the command that releases it.
     error = (
         status.err
-        if no_trunc or status.err.startswith(api_tasks.PINNED_TO)
+        if no_trunc or status.err.startswith(api_tasks.WAITS_FOR_NODE)
         else _truncate_error(status.err)
     )
     age = format_short_age if brief else format_age

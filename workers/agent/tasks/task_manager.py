@@ -74,6 +74,7 @@ class TaskManager:
         rng: Random,
         router: TrafficRouter | None = None,
         on_status: Callable[["TaskManager"], None] = lambda _: None,
+        explain_exit: Callable[[str, api.TaskStatus], None] = lambda *_: None,
         before_start: Callable[[api.Task], Awaitable[None]] | None = None,
     ) -> None:
         self._task = task
@@ -83,6 +84,7 @@ class TaskManager:
         self._starts = starts
         self._router = router or TrafficRouter()
         self._on_status = on_status
+        self._explain_exit = explain_exit
         self._before_start = before_start
         self._clock = clock
         self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
@@ -454,6 +456,8 @@ class TaskManager:
             tasks.mark_stopped_by_shutdown(status, self._task.id)
         elif self.is_stopping_for_shutdown:
             tasks.mark_stopping(status)
+        elif task_steps.is_terminal(state):
+            self._explain_exit(self._task.id, status)
         if self._restart_count:
             restarts.set_local_restarts(status, self._restart_count)
         if status == self._status:

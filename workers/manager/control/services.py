@@ -17,6 +17,7 @@ from swarmd.store.transaction import MAX_BYTES
 from workers.manager.control import filters, port_checks, references
 from workers.manager.control.dependency_checks import check_dependencies
 from workers.manager.control.handlers import Context, Handlers, invalid_argument
+from workers.manager.control.node_loss_checks import check_node_loss
 from workers.manager.control.service_checks import (
     check_host_process,
     check_schedule,
@@ -48,6 +49,7 @@ class Services(Handlers):
             references.check_secrets_exist(tx, service.spec.task.container)
             references.check_configs_exist(tx, service.spec.task.container)
             _check_managers(tx, service)
+            check_node_loss(tx, service, None)
             check_dependencies(tx, service.spec, None)
             return _create(tx, service)
 
@@ -147,6 +149,7 @@ class Services(Handlers):
             _replace_spec(service, request.spec)
             _force_update_for_options(service, old)
         _check_managers(tx, service, old)
+        check_node_loss(tx, service, old)
         if runs.has_schedule(service):
             runs.take_spec(service, old, now)
         elif service.HasField("job_status"):

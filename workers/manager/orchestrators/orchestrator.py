@@ -10,6 +10,7 @@ from workers.manager.orchestrators.dependency_labels import DependencyLabels
 from workers.manager.orchestrators.global_services import GlobalServices
 from workers.manager.orchestrators.jobs import Jobs
 from workers.manager.orchestrators.loop import Loop
+from workers.manager.orchestrators.lost_tasks import LostTasks
 from workers.manager.orchestrators.mover import Mover
 from workers.manager.orchestrators.pins import Pins
 from workers.manager.orchestrators.removals import Removals
@@ -30,6 +31,7 @@ class Orchestrator:
             DelayedStarts(store, clock, rng),
             RestartGovernor(store, clock, rng),
             Pins(store, clock, rng),
+            LostTasks(store, clock, rng),
             DependencyLabels(store, clock, rng),
             updater,
             Mover(store, clock, rng),

@@ -70,7 +70,8 @@ class Replicated(BatchLoop):
         if not isinstance(event, Created | Updated | Deleted):
             return
         obj = event.object
-        if not isinstance(obj, api.Task):  # a changed service or node may release them
+        # A changed service or another node that is up may release them.
+        if isinstance(obj, api.Service) or (isinstance(obj, api.Node) and not nodes.is_down(obj)):
             self._to_restart.update(self._pinned)
             self._pinned.clear()
         if isinstance(obj, api.Service):
@@ -97,7 +98,7 @@ class Replicated(BatchLoop):
             await self.commit([partial(change, task_id=task_id) for task_id in to_restart])
             tx = self.store.view()
             for task in filter(None, map(tx.tasks.get, to_restart)):
-                if tasks.is_wanted(task) and tasks.is_unreachable(task):
+                if tasks.is_wanted(task) and task.status.err.startswith(tasks.PINNED_TO):
                     self._pinned[task.id] = None
 
     async def _reconcile_service(self, service_id: str) -> None:

@@ -18,7 +18,7 @@ from enum import Enum, auto
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, labels, moves, services, tasks, times
+from swarmd.api import defaults, labels, moves, node_loss, services, tasks, times
 from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.new_task import belongs_to_update
 from workers.manager.orchestrators.slots import Slot
@@ -214,7 +214,7 @@ class Rollout:
         replaced_id = kept.annotations.labels.get(labels.REPLACES)
         if not tasks.is_running(kept) and any(task.id == replaced_id for task in occupants):
             return  # DelayedStarts stops the old task once this one is prepared
-        if tasks.is_running(kept) or not _starts_first(self._config):
+        if tasks.is_running(kept) or not starts_first(self.service):
             self._surplus[key] = [task for task in occupants if task is not kept]
         else:
             # The new task may come from a restart. Either way, the old one stops once it runs.
@@ -291,7 +291,8 @@ def active_config(service: api.Service) -> api.UpdateConfig:
 
 def starts_first(service: api.Service) -> bool:
     """Return whether the new task starts before the old one stops."""
-    return _starts_first(active_config(service))
+    is_configured = active_config(service).order == api.UpdateConfig.UpdateOrder.START_FIRST
+    return is_configured and not node_loss.is_at_most_one(service.spec)
 
 
 def sort_keys(keys: Iterable[Key]) -> list[Key]:
@@ -303,10 +304,6 @@ def _was_cancelled(task: api.Task) -> bool:
     """Return whether the task was stopped, as by a drain, instead of exiting or being rejected."""
     exited = task.status.state in _FAILURES or task.status.state == api.TaskState.COMPLETE
     return not tasks.is_wanted(task) and not exited
-
-
-def _starts_first(config: api.UpdateConfig) -> bool:
-    return config.order == api.UpdateConfig.UpdateOrder.START_FIRST
 
 
 def _seconds_between(running: api.Task, exited: api.Task) -> float:

@@ -67,6 +67,11 @@ class SupervisorExecutor:
         notify_path = make_socket_directory(self._private_dir).with_name("agent.sock")
         self._link = Link(self._connect, notify_path, clock, rng)
 
+    @property
+    def url(self) -> str:
+        """The URL of the supervisord in use, or "" if none has been selected yet."""
+        return self._url
+
     async def run(self) -> None:
         leftover_ids = await asyncio.to_thread(self._credentials.task_ids)
         try:
