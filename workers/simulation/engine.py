@@ -12,7 +12,7 @@ from random import Random
 from typing import Any, Final, Protocol
 
 from swarmd import api
-from swarmd.api import tasks
+from swarmd.api import kinds, tasks
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import (
     AlreadyStartedError,
@@ -113,6 +113,7 @@ class Engine:
         self.node_id = node_id
         self.workload = workload
         self.processes: dict[str, Process] = {}
+        self.on_start: Callable[[api.Task], None] = lambda _: None
         self._observer = observer
 
     @property
@@ -137,6 +138,7 @@ class Engine:
     def start(self, task_id: str) -> None:
         process = self.processes[task_id]
         process.started = True
+        self.on_start(process.task)
         self._observer.process_started(self.node_id, task_id)
         behaviour = process.behaviour
         if behaviour.runs_for is not None:
@@ -174,6 +176,7 @@ class Engine:
             ("Network", "overlay"),
         ):
             description.engine.plugins.add(type=kind, name=name)
+        kinds.describe(description)
 
     async def configure(self, node: api.Node) -> None:
         """Ignore node updates."""

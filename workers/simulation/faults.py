@@ -112,6 +112,21 @@ async def partition(faults: Faults) -> None:
     host.link.cut(up=False, down=False)
 
 
+async def mass_partition(faults: Faults) -> None:
+    """Cut off all hosts but one, and often replace the leader before they return."""
+    hosts = faults.rng.sample(list(faults.hosts.values()), len(faults.hosts) - 1)
+    faults.trace(f"fault: {', '.join(host.name for host in hosts)} are cut off")
+    for host in hosts:
+        host.link.cut(up=True, down=True)
+    await asyncio.sleep(faults.rng.uniform(*_LONG))
+    if faults.rng.random() < 0.5:  # noqa: PLR2004
+        await manager_crash(faults)
+        await asyncio.sleep(faults.rng.uniform(*_LONG))
+    for host in hosts:
+        host.link.cut(up=False, down=False)
+        await asyncio.sleep(faults.rng.uniform(*_SHORT))
+
+
 async def one_way(faults: Faults) -> None:
     host, up = faults.choose_host(), faults.rng.random() < 0.5  # noqa: PLR2004
     faults.trace(f"fault: {host.name} cannot {'send' if up else 'receive'}")
@@ -224,6 +239,7 @@ KINDS: Final[Mapping[str, Fault]] = {
     "isolated-crash": isolated_crash,
     "agent-restart": agent_restart,
     "partition": partition,
+    "mass-partition": mass_partition,
     "one-way": one_way,
     "network": bad_network,
     "manager-crash": manager_crash,

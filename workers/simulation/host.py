@@ -6,7 +6,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, options, tasks
+from swarmd.api import defaults, node_loss, options, tasks
 from workers.agent.agent import Agent
 from workers.agent.executors.choose import Engines
 from workers.agent.session.remotes import Remote, Remotes
@@ -16,6 +16,7 @@ from workers.agent.tasks.task_set import TaskSet
 from workers.simulation.clock import SimulatedClock
 from workers.simulation.disk import AgentDisk, SimulatedTaskDb
 from workers.simulation.engine import Engine, HostObserver, Process, Workload
+from workers.simulation.guard import SimulatedGuard
 from workers.simulation.network import Link, Network, NetworkConditions
 
 _MANAGER: Final = Remote("manager", "10.0.0.9:4242")
@@ -43,6 +44,7 @@ class Host:
         self.link = Link(rng, conditions)
         self.engine = Engine(node.id, workload, observer)
         self._disk = AgentDisk()
+        self._guard = SimulatedGuard(self.engine)
         self._network = network
         self._rng = rng
         self._agent: asyncio.Task[None] | None = None
@@ -73,6 +75,7 @@ class Host:
     def lose_power(self) -> None:
         self.kill_agent()
         self.engine.lose_power()
+        self._guard.lose_power()
         self._boot_time = self.clock.now()
 
     async def shut_down(self) -> None:
@@ -92,6 +95,7 @@ class Host:
             if manager.task.id in self.engine.running
             and not manager.started_locally
             and _always_restarts(manager.task)
+            and not node_loss.lease_seconds(manager.task)
         ]
         if not candidates:
             return
@@ -152,6 +156,7 @@ class Host:
                 reporter=reporter,
                 directory=_NO_DIRECTORY,
                 boot_time=self._boot_time,
+                guard=self._guard,
                 clock=clock,
                 rng=rng,
             )

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
-from functools import partial
+from functools import cached_property, partial
 from random import Random
 from typing import Any, Final, Protocol, TypeVar
 
@@ -17,6 +17,7 @@ from workers.manager.leadership import Component, Leadership
 from workers.simulation.clock import SimulatedClock
 from workers.simulation.disk import Disk, SimulatedBackend
 from workers.simulation.network import Network, Server
+from workers.simulation.node_loss import ChangeChecker
 
 T = TypeVar("T")
 ACTOR: Final[ContextVar[str]] = ContextVar("actor", default="user")
@@ -32,6 +33,9 @@ class Observer(Protocol):
     def on_change(self, actor: str, events: Sequence[Any]) -> None:
         """Record an actor's change before it is committed."""
 
+    def report_violation(self, invariant: str, message: str) -> None:
+        """Record that an invariant does not hold."""
+
     async def follow(self, store: Store) -> None:
         """Check each commit until cancelled."""
 
@@ -40,6 +44,10 @@ class ObservedStore(Store):
     """A store that reports each change and its actor to an observer."""
 
     observer: Observer
+
+    @cached_property
+    def _loss_checker(self) -> ChangeChecker:
+        return ChangeChecker()
 
     async def update(self, change: Callable[[WriteTx], T]) -> T:
         return await super().update(partial(self._apply_and_report, change, ACTOR.get()))
@@ -54,6 +62,8 @@ class ObservedStore(Store):
         before = len(tx.events)
         result = change(tx)
         self.observer.on_change(actor, tx.events[before:])
+        for violation in self._loss_checker.check(tx, tx.events[before:]):
+            self.observer.report_violation(*violation)
         return result
 
 
@@ -102,6 +112,7 @@ class SimulatedManager:
         self.disk = disk
         self.clock = SimulatedClock()
         self.control: ControlServicer | None = None
+        self.store: Store | None = None
         self.starts = 0
         self.components: ComponentFactory = leader_components
         self._network = network
@@ -150,6 +161,7 @@ class SimulatedManager:
         store.observer = self._observer
         async with store:
             self._observer.on_load(store)
+            self.store = store
             dispatcher = Dispatcher(store, self.clock, self._rng)
             self._network.server = Server(dispatcher)
             self.control = ControlServicer(store, self.clock, self._rng, NoMembers())

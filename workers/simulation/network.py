@@ -103,6 +103,9 @@ class Server:
     dispatcher: Any
     handlers: dict[asyncio.Task[None], None] = field(default_factory=dict)
 
+    def find_handler(self, name: str) -> Any:
+        return getattr(self.dispatcher, name, None) or getattr(self.dispatcher.node_loss, name)
+
     def spawn(self, coro: Any) -> asyncio.Task[None]:
         task: asyncio.Task[None] = asyncio.get_running_loop().create_task(coro)
         self.handlers[task] = None
@@ -195,7 +198,7 @@ class Channel:
 
     async def _handle(self, server: Server, name: str, request: Any, context: Context) -> Any:
         try:
-            return await getattr(server.dispatcher, name)(request, context)
+            return await server.find_handler(name)(request, context)
         except SwarmError as error:
             raise _from_swarm_error(error) from None
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.store import Row
-from workers.simulation import convergence, specs
+from workers.simulation import convergence, node_loss, specs
 from workers.simulation.checker import Checker, Transition, Violation
 from workers.simulation.clock import START, START_TIMES
 from workers.simulation.disk import Disk
@@ -125,6 +125,8 @@ class Scenario:
             rng=rng,
         )
         hosts = {node.id: make_host(node) for node in nodes}
+        for host in hosts.values():
+            host.engine.on_start = partial(_check_overlap, checker, hosts)
         start_time = self._make_rng("moment").choice(START_TIMES)
         for clock in (manager.clock, *(host.clock for host in hosts.values())):
             clock.offset = start_time - START
@@ -215,8 +217,10 @@ class Scenario:
         while self._loop.time() < deadline:
             await asyncio.sleep(_POLL_SECONDS)
             running = {host.node_id: host.engine.running for host in faults.hosts.values()}
+            store = faults.manager.store
             differences = [
                 *convergence.find_differences(checker.cluster, running),
+                *(node_loss.find_differences(store.view()) if store is not None else ()),
                 *convergence.check_scheduled_jobs(
                     checker.cluster, clock.now(), since, self._loop.time()
                 ),
@@ -225,6 +229,13 @@ class Scenario:
                 self._trace("the cluster has converged")
                 return None
         return Violation("converged", "; ".join(differences), self._loop.time())
+
+
+def _check_overlap(checker: Checker, hosts: dict[str, Host], task: api.Task) -> None:
+    engines = (host.engine for host in hosts.values())
+    running = (engine.processes[task_id] for engine in engines for task_id in engine.running)
+    for violation in node_loss.check_start(checker.cluster, task, running):
+        checker.report_violation(*violation)
 
 
 def replay_command(seed: int, plan: Plan) -> str:

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from swarmd import api, ids
 from swarmd.api import defaults, options, resources, times
-from workers.simulation import timing
+from workers.simulation import node_loss, timing
 
 _GIB: Final = 1 << 30
 _NANO: Final = 1_000_000_000
@@ -110,6 +110,7 @@ def change(rng: Random, spec: api.ServiceSpec, inventory: Inventory) -> None:
     timing.choose(rng, spec, older[: older.index(name)] if name in older else older)
     if mode == "replicated" and _flip(rng, 0.3):
         spec.annotations.labels[options.OPTIONS["pin"].label] = "true"
+    node_loss.choose_policy(rng, spec)
     spec.task.CopyFrom(_task_spec(rng, list(inventory.networks.values()), job=mode.endswith("job")))
     _add_references(rng, spec.task.container, inventory)
     spec.ClearField("endpoint")

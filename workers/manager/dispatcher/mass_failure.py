@@ -61,11 +61,13 @@ class MassFailure:
     async def run(self) -> None:
         """End each pause when its nodes return or it times out, until cancelled."""
         self._lost_at.clear()
+        for pause in self._store.view().pauses.find():
+            await self._supervise(pause, is_inherited=True)
         while True:
+            await self._started.wait()
             self._started.clear()
             for pause in self._store.view().pauses.find():
-                await self._supervise(pause)
-            await self._started.wait()
+                await self._supervise(pause, is_inherited=False)
 
     async def check(self, expired: Collection[str]) -> None:
         """Start a pause if necessary. Call this before marking the `expired` nodes as down."""
@@ -80,8 +82,9 @@ class MassFailure:
                 await self._clock.sleep(_POLL_SECONDS)
             else:
                 log.warning(node_loss.describe_pause(pause, self._clock.now()))
-                self._lost_at.clear()  # the same nodes must not cause a second pause
-                self._started.set()
+        if len(self._store.view().pauses):
+            self._lost_at.clear()  # the same nodes must not cause a second pause
+            self._started.set()
 
     def _evaluate(self, expired: Collection[str]) -> Pause | None:
         view, now = self._store.view(), self._clock.monotonic()
@@ -109,24 +112,28 @@ class MassFailure:
             timeout_seconds=settings.mass_failure_timeout,
         )
 
-    async def _supervise(self, pause: Pause) -> None:
+    async def _supervise(self, pause: Pause, *, is_inherited: bool) -> None:
         """Wait until the pause has ended. The time under earlier leaders counts."""
         age = max(0.0, self._clock.now() - times.seconds(pause.meta.created_at))
         severe_at = self._clock.monotonic()
         deadline = severe_at - age + (pause.timeout_seconds or math.inf)
+        went_down = set(pause.node_ids if is_inherited else ())
         while self._store.view().pauses.get(pause.id) == pause:
-            view, now = self._store.view(), self._clock.monotonic()
-            silent = self._silent()
-            missing = sum(
-                node_id in silent or not self._sessions.is_responsive(node_id)
+            view, now, silent = self._store.view(), self._clock.monotonic(), self._silent()
+            missing = {
+                node_id
                 for node_id in filter(view.nodes.get, pause.node_ids)
-            )
-            threshold = cluster_settings.read(view).mass_failure_threshold
-            if is_mass_failure(missing, pause.total_nodes, threshold):
+                if node_id in silent or not self._sessions.is_responsive(node_id)
+            }
+            went_down.update(node_id for node_id in missing if node_id not in self._sessions)
+            limits = pause.total_nodes, cluster_settings.read(view).mass_failure_threshold
+            if is_mass_failure(len(missing), *limits):
                 severe_at = now
-            if not missing or now >= min(deadline, severe_at + SETTLE_SECONDS):
+            # Nodes that were only late are no reason to keep the tasks of the others waiting.
+            is_over = not missing or not is_mass_failure(len(missing | went_down), *limits)
+            if is_over or now >= min(deadline, severe_at + SETTLE_SECONDS):
                 (result,) = await self._store.batch([resume])
                 if result is True:
-                    log.info("rescheduling resumed", extra=fields(missing_nodes=missing))
+                    log.info("rescheduling resumed", extra=fields(missing_nodes=len(missing)))
                     return
             await self._clock.sleep(_POLL_SECONDS)

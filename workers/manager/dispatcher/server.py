@@ -43,13 +43,13 @@ from workers.manager.dispatcher.heartbeats import (
 from workers.manager.dispatcher.host_probes import HostProbes
 from workers.manager.dispatcher.leases import Leases
 from workers.manager.dispatcher.mass_failure import MassFailure
-from workers.manager.dispatcher.node_loss_api import NodeLossApi
 from workers.manager.dispatcher.messages import (
     incremental_message,
     session_fields,
     session_message,
     tasks_message,
 )
+from workers.manager.dispatcher.node_loss_api import NodeLossApi
 from workers.manager.dispatcher.orphans import Orphans
 from workers.manager.dispatcher.report_sizes import check_description, truncate_status
 from workers.manager.dispatcher.serving_clock import DrainCalls, ServingClock, no_pending_calls

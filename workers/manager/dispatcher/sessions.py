@@ -19,7 +19,7 @@ _RATE_LIMIT_SECONDS: Final = 8.0
 _SETTLED_SECONDS: Final = 60.0  # time on one host after which it counts as the original
 _CLONE_EXPIRY_SECONDS: Final = 180.0  # a rejected agent retries at least once a minute
 _NEVER: Final = float("-inf")
-_OVERDUE_PERIODS: Final = 1.25
+_OVERDUE_SECONDS: Final = 2.0  # after a heartbeat was due
 
 
 class NodeNotFoundError(SwarmError):
@@ -104,7 +104,7 @@ class Sessions:
 
     def _is_overdue(self, entry: Registration) -> bool:
         silence = self._clock.monotonic() - max(entry.called_at, entry.registered_at)
-        return silence > _OVERDUE_PERIODS * (entry.period or DEFAULT_PERIOD_SECONDS)
+        return silence > (entry.period or DEFAULT_PERIOD_SECONDS) + _OVERDUE_SECONDS
 
     def expect(self, node_id: str, host: str = "") -> None:
         """Add a node that was connected to the previous leader from `host`."""

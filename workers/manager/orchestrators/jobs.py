@@ -99,7 +99,11 @@ def plan_changes(tx: ReadTx, service: api.Service, now: float, rng: Random) -> I
 
 def _is_paused(tx: ReadTx, task: api.Task) -> bool:
     """Return whether a rescheduling pause postpones the restart of a task on a down node."""
-    if not len(tx.pauses) or tasks.is_terminal(task) or not nodes.is_down(tx.nodes.get(task.node_id)):
+    if (
+        not len(tx.pauses)
+        or tasks.is_terminal(task)
+        or not nodes.is_down(tx.nodes.get(task.node_id))
+    ):
         return False
     return restart_policy.should_restart(task, tx.tasks.find(by.slot(task.service_id, task.slot)))
 

@@ -40,7 +40,8 @@ class LostTasks(TimedLoop):
         down = filter(nodes.is_down, self.store.view().nodes.find())
         now, monotonic = self.clock.now(), self.clock.monotonic()
         self._down_since = {
-            node.id: monotonic - max(0.0, now - times.seconds(node.meta.updated_at))
+            node.id: self._down_since.get(node.id)
+            or monotonic - max(0.0, now - times.seconds(node.meta.updated_at))
             for node in down
         }
         self._check_nodes(self._down_since)

@@ -24,8 +24,10 @@ def reason_to_keep(
             return " until its lease expires"
     elif node_loss.is_at_most_one(service.spec):
         return " because it has no lease and may still be running"
-    if services.is_global(service):
-        return ""
+    return "" if services.is_global(service) else _reason_to_wait(tx, service, delay_passed)
+
+
+def _reason_to_wait(tx: ReadTx, service: api.Service, delay_passed: bool) -> str:
     if options.of_service(service.spec).node_loss is NodeLoss.NEVER:
         return "; to replace it, drain or remove the node"
     if len(tx.pauses):

@@ -101,8 +101,19 @@ async def test_reactivated_node_waits_for_old_task_to_stop():
         assert cluster.desired(web) == cluster.running(web)
 
 
-async def test_task_is_recreated_when_down_node_returns():
+async def test_running_container_is_kept_on_a_down_node():
     async with Cluster() as cluster:
+        web = builders.service(container_spec=NGINX, replicas=None)
+        await begin(cluster, node := builders.node(id="a"), web)
+        (task,) = cluster.running(web)
+        await cluster.change(node, state(NodeState.DOWN))
+        await cluster.change(node, state(NodeState.READY))
+        assert [task.id] == [task.id for task in cluster.desired(web)]
+
+
+async def test_starting_task_is_recreated_when_down_node_returns():
+    async with Cluster() as cluster:
+        cluster.behaviour = lambda _: api.TaskState.STARTING
         await begin(
             cluster,
             node := builders.node(id="a"),
@@ -110,6 +121,7 @@ async def test_task_is_recreated_when_down_node_returns():
         )
         await cluster.change(node, state(NodeState.DOWN))
         assert [] == cluster.desired(web)
+        cluster.behaviour = lambda _: api.TaskState.RUNNING
         await cluster.change(node, state(NodeState.READY))
         assert ["a"] == node_ids(cluster.running(web))
 
@@ -119,8 +131,10 @@ async def test_task_without_restarts_is_not_recreated_when_node_returns():
     no_restart.restart.condition = api.RestartPolicy.RestartCondition.NONE
     async with Cluster() as cluster:
         web = builders.service(replicas=None, task_spec=no_restart)
+        cluster.behaviour = lambda _: api.TaskState.STARTING
         await begin(cluster, node := builders.node(id="a"), web)
         await cluster.change(node, state(NodeState.DOWN))
+        cluster.behaviour = lambda _: api.TaskState.RUNNING
         await cluster.change(node, state(NodeState.READY))
         assert [] == cluster.desired(web)
         await cluster.update(web, lambda spec: setattr(spec.task, "force_update", 1))

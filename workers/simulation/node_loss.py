@@ -1,0 +1,105 @@
+"""Random node-loss policies, and the invariants of the policies and the rescheduling pause."""
+
+import asyncio
+from collections.abc import Iterable, Iterator, Sequence
+from random import Random
+from typing import Any, Final
+
+from swarmd import api
+from swarmd.api import labels, node_loss, nodes, options, services, tasks
+from swarmd.api.option_types import NodeLoss
+from swarmd.api.protos.node_loss_pb2 import Pause
+from swarmd.store import Created, ReadTx, Updated
+from workers.manager.placement import fit
+from workers.simulation.engine import Process
+from workers.simulation.invariants import Violations, describe_task
+from workers.simulation.model import ClusterModel
+
+_POLICY: Final = options.OPTIONS["node_loss"].label
+_DELAY: Final = options.OPTIONS["node_loss_delay"].label
+_LEASE: Final = options.OPTIONS["node_loss_lease"].label
+_FOR_JOBS: Final[Sequence[dict[str, str]]] = (
+    {_POLICY: NodeLoss.AT_MOST_ONE},
+    {_POLICY: NodeLoss.AT_MOST_ONE, _LEASE: "10s"},
+)
+_FOR_SERVICES: Final = (*_FOR_JOBS, {_POLICY: NodeLoss.NEVER}, {_DELAY: "10s"})
+_POLICY_PROBABILITY: Final = 0.35
+
+
+def choose_policy(rng: Random, spec: api.ServiceSpec) -> None:
+    """Add a random node-loss policy to some specs."""
+    if rng.random() < _POLICY_PROBABILITY:
+        is_job = services.is_job(api.Service(spec=spec))
+        spec.annotations.labels.update(rng.choice(_FOR_JOBS if is_job else _FOR_SERVICES))
+
+
+def check_start(cluster: ClusterModel, task: api.Task, running: Iterable[Process]) -> Violations:
+    """Check that no other process of its replica runs on any host when a leased task starts."""
+    if not node_loss.lease_seconds(task):
+        return
+    for other in (process.task for process in running if process.task.id != task.id):
+        if other.service_id != task.service_id or cluster.slot_key(other) != cluster.slot_key(task):
+            continue
+        # A task from before the option was set only counts if the manager knows that it may run.
+        stored = cluster.tasks.get(other.id)
+        is_older = stored is not None and stored.spec_version.index < task.spec_version.index
+        if node_loss.lease_seconds(other) or (stored and is_older and tasks.is_assigned(stored)):
+            yield "at-most-one", f"{describe_task(task)} starts while {other.id[:6]} is running"
+
+
+class ChangeChecker:
+    """Checks the changes of one leader before they are committed."""
+
+    def __init__(self) -> None:
+        self._down_since: dict[str, float] = {}
+
+    def check(self, tx: ReadTx, events: Sequence[Any]) -> Violations:
+        """Check the events of one change. `tx` includes them."""
+        now = asyncio.get_running_loop().time()
+        for event in events:
+            obj = event.object
+            if isinstance(obj, Pause) and isinstance(event, Created):
+                if not len(obj.node_ids) > max(1, obj.total_nodes / 2):
+                    yield "paused", node_loss.describe_pause(obj, 0.0)
+            elif isinstance(obj, api.Node) and isinstance(event, Updated):
+                if nodes.is_down(obj) and not nodes.is_down(event.old):
+                    self._down_since[obj.id] = now
+            elif isinstance(obj, api.Task) and _is_restarted(event, events):
+                yield from self._check_restart(tx, event.old, now)
+
+    def _check_restart(self, tx: ReadTx, task: api.Task, now: float) -> Violations:
+        node, service = tx.nodes.get(task.node_id), tx.services.get(task.service_id)
+        if node is None or service is None or not nodes.is_down(node) or nodes.is_drained(node):
+            return
+        if services.is_per_node(service) or not fit.satisfies(service.spec.task, node):
+            return
+        if len(tx.pauses):
+            yield "paused", f"{describe_task(task)} is replaced during a pause"
+        values = options.of_service(service.spec)
+        is_early = now < self._down_since.get(node.id, -float("inf")) + values.node_loss_delay
+        if values.node_loss is NodeLoss.NEVER or is_early:
+            yield "kept", f"{describe_task(task)} is replaced against its node-loss policy"
+
+
+def find_differences(tx: ReadTx) -> Iterator[str]:
+    """Yield what must not remain once the faults have stopped."""
+    if len(tx.pauses):
+        yield "rescheduling is still paused"
+    for lease in tx.leases.find():
+        task = tx.tasks.get(lease.task_id)
+        if task is None or tasks.is_terminal(task):
+            yield f"lease {lease.id} outlives its task"
+    for task in tx.tasks.find():
+        if tasks.is_wanted(task) and task.status.err.startswith(tasks.KEPT_ON):
+            yield f"{describe_task(task)} is still {task.status.err}"
+
+
+def _is_restarted(event: Any, events: Sequence[Any]) -> bool:
+    """Return whether a change replaces a task that may be running, other than for an update."""
+    if not isinstance(event, Updated) or tasks.is_wanted_job(event.object):
+        return False
+    may_run = tasks.is_assigned(event.old) and event.old.desired_state > api.TaskState.READY
+    return may_run and any(
+        isinstance(other, Created) and labels.RESTART_ATTEMPT in other.object.annotations.labels
+        for other in events
+    )
