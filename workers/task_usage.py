@@ -9,10 +9,14 @@ import contextlib
 import os
 import time
 from collections import defaultdict
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import asdict, dataclass
 from functools import cached_property
 from pathlib import Path
 from typing import Final
+
+from swarmd import api
+from swarmd.api import labels, restarts, tasks
 
 _V2: Final = ""  # the name of the unified hierarchy in /proc/PID/cgroup
 _TICKS: Final = os.sysconf("SC_CLK_TCK")
@@ -32,6 +36,36 @@ class Usage:
     started_at: float
     measured_at: float
     """The time of the measurement on the monotonic clock."""
+
+
+@dataclass(frozen=True, slots=True)
+class Sample(Usage):
+    """The usage of one task."""
+
+    restarts: int
+    """How often the replica has restarted since the service was last updated."""
+
+
+def has_process(status: api.TaskStatus) -> bool:
+    """Return whether the status names a process that has not exited."""
+    is_started = api.TaskState.STARTING <= status.state <= api.TaskState.RUNNING
+    return is_started and status.container.pid > 0
+
+
+def read_tasks(local_tasks: Iterable[tuple[api.Task, api.TaskStatus]]) -> dict[str, Sample]:
+    """Return the usage by task ID, for the tasks that have a process."""
+    reader = UsageReader()
+    samples = {}
+    for task, status in local_tasks:
+        is_container = not tasks.is_host_process(task)
+        owner = status.container.container_id if is_container else task.id
+        if not (owner and has_process(status)):
+            continue
+        if usage := reader.read(status.container.pid, owner, require_cgroup=is_container):
+            by_manager = int(task.annotations.labels.get(labels.RESTART_ATTEMPT, 0))
+            count = by_manager + restarts.local_restarts(status)
+            samples[task.id] = Sample(**asdict(usage), restarts=count)
+    return samples
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,6 @@ from swarmd.node.plan import NodeFacts
 
 _ETCD_ONLY: Final = ("heartbeat_tick", "election_tick", "quota_backend_bytes")
 _MANAGER_ONLY: Final = (
-    "listen_metrics",
     "listen_debug",
     "advertise_remote_api",
     "force_new_cluster",

@@ -57,7 +57,6 @@ def test_advertised_address_forms(parse, address):
 @pytest.mark.parametrize(
     ("role", "text"),
     [
-        ("worker", 'listen-metrics = ":9323"'),
         ("worker", 'listen-debug = ":6060"'),
         ("worker", 'advertise-remote-api = "10.0.0.1"'),
         ("worker", "autolock = true"),

@@ -7,40 +7,28 @@ secrets.
 import asyncio
 import contextlib
 import gc
-import io
-import socket
 import sys
 import threading
-import time
 import traceback
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from contextlib import AsyncExitStack
-from functools import partial
-from http import HTTPStatus
-from socketserver import TCPServer, ThreadingMixIn
 from typing import Any, Final
-from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
 
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError
-from swarmd.logs import fields, get_logger
 from swarmd.store import Store
-from workers.budgets import Budget, ConnectionTable, Limit, OverBudgetError, Slot
+from workers.wsgi import App, serve
 
-log = get_logger(__name__)
-
-_App = Callable[[dict[str, Any], Callable[..., Any]], Iterable[bytes]]
-_CONNECTIONS: Final = Limit("connections", per_client=32, total=64)
-_REQUESTS: Final = Limit("concurrent requests", per_client=8, total=16)
-_MAX_HEAD_BYTES: Final = 32 << 10
-_TIMEOUT_SECONDS: Final = 5.0  # to receive the whole request, and again to send the response
 _PLAIN: Final = [("Content-Type", "text/plain; charset=utf-8")]
+_BIND_ATTEMPTS: Final = 20
+_BIND_RETRY_SECONDS: Final = 0.25
 
 
 class HttpPages:
     """The two HTTP listeners of a manager."""
 
-    def __init__(self, config: NodeConfig, store: Store) -> None:
+    def __init__(self, config: NodeConfig, store: Store, node_id: str = "") -> None:
+        self._node_id = node_id
         self._config = config
         self._store = store
 
@@ -49,7 +37,7 @@ class HttpPages:
         loop = asyncio.get_running_loop()
         async with AsyncExitStack() as stack:
             if self._config.listen_debug:
-                await _serve(stack, "--listen-debug", self._config.listen_debug, _debug_app(loop))
+                await serve(stack, "--listen-debug", self._config.listen_debug, _debug_app(loop))
             if self._config.listen_metrics:
                 # Imported lazily to save startup time if metrics are disabled.
                 from workers.manager.monitoring.metrics import (  # noqa: PLC0415
@@ -58,13 +46,22 @@ class HttpPages:
                 )
 
                 counters = ServiceCounters(self._store)
-                app = metrics_app(self._store, loop, counters)
-                await _serve(stack, "--listen-metrics", self._config.listen_metrics, app)
+                app = metrics_app(self._store, loop, counters, self._node_id)
+                await _serve_metrics(stack, self._config.listen_metrics, app)
                 await counters.run()
             await asyncio.Event().wait()
 
 
-def _debug_app(loop: asyncio.AbstractEventLoop) -> _App:
+async def _serve_metrics(stack: AsyncExitStack, address: str, app: App) -> None:
+    """Serve the metrics. Just after a promotion, the agent may still hold the address."""
+    for _ in range(_BIND_ATTEMPTS - 1):
+        with contextlib.suppress(CannotBootError):
+            return await serve(stack, "--listen-metrics", address, app)
+        await asyncio.sleep(_BIND_RETRY_SECONDS)
+    return await serve(stack, "--listen-metrics", address, app)
+
+
+def _debug_app(loop: asyncio.AbstractEventLoop) -> App:
     pages: dict[str, Callable[[], str]] = {
         "/debug/stacks": _dump_stacks,
         "/debug/tasks": lambda: _dump_tasks(loop),
@@ -100,133 +97,3 @@ def _count_objects() -> str:
         counts[name] = counts.get(name, 0) + 1
     top = sorted(counts.items(), key=lambda pair: -pair[1])[:50]
     return "\n".join(f"{count:8} {name}" for name, count in top) + "\n"
-
-
-class _Handler(WSGIRequestHandler):
-    server: "_Server"
-    error_content_type = "text/plain; charset=utf-8"
-    error_message_format = "%(explain)s\n"
-
-    def handle(self) -> None:
-        """Read the request within the limits, then let wsgiref parse and serve it."""
-        self.requestline = self.request_version = self.command = ""  # send_error needs them
-        try:
-            head = self._read_head()
-        except TimeoutError:
-            reason = f"request incomplete after {_TIMEOUT_SECONDS:g} s"
-            self.send_error(HTTPStatus.REQUEST_TIMEOUT, explain=reason)
-            return
-        if len(head) > _MAX_HEAD_BYTES:
-            reason = f"request headers exceed {_MAX_HEAD_BYTES} bytes"
-            self.send_error(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, explain=reason)
-            return
-        self.rfile.close()
-        self.rfile = io.BytesIO(head)
-        self.connection.settimeout(_TIMEOUT_SECONDS)
-        try:
-            with self.server.serving(self.connection):
-                super().handle()
-        except OverBudgetError as error:
-            self.send_error(error.status, explain=str(error))
-
-    def _read_head(self) -> bytes:
-        head, deadline = b"", time.monotonic() + _TIMEOUT_SECONDS
-        while len(head) <= _MAX_HEAD_BYTES and b"\n\r\n" not in head and b"\n\n" not in head:
-            if (remaining := deadline - time.monotonic()) <= 0:
-                raise TimeoutError
-            self.connection.settimeout(remaining)
-            if not (data := self.connection.recv(_MAX_HEAD_BYTES)):
-                raise ConnectionAbortedError("the client disconnected")
-            head += data
-        return head
-
-    def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 - wsgiref's name
-        log.debug("http", extra=fields(request=format % args))
-
-
-class _Server(ThreadingMixIn, WSGIServer):
-    """A WSGI server with one thread per client, so that slow clients do not block others.
-
-    At the connection limit, a connection that has not sent its request yet is evicted.
-    """
-
-    daemon_threads = True  # do not wait for clients at shutdown
-    request_queue_size = 64
-
-    def __init__(self, host: str, port: int) -> None:
-        self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        self._clients: dict[socket.socket, Slot] = {}
-        self._connections = ConnectionTable(_CONNECTIONS)
-        self._requests = Budget(_REQUESTS)
-        self._lock = threading.Lock()
-        super().__init__((host, port), _Handler)
-
-    def server_bind(self) -> None:
-        """Bind the socket without HTTPServer's hostname lookup, which can be slow."""
-        TCPServer.server_bind(self)
-        self.server_name, self.server_port = str(self.server_address[0]), self.server_address[1]
-        self.setup_environ()
-
-    def process_request(self, request: Any, client_address: Any) -> None:
-        with self._lock:
-            evict = partial(_disconnect, request)
-            self._clients[request] = self._connections.add(client_address[0], evict)
-        super().process_request(request, client_address)
-
-    @contextlib.contextmanager
-    def serving(self, connection: socket.socket) -> Iterator[None]:
-        """Account for a request and protect it from eviction. Raises OverBudgetError."""
-        with self._lock:
-            slot = self._clients[connection]
-            self._requests.acquire(slot.client)
-            slot.busy = True
-        try:
-            yield
-        finally:
-            with self._lock:
-                self._requests.release(slot.client)
-                slot.busy = False
-
-    def shutdown_request(self, request: Any) -> None:
-        with self._lock:
-            if slot := self._clients.pop(request, None):
-                self._connections.discard(slot)
-        super().shutdown_request(request)
-
-    def handle_error(self, request: Any, client_address: Any) -> None:
-        log.debug(
-            "HTTP request failed", extra=fields(client=client_address, reason=sys.exception())
-        )
-
-
-def _disconnect(connection: socket.socket) -> None:
-    with contextlib.suppress(OSError):  # the client has already disconnected
-        connection.shutdown(socket.SHUT_RDWR)  # its thread closes it
-
-
-async def _serve(stack: AsyncExitStack, flag: str, address: str, app: _App) -> None:
-    host, _, port = address.rpartition(":")
-    try:
-        server = _Server(host.strip("[]"), int(port))
-    except (OSError, ValueError, OverflowError) as error:
-        raise CannotBootError(f"{flag} {address}: cannot listen: {error}") from error
-    server.set_app(with_head(app))
-    stack.callback(server.server_close)
-    stack.push_async_callback(asyncio.to_thread, server.shutdown)  # takes up to half a second
-    threading.Thread(target=server.serve_forever, name=flag.strip("-"), daemon=True).start()
-    log.info("serving HTTP", extra=fields(flag=flag, address=address))
-
-
-def with_head(app: _App) -> _App:
-    """Wrap a WSGI application to handle HEAD like GET, without the body."""
-
-    def wrapper(environ: dict[str, Any], start: Callable[..., Any]) -> Iterable[bytes]:
-        if environ["REQUEST_METHOD"] != "HEAD":
-            return app(environ, start)
-        response: list[Any] = []
-        body = app({**environ, "REQUEST_METHOD": "GET"}, lambda *args: response.extend(args))
-        status, headers = response[:2]
-        start(status, [*headers, ("Content-Length", str(sum(map(len, body))))])
-        return []
-
-    return wrapper

@@ -6,42 +6,35 @@ start at zero when the manager starts, as Prometheus expects.
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-from prometheus_client import CollectorRegistry, GCCollector, PlatformCollector, ProcessCollector
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
-from prometheus_client.exposition import make_wsgi_app
 from prometheus_client.registry import Collector
 
 from swarmd import api
-from swarmd.api import breakers, labels, network_addresses, networks, services, tasks
+from swarmd.api import breakers, labels, network_addresses, networks, runs, services, tasks
 from swarmd.clock import iter_cooperatively
-from swarmd.store import Created, Deleted, ReadTx, Select, Store, Updated, Watcher
+from swarmd.store import Created, Deleted, ReadTx, Select, Store, Updated, Watcher, by
 from workers.manager.ipam import address_pool
+from workers.manager.monitoring.job_successes import last_success
+from workers.metrics import TaskCollector, create_app
+from workers.wsgi import App
 
 _KINDS: Final = ("services", "networks", "secrets", "configs")
 _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
 _TASKS_PER_ITERATION: Final = 2_000
-_PATHS: Final = frozenset({"/metrics", "/metrics/", "/", ""})  # existing scripts scrape the root
 
 
-def metrics_app(store: Store, loop: asyncio.AbstractEventLoop, counters: "ServiceCounters") -> Any:
-    """Return a WSGI application that serves the metrics at /metrics and /."""
-    registry = CollectorRegistry()
-    for collector in (ProcessCollector, PlatformCollector, GCCollector):
-        collector(registry=registry)
-    registry.register(StoreCollector(store, loop, counters))
-    metrics = make_wsgi_app(registry)
+def metrics_app(
+    store: Store, loop: asyncio.AbstractEventLoop, counters: "ServiceCounters", node_id: str = ""
+) -> App:
+    """Return a WSGI application with the metrics of the cluster and of this node's tasks."""
 
-    def app(environ: dict[str, Any], start: Callable[..., Any]) -> Iterable[bytes]:
-        if environ["PATH_INFO"] in _PATHS:
-            body: Iterable[bytes] = metrics(environ, start)
-            return body
-        start("404 Not Found", [("Content-Type", "text/plain; charset=utf-8")])
-        return [b"not found: the metrics are at /metrics\n"]
+    def local_tasks() -> list[tuple[api.Task, api.TaskStatus]]:
+        return [(task, task.status) for task in store.view().tasks.find(by.node(node_id))]
 
-    return app
+    return create_app(StoreCollector(store, loop, counters), TaskCollector(local_tasks, loop))
 
 
 class ServiceCounters:
@@ -116,6 +109,7 @@ class StoreCollector(Collector):
             *self._cluster_metrics(tx, states),
             *self._quota_metrics(),
             *_network_metrics(tx),
+            *_job_metrics(tx),
         ]
         return [*metrics, *self._service_metrics(tx, running, desired_counts)]
 
@@ -142,6 +136,8 @@ class StoreCollector(Collector):
         help_text = "1 if this manager is the leader, 0 otherwise."
         is_leader = self._store.lease.held
         yield GaugeMetricFamily("swarm_manager_leader", help_text, is_leader)
+        help_text = "Number of alerts that a webhook or command has not accepted yet."
+        yield GaugeMetricFamily("swarm_alerts_queued", help_text, len(tx.deliveries))
 
     def _quota_metrics(self) -> Iterator[Metric]:
         """Yield the quota metrics if the store has a quota."""
@@ -211,6 +207,17 @@ def _network_metrics(tx: ReadTx) -> Iterator[Metric]:
         used.add_metric(name, address_pool.count_used(tx, network.id))
         size.add_metric(name, network_addresses.size(network))
     yield from (used, size)
+
+
+def _job_metrics(tx: ReadTx) -> Iterator[Metric]:
+    succeeded = GaugeMetricFamily(
+        "swarm_job_last_success_timestamp_seconds",
+        "Unix time at which the last successful run of a scheduled job ended. 0 if there is none.",
+        labels=["service"],
+    )
+    for service in filter(runs.has_schedule, tx.services.find()):
+        succeeded.add_metric([service.spec.annotations.name], last_success(tx, service))
+    yield succeeded
 
 
 def _state_gauge(name: str, help_text: str, states: Any, counts: Counter[int]) -> GaugeMetricFamily:

@@ -10,7 +10,8 @@ from swarmd.config import NodeConfig
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.cluster import free_port
-from workers.manager.monitoring.http_pages import HttpPages, _serve
+from workers.manager.monitoring.http_pages import HttpPages
+from workers.wsgi import serve
 
 IDLE_CONNECTIONS = 100
 
@@ -51,7 +52,7 @@ async def test_concurrent_requests_are_limited_per_client() -> None:
         return client
 
     async with AsyncExitStack() as stack:
-        await _serve(stack, "--listen-metrics", f"127.0.0.1:{port}", app)
+        await serve(stack, "--listen-metrics", f"127.0.0.1:{port}", app)
         stack.callback(release.set)
         for _ in range(8):
             get("/slow", "127.0.0.1")

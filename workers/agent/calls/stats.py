@@ -1,0 +1,60 @@
+"""The node call that reports the resource use of tasks."""
+
+from typing import Final
+
+import psutil
+
+from swarmd import api
+from swarmd.api import times
+from swarmd.api.protos.stats_pb2 import StatsRequest, StatsResponse, TaskStats
+from swarmd.clock import Clock
+from swarmd.errors import InvalidArgumentError
+from swarmd.rpc.node_calls import NodeStream, decode
+from workers.agent import usage
+from workers.agent.tasks.task_set import TaskSet
+
+_MAX_WINDOW_SECONDS: Final = 5.0
+_TASKS_PER_MESSAGE: Final = 1000
+
+
+async def send_stats(tasks: TaskSet, clock: Clock, message: bytes, stream: NodeStream) -> None:
+    """Measure the selected tasks and send the results."""
+    request = decode(StatsRequest, message)
+    if not 0 <= request.cpu_window_seconds <= _MAX_WINDOW_SECONDS:
+        raise InvalidArgumentError(f"the CPU window must be from 0 to {_MAX_WINDOW_SECONDS:g} s")
+    ids = {*request.task_ids, *request.service_ids}
+    selected = [
+        (task, status)
+        for task, status in tasks.task_statuses()
+        if not ids or task.id in ids or task.service_id in ids
+    ]
+    first = last = await usage.sample(selected)
+    if first and request.cpu_window_seconds:
+        await clock.sleep(request.cpu_window_seconds)
+        last = await usage.sample(selected)
+    node_memory, now = psutil.virtual_memory().total, clock.now()
+    results = [
+        _describe(task, first[task.id], last[task.id], node_memory, now)
+        for task, _ in selected
+        if task.id in first and task.id in last
+    ]
+    for start in range(0, len(results), _TASKS_PER_MESSAGE):
+        response = StatsResponse(tasks=results[start : start + _TASKS_PER_MESSAGE])
+        await stream.send(response.SerializeToString())
+
+
+def _describe(
+    task: api.Task, first: usage.Sample, last: usage.Sample, node_memory: int, now: float
+) -> TaskStats:
+    return TaskStats(
+        task_id=task.id,
+        service_id=task.service_id,
+        cpu_seconds=last.cpu_seconds,
+        cpu_percent=usage.cpu_percent(first, last),
+        memory_bytes=last.memory_bytes,
+        memory_limit_bytes=task.spec.resources.limits.memory_bytes or node_memory,
+        processes=last.processes,
+        started_at=times.timestamp(last.started_at),
+        uptime_seconds=max(0.0, now - last.started_at),
+        restarts=last.restarts,
+    )
