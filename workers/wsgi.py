@@ -119,7 +119,7 @@ class _Server(ThreadingMixIn, WSGIServer):
                 self._connections.discard(slot)
         super().shutdown_request(request)
 
-    def handle_error(self, request: Any, client_address: Any) -> None:
+    def handle_error(self, request: Any, client_address: Any) -> None:  # noqa: ARG002
         log.debug(
             "HTTP request failed", extra=fields(client=client_address, reason=sys.exception())
         )

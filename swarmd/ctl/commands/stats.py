@@ -42,7 +42,7 @@ _WATCH_WINDOW_SECONDS: Final = 2.0
 _MAX_WARNINGS: Final = 10
 
 
-@click.command(examples="swarmctl stats\nswarmctl stats --watch --sort memory web worker.2")
+@click.command(examples="swarmctl stats --watch --sort memory web worker.2")
 @click.argument("names", metavar="[SERVICE|TASK]...", nargs=-1)
 @click.option("--node", "node_names", multiple=True, help="Only show the tasks on this node")
 @click.option(
