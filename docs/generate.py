@@ -23,6 +23,7 @@ from swarmd.store import Store
 from swarmd.store.memory import MemoryBackend
 from swarmd.store.quota import QuotaUsage
 from workers.manager.monitoring.metrics import ServiceCounters, StoreCollector
+from workers.metrics import task_metrics
 from workers.simulation.__main__ import main as simulation
 
 REFERENCE_DIR: Final = Path(__file__).parent / "reference"
@@ -123,7 +124,7 @@ async def _collect_metrics() -> list[Metric]:
     store = Store(MemoryBackend(), SystemClock())
     store.quota_usage = QuotaUsage(quota=DEFAULT_QUOTA_BYTES)
     collector = StoreCollector(store, asyncio.get_running_loop(), ServiceCounters(store))
-    return await asyncio.to_thread(lambda: list(collector.collect()))
+    return await asyncio.to_thread(lambda: [*collector.collect(), *task_metrics(())])
 
 
 def _metrics() -> Iterator[str]:

@@ -38,6 +38,9 @@ SINCE: Final[dict[str, str]] = {
     "node.call": "0.3.0",
     "pin": "0.3.0",
     "setting": "0.3.0",
+    "alert": "0.3.0",
+    "delivery": "0.3.0",
+    "success": "0.3.0",
     "service.option": "0.3.0",
 }
 """The first release that can read each kind of object, by the kind's name in the store."""

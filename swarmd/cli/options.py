@@ -308,7 +308,7 @@ _NODE_OPTIONS: Final = (
         "--listen-metrics",
         default="",
         callback=_check_optional_address,
-        help="Serve Prometheus metrics at HOST:PORT/metrics (managers only).",
+        help="Serve Prometheus metrics at HOST:PORT/metrics.",
     ),
     _option(
         "--listen-debug",

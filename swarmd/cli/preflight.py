@@ -114,7 +114,7 @@ def _check_accepts_options(state_dir: StateDir, saved: Mapping[str, str]) -> Non
 
 
 def _tcp_addresses(options: Mapping[str, Any], *, manager: bool) -> list[str]:
-    names = ("listen_remote_api", "listen_metrics", "listen_debug") if manager else ()
+    names = ("listen_metrics", *(("listen_remote_api", "listen_debug") if manager else ()))
     engine_api = options.get("listen_engine_api", ())
     return [
         *(options[name] for name in names if options.get(name)),

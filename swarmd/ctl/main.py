@@ -26,6 +26,11 @@ _COMMANDS: Final = {
     "logs": LazyCommand(
         f"{_PACKAGE}.service.logs", "Show the logs of services or tasks", _MONITORING
     ),
+    "stats": LazyCommand(
+        f"{_PACKAGE}.stats",
+        "Show the CPU use, memory use, uptime and restarts of running tasks",
+        _MONITORING,
+    ),
     "explain": LazyCommand(
         f"{_PACKAGE}.explain", "Explain the state of a task, service or node", _MONITORING
     ),

@@ -15,12 +15,14 @@ from sortedcontainers import SortedList
 
 from swarmd import api
 from swarmd.api import network_addresses
+from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.condition_pb2 import LastBackup
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
 from swarmd.api.protos.node_loss_pb2 import Lease, Pause
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.protos.settings_pb2 import Setting
+from swarmd.api.protos.stats_pb2 import JobSuccess
 from swarmd.clock import iter_cooperatively
 
 Key = str | int | tuple[str, int]
@@ -178,6 +180,9 @@ SWARMD_KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("lease", "leases", Lease, {}, unique=None),
     Kind("pause", "pauses", Pause, {}, unique=None),
     Kind("setting", "settings", Setting, {}, unique=None),
+    Kind("alert", "alerts", AlertTopic, {}, unique=None),
+    Kind("delivery", "deliveries", AlertDelivery, {}, unique=None),
+    Kind("success", "successes", JobSuccess, {}, unique=None),
     Kind("pin", "pins", Pin, {"service": lambda pin: (pin.service_id,)}, unique=None),
 )
 ALL_KINDS: Final = (*KINDS, *SWARMD_KINDS)

@@ -11,12 +11,14 @@ from typing import Any, Final, Generic, TypeVar
 
 from swarmd import api
 from swarmd.api import defaults, kinds
+from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.condition_pb2 import LastBackup
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
 from swarmd.api.protos.node_loss_pb2 import Lease, Pause
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.protos.settings_pb2 import Setting
+from swarmd.api.protos.stats_pb2 import JobSuccess
 from swarmd.errors import (
     AlreadyExistsError,
     FailedPreconditionError,
@@ -244,6 +246,9 @@ class ReadTx:
     leases: ReadTable[Lease]
     pauses: ReadTable[Pause]
     settings: ReadTable[Setting]
+    alerts: ReadTable[AlertTopic]
+    deliveries: ReadTable[AlertDelivery]
+    successes: ReadTable[JobSuccess]
     pins: ReadTable[Pin]
 
     def __init__(self, tables: Mapping[str, Table[Any]]) -> None:
@@ -273,6 +278,9 @@ class WriteTx(ReadTx):
     leases: WriteTable[Lease]
     pauses: WriteTable[Pause]
     settings: WriteTable[Setting]
+    alerts: WriteTable[AlertTopic]
+    deliveries: WriteTable[AlertDelivery]
+    successes: WriteTable[JobSuccess]
     pins: WriteTable[Pin]
 
     def __init__(

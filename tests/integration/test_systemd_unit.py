@@ -182,9 +182,9 @@ def test_join_validates_before_leaving_and_applies_options(host):
             assert error in result.stderr
             assert tasks == host.running(service)
 
-        metrics = f"--listen-metrics=127.0.0.1:{free_port()}"
-        result = host.succeed("join", "--force", *join, "--label=a=b", metrics)
-        assert "--listen-metrics has no effect on a worker" in result.stderr
+        debug = f"--listen-debug=127.0.0.1:{free_port()}"
+        result = host.succeed("join", "--force", *join, "--label=a=b", debug)
+        assert "--listen-debug has no effect on a worker" in result.stderr
         wait(lambda: "b" == labels(manager, host.report["node_id"]).get("a"), "the label")
         assert host.supervisord_pid() == host.unit.main_pid
     host.succeed("stop")

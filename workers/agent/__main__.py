@@ -33,12 +33,14 @@ from swarmd.ipc.messages import (
 )
 from swarmd.ipc.parent_link import ParentLink
 from swarmd.logs import fields, get_logger
+from swarmd.rpc import task_stats
 from swarmd.security import identity
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state.state_dir import StateDir
 from swarmd.system.etcd_program import etcd_unavailable_reason
 from workers.agent.agent import Agent
 from workers.agent.calls.server import CallServer
+from workers.agent.calls.stats import send_stats
 from workers.agent.certificates.enrollment import enroll
 from workers.agent.certificates.renewal import Renewal
 from workers.agent.csi.volume_set import VolumeSet
@@ -61,6 +63,7 @@ from workers.agent.tasks.config_cache import ConfigCache
 from workers.agent.tasks.node_shutdown import shut_down
 from workers.agent.tasks.task_db import TaskDb
 from workers.agent.tasks.task_set import TaskSet
+from workers.agent.worker_metrics import serve_metrics
 from workers.program import run_worker
 
 log = get_logger(__name__)
@@ -188,7 +191,13 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
             boot_time=psutil.boot_time(),
             guard=GuardClient(state_dir.leases, engines.url_of),
         )
-        calls = CallServer({}, clock, rng)
+        calls = CallServer(
+            {
+                task_stats.OPERATION: partial(send_stats, tasks, clock),
+            },
+            clock,
+            rng,
+        )
         agent = Agent(
             dial=dialer.dial,
             describe=describer.describe,
@@ -210,6 +219,7 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
         group.create_task(mesh.run(tasks.task_statuses))
         group.create_task(local_endpoints.publish(agent, tasks, networks, discovery, clock))
         group.create_task(renewal.run())
+        group.create_task(serve_metrics(config.listen_metrics, tasks, lambda: dialer.role, clock))
         stop_requested = asyncio.Event()
         group.create_task(_handle_parent_messages(link, remotes, dialer, stop_requested))
         group.create_task(_stop_tasks_on_request(link, stop_requested, agent, tasks, clock))

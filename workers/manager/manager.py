@@ -147,7 +147,7 @@ class Manager:
         # Imported lazily to save startup time and memory, since most managers serve no HTTP.
         from workers.manager.monitoring.http_pages import HttpPages  # noqa: PLC0415
 
-        return (HttpPages(self._config, self._store),)
+        return (HttpPages(self._config, self._store, self._identity.node_id),)
 
     def _is_leader(self) -> bool:
         leader = self._mode.leader

@@ -24,6 +24,7 @@ from workers.manager.leadership import Component
 from workers.manager.log_broker.server import LogBroker
 from workers.manager.maintenance.server import MaintenanceApi
 from workers.manager.manager_status import ManagerStatus
+from workers.manager.monitoring.job_successes import JobSuccesses
 from workers.manager.node_calls.server import NodeCallRelay
 from workers.manager.orchestrators.restart_api import GovernorApi
 from workers.manager.scheduler.explain_api import ExplainApi
@@ -92,4 +93,9 @@ class Servicers:
             JournalApi(store),
             ExplainApi(store),
         )
-        self.leader_components: Sequence[Component] = (self.status, signer, self.dispatcher)
+        self.leader_components: Sequence[Component] = (
+            self.status,
+            signer,
+            self.dispatcher,
+            JobSuccesses(store),
+        )

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 CALL_TIMEOUT_SECONDS: Final = 30.0
 # The other stubs have long-lived streams.
 _STUBS_WITH_TIMEOUT: Final = (
+    "alerts",
     "api",
     "pages",
     "ca",
@@ -37,6 +38,7 @@ _STUBS_WITH_TIMEOUT: Final = (
     "node_loss",
 )
 STUBS: Final = {
+    "alerts": ("alerts", "AlertsStub"),
     "api": ("control", "ControlStub"),
     "backup": ("backup", "BackupStub"),
     "ca": ("ca", "CAStub"),
