@@ -78,6 +78,30 @@ def test_service_details_show_tasks_and_logs_and_allow_scaling(node, page):
     page.click("#close")
 
 
+def test_service_panel_shows_command_usage_and_searchable_logs_in_time_order(node, page):
+    create(node, "ticker", "for i in 1 2 3; do echo tick $i; sleep 0.2; done; exec sleep 1000", 2)
+    page.wait(f"{tile('ticker')}?.textContent.includes('2/2')", 60)
+    page.run(f"{tile('ticker')}.click()")
+    page.wait("document.querySelectorAll('#logs time').length === 6", 60)
+    stamps = page.run("[...document.querySelectorAll('#logs time')].map(time => time.dateTime)")
+    assert stamps == sorted(stamps)
+    assert "sh -c 'for i in 1 2 3" in page.text("#summary")
+
+    page.run("document.querySelector('#log-search').focus()")
+    for key in "K 3":
+        page.press(key)
+    assert sorted(line.split(" ", 1)[1] for line in page.text("#logs").splitlines()) == [
+        "1 | tick 3",
+        "2 | tick 3",
+    ]
+    assert page.text("#log-count") == "2 of 6 lines"
+
+    page.wait("document.querySelector('#usage').innerText.includes('MiB in 2 tasks')", 60)
+    assert page.run("document.querySelectorAll('#usage path').length") == 2
+    page.click("#close")
+    assert node.ctl("service", "rm", "ticker").returncode == 0
+
+
 def test_update_progress_is_shown(node, page):
     def update(delay: str) -> None:
         args = ("service", "update", "--detach", "--force", "--update-delay", delay, "web")

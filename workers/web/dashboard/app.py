@@ -2,6 +2,7 @@
 
 import json
 import secrets
+import time
 from collections.abc import AsyncIterator, Mapping
 from importlib.resources import files
 from typing import Final
@@ -27,7 +28,7 @@ from workers.web.http.messages import (
 
 log = logs.get_logger(__name__)
 _ALLOWED_HOSTS: Final = frozenset({"127.0.0.1", "localhost", "[::1]"})
-_SCRIPTS: Final = ("page", "tiles", "details", "actions", "helpers")
+_SCRIPTS: Final = ("page", "tiles", "details", "actions", "logs", "usage", "helpers")
 _FILES: Final[Mapping[str, tuple[str, str]]] = {
     "/": ("page.html", "text/html"),
     "/page.css": ("page.css", "text/css"),
@@ -120,9 +121,11 @@ class DashboardApp:
                 return json_response(
                     await details.describe_node(cluster, channel, object_id, cached_tasks)
                 )
+            case "usage":
+                return json_response(self._feed.usage.view(object_id, time.time()))
             case "logs":
                 lines = details.stream_logs(cluster, object_id)
-                return Response(headers={"Content-Type": "text/plain; charset=utf-8"}, body=lines)
+                return Response(headers={"Content-Type": "application/x-ndjson"}, body=lines)
             case _:
                 raise HttpError(404, "page not found")
 

@@ -1,14 +1,15 @@
 // The details panel of a service or node.
 
 import { drawActions } from "./actions.js";
+import { followLogs } from "./logs.js";
+import { followUsage } from "./usage.js";
 import { describeResources, isUpdating, statusClass } from "./tiles.js";
 import { $, createElement, formatDate, formatTime, pluralize } from "./helpers.js";
 
 const MIN_REFRESH_MS = 1000;
 const BACKOFF_FACTOR = 5; // wait this multiple of the request time, to limit load on the leader
-const MAX_LOG_CHUNKS = 2000;
 let selected = null; // {kind, id} of the object on display
-let logRequest = null; // AbortController of the log stream
+let streams = null; // AbortController of the logs and the usage graphs
 let busy = false;
 let refreshQueued = false;
 
@@ -17,20 +18,24 @@ export const isShowing = (kind, id) => selected?.kind === kind && selected.id ==
 
 export function show(kind, id, cluster) {
   if (isShowing(kind, id)) return;
-  logRequest?.abort();
+  streams?.abort();
   selected = { kind, id };
   $("details").hidden = false;
   $("details").scrollTop = 0;
-  for (const elementId of ["waiting", "tasks", "details-journal", "logs", "slots"])
+  for (const elementId of ["waiting", "tasks", "details-journal", "slots"])
     $(elementId).replaceChildren();
-  $("log-section").hidden = kind === "node";
-  if (kind === "service") followLogs(id);
+  $("service-section").hidden = kind === "node";
+  if (kind === "service") {
+    streams = new AbortController();
+    followLogs(id, streams.signal);
+    followUsage(id, streams.signal);
+  }
   refresh(cluster);
   $("close").focus();
 }
 
 export function hide() {
-  logRequest?.abort();
+  streams?.abort();
   $("details").hidden = true;
   selected = null;
 }
@@ -92,6 +97,8 @@ function summaryRows(kind, item, cluster) {
       ["Reason", item.why],
       ["Running", `${item.running} of ${item.wanted}${update}`],
       ["Image", item.image],
+      ["Command", item.command, "command"],
+      ["Ports", item.ports],
       ["Mode", item.mode],
     ].filter(([, text]) => text);
   }
@@ -288,24 +295,4 @@ export function journalItem(entry, cluster) {
     text,
   );
   return element;
-}
-
-async function followLogs(id) {
-  logRequest = new AbortController();
-  const { signal } = logRequest;
-  const lines = $("logs");
-  try {
-    const response = await fetch(`/logs/${id}`, { signal });
-    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-    for (;;) {
-      const { done, value } = await reader.read();
-      if (done || signal.aborted) return;
-      const atEnd = lines.scrollTop + lines.clientHeight > lines.scrollHeight - 30;
-      lines.append(value);
-      while (lines.childNodes.length > MAX_LOG_CHUNKS) lines.firstChild.remove();
-      if (atEnd) lines.scrollTop = lines.scrollHeight;
-    }
-  } catch {
-    // The panel was closed, or no manager is reachable, which the banner already reports.
-  }
 }

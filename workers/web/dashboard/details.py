@@ -1,6 +1,7 @@
 """Data for the details panel of a service or node: tasks, placement, journal and logs."""
 
 import itertools
+import json
 from collections.abc import AsyncIterator, Sequence
 from typing import Any, Final
 
@@ -25,7 +26,10 @@ from workers.web.dashboard.views import View
 MAX_JOURNAL_ENTRIES: Final = 60
 _MAX_TASKS: Final = 200
 _MAX_NODES: Final = 1000
-_TAIL: Final = -41  # the last 40 lines of each task
+_BACKLOG_LINES: Final = 2000  # as many as the page keeps
+_MIN_TAIL_LINES: Final = 10
+_MAX_LINE_BYTES: Final = 8192
+_MAX_CACHED_REPLICAS: Final = 200_000
 
 
 async def describe_service(
@@ -146,19 +150,42 @@ def _group_by_reason(rejected: list[tuple[str, str]]) -> list[tuple[str, list[st
 
 
 async def stream_logs(cluster: Cluster, service_id: str) -> AsyncIterator[bytes]:
-    """Follow a service's logs, prefixing each line with the task that wrote it."""
-    tasks_by_id = {task.id: task for task in await cluster.list("task", service_ids=[service_id])}
-    options = api.LogSubscriptionOptions(follow=True, tail=_TAIL)
+    """Follow a service's logs as JSON lines. The page sorts them by time."""
+    replicas = {
+        task.id: _replica(task) for task in await cluster.list("task", service_ids=[service_id])
+    }
+    tail = max(_MIN_TAIL_LINES, _BACKLOG_LINES // max(1, len(replicas)))
+    options = api.LogSubscriptionOptions(follow=True, tail=-1 - tail)
     selector = api.LogSelector(service_ids=[service_id])
     stream: Any = cluster.logs.SubscribeLogs(
         api.SubscribeLogsRequest(selector=selector, options=options)
     )
     try:
         async for reply in stream:
+            lines = []
             for message in reply.messages:
-                task = tasks_by_id.get(message.context.task_id)
-                prefix = str(task.slot or task.node_id[:8]) if task else message.context.task_id[:8]
-                text = message.data.decode(errors="replace").rstrip("\n")
-                yield f"{prefix} | {text}\n".encode()
+                if message.context.task_id not in replicas:
+                    if len(replicas) > _MAX_CACHED_REPLICAS:
+                        replicas.clear()
+                    replicas[message.context.task_id] = await _find_replica(cluster, message)
+                lines.append(_log_line(message, replicas[message.context.task_id]))
+            if lines:
+                yield b"".join(lines)
     finally:
         stream.cancel()
+
+
+def _replica(task: api.Task) -> str:
+    return str(task.slot or task.node_id[:8])
+
+
+async def _find_replica(cluster: Cluster, message: api.LogMessage) -> str:
+    task = await cluster.get("task", message.context.task_id)
+    return _replica(task) if task else message.context.task_id[:8]
+
+
+def _log_line(message: api.LogMessage, replica: str) -> bytes:
+    text = message.data[:_MAX_LINE_BYTES].decode(errors="replace").rstrip("\n")
+    text += "…" if len(message.data) > _MAX_LINE_BYTES else ""
+    line = {"at": times.seconds(message.timestamp), "task": replica, "text": text}
+    return json.dumps(line).encode() + b"\n"

@@ -19,6 +19,7 @@ from swarmd.api.protos.journal_pb2_grpc import JournalStub
 from swarmd.errors import SwarmError
 from workers.web.cluster import Cluster
 from workers.web.dashboard import details, views
+from workers.web.dashboard.usage import UsageHistory
 from workers.web.dashboard.views import View
 from workers.web.host import Host
 
@@ -42,6 +43,7 @@ class Feed:
         self._serial = 0
         self._watcher: asyncio.Task[None] | None = None
         self._changed = asyncio.Event()
+        self.usage = UsageHistory()
         self._reset()
 
     def _reset(self) -> None:
@@ -125,6 +127,7 @@ class Feed:
                 self._watch_objects(Cluster(channel)),
                 self._watch_journal(channel),
                 self._poll_condition(channel),
+                self._sample_usage(channel),
                 self._publish(),
             )
         ]
@@ -212,6 +215,10 @@ class Feed:
             await self._listed.wait()
             self._apply_condition()
             await asyncio.sleep(_CONDITION_SECONDS)
+
+    async def _sample_usage(self, channel: aio.Channel) -> None:
+        await self._listed.wait()
+        await self.usage.sample(channel, self._objects["task"].values)
 
     def _apply_condition(self) -> None:
         nodes, services = self._objects["node"], self._views["service"]

@@ -234,8 +234,9 @@ $("search").oninput = drawLists;
 addEventListener("popstate", syncDetails);
 addEventListener("keydown", (event) => {
   if ($("action-dialog").open) return;
-  if (event.key === "Escape" && isOpen()) $("close").click();
-  if (event.key === "/" && event.target !== $("search")) {
+  const clearsLogSearch = event.target === $("log-search") && event.target.value;
+  if (event.key === "Escape" && isOpen() && !clearsLogSearch) $("close").click();
+  if (event.key === "/" && event.target.type !== "search") {
     event.preventDefault();
     $("search").focus();
   }

@@ -1,11 +1,13 @@
 """Build the JSON views of nodes, services and cluster problems that the dashboard renders."""
 
+import shlex
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import nodes, runs, services, tasks, times
+from swarmd.api import labels, listening, nodes, runs, services, tasks, times
+from swarmd.api.enums import enum_name
 from swarmd.api.protos.condition_pb2 import GetConditionResponse, NodeCondition
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.docker_json.enums import AVAILABILITIES, NODE_STATES
@@ -14,6 +16,8 @@ View = dict[str, Any]
 _FAILURE_WINDOW: Final = 300.0
 _FAILURE_THRESHOLD: Final = 3  # failures within the window that mark a service as failing
 _MAX_PROBLEMS: Final = 20
+_MAX_COMMAND_CHARS: Final = 2000
+_MAX_PORTS: Final = 20
 _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
 _Update = api.UpdateStatus.UpdateState
 _IN_PROGRESS: Final = {_Update.UPDATING: "updating", _Update.ROLLBACK_STARTED: "rolling back"}
@@ -59,11 +63,13 @@ def service_view(
     running = sum(map(tasks.is_running, desired))
     count = service.spec.replicated.replicas if services.is_replicated(service) else len(desired)
     state, reason = _service_state(service, all_tasks, desired, breaker, now)
-    newest = service.spec_version.index
+    newest, container = service.spec_version.index, service.spec.task.container
     return {
         "id": service.id,
         "name": service.spec.annotations.name,
-        "image": service.spec.task.container.image,
+        "image": container.image,
+        "command": shlex.join([*container.command, *container.args])[:_MAX_COMMAND_CHARS],
+        "ports": _describe_ports(service),
         "mode": (service.spec.WhichOneof("mode") or "replicated").replace("_", " "),
         "scales": services.is_replicated(service),
         "running": running,
@@ -75,6 +81,19 @@ def service_view(
         ),
         "version": newest,
     }
+
+
+def _describe_ports(service: api.Service) -> str:
+    ports = service.endpoint.ports or service.spec.endpoint.ports
+    addresses = service.spec.annotations.labels.get(labels.LISTEN, "")
+    descriptions = [
+        f"{listening.bind_address(addresses, port) or '*'}:{port.published_port or 'auto'}"
+        f"->{port.target_port}/{enum_name(api.PortConfig.Protocol, port.protocol).lower()}"
+        + (" (host)" if port.publish_mode == api.PortConfig.PublishMode.HOST else "")
+        for port in ports[:_MAX_PORTS]
+    ]
+    more = len(ports) - _MAX_PORTS
+    return ", ".join(descriptions) + (f" and {more} more" if more > 0 else "")
 
 
 def vitals_view(condition: NodeCondition, memory: int) -> View:
