@@ -1,0 +1,69 @@
+"""The `swarmctl alert` commands."""
+
+from collections.abc import Awaitable
+from typing import Any, Final
+
+import click
+
+from swarmd.api.protos.alerts_pb2 import ListAlertsRequest, TestAlertRequest
+from swarmd.api.words import counted
+from swarmd.ctl.click_extensions import AliasedGroup
+from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.output.formats import list_format_option, show_list
+from swarmd.ctl.output.render import format_age
+from swarmd.ctl.output.table import printable_text
+from swarmd.errors import FailedPreconditionError
+from swarmd.rpc.lists import get_status_name
+
+_COLUMNS: Final = {"Time": "TIME", "Event": "EVENT", "Message": "MESSAGE"}
+
+
+@click.group(cls=AliasedGroup)
+def alert() -> None:
+    """List and test alerts
+
+    To configure alerts, run `swarmctl cluster update` with --alert-webhook or --alert-command.
+    """
+
+
+@alert.command()
+@list_format_option
+@with_control
+async def ls(control: Control, output_format: str) -> None:
+    """List the latest alerts about each service and node, and report delivery problems"""
+    response = await _call(control.alerts.ListAlerts(ListAlertsRequest()))
+    rows = [
+        {"Time": format_age(item.at), "Event": item.event, "Message": item.message}
+        for item in response.alerts
+    ]
+    show_list(output_format, _COLUMNS, rows, objects=response.alerts)
+    if not response.targets:
+        click.echo("Alerts are off: see `swarmctl alert --help`.", err=True)
+    for target in response.targets:
+        if target.error:
+            problem = f"{printable_text(target.error)} ({counted(target.queued, 'alert')} queued)"
+            click.echo(f"Warning: the {target.name} failed: {problem}", err=True)
+
+
+@alert.command("test")
+@with_control
+async def send_test(control: Control) -> int:
+    """Send a test alert from the leader
+
+    The exit status is 1 if a target does not accept the alert.
+    """
+    response = await _call(control.alerts.TestAlert(TestAlertRequest()))
+    for target in response.targets:
+        result = f"failed: {printable_text(target.error)}" if target.error else "delivered"
+        click.echo(f"{target.name}: {result}", err=bool(target.error))
+    return int(any(target.error for target in response.targets))
+
+
+async def _call(call: Awaitable[Any]) -> Any:
+    try:
+        return await call
+    except Exception as error:
+        if get_status_name(error) == "UNIMPLEMENTED":
+            message = "alerts need swarmd 0.3.0 on every manager: upgrade the managers"
+            raise FailedPreconditionError(message) from error
+        raise

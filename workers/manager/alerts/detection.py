@@ -1,0 +1,174 @@
+"""Derive alert conditions from the state of the store."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from swarmd import api
+from swarmd.api import breakers, labels, nodes, restarts, runs, services, tasks, times
+from swarmd.api.protos.alerts_pb2 import Alert
+from swarmd.store import ReadTx, by
+
+HEALTH: Final = "service"
+"""The name of the topic for crash loops."""
+CRASH_LOOP_FAILURES: Final = restarts.FAILURES_BEFORE_BACKOFF + 1
+CRASH_LOOP_SECONDS: Final = 300.0
+_MAX_MESSAGE_CHARS: Final = 500
+_RESOLVED: Final = "resolved"
+_FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
+_State = api.UpdateStatus.UpdateState
+_ROLLBACK: Final = frozenset(
+    {_State.ROLLBACK_STARTED, _State.ROLLBACK_PAUSED, _State.ROLLBACK_COMPLETED}
+)
+_Slot = Sequence[api.Task]
+
+
+@dataclass(frozen=True, slots=True)
+class Observation:
+    """The state of a topic. It is news only if `occurrence` differs from the stored one."""
+
+    topic: str
+    occurrence: str
+    alert: Alert
+
+
+def has_failed(task: api.Task) -> bool:
+    """Return whether the task failed for a reason other than the loss of its node or engine."""
+    return task.status.state in _FAILED and not tasks.is_excused(task)
+
+
+def observe_node(node: api.Node) -> Iterator[Observation]:
+    """Yield whether a node is down. Its state is unknown for a while after a leader change."""
+    name = node.description.hostname or node.id
+    topic, alert = f"node/{node.id}", Alert(node_id=node.id, node_name=name)
+    if nodes.is_down(node):
+        reason = node.status.message or "no heartbeat"
+        yield _observation(topic, "down", alert, "node.down", f"node {name} is down: {reason}")
+    elif nodes.is_ready(node):
+        yield _observation(topic, _RESOLVED, alert, "node.recovered", f"node {name} is ready again")
+
+
+def observe_status(service: api.Service) -> Iterator[Observation]:
+    """Yield the failed run, rollback or failed update that a service's status records."""
+    name, status = service.spec.annotations.name, service.update_status
+    if runs.has_schedule(service):
+        if runs.has_failed(service):
+            yield _job_failure(service, status.message)
+        return
+    started = str(times.seconds(status.started_at))
+    message = f"service {name}: {status.message}"
+    if status.state in _ROLLBACK:
+        topic = f"rollback/{service.id}"
+        yield _observation(topic, started, _about(service), "update.rolled-back", message)
+    if services.update_paused(service) and " due to " in status.message:
+        topic, occurrence = f"update/{service.id}", f"{started} {status.state}"
+        yield _observation(topic, occurrence, _about(service), "update.failed", message)
+
+
+def observe_tasks(
+    tx: ReadTx, service: api.Service, now: float, *, stable_seconds: float, since: float
+) -> Iterator[Observation]:
+    """Yield whether a service is crash-looping, has lost a replica for good or has recovered.
+
+    A service has recovered once all its tasks have run for `stable_seconds`. Jobs that failed
+    before `since` are ignored.
+    """
+    slots = _slots(tx, service)
+    current = [task for slot in slots for task in slot if _is_current(task)]
+    looping = [slot for slot in slots if _is_looping(slot, now, stable_seconds)]
+    abandoned = [slot for slot in slots if _is_abandoned(tx, service, slot, len(current))]
+    name, topic = service.spec.annotations.name, f"{HEALTH}/{service.id}"
+    if services.is_job(service):
+        if looping:
+            yield _job_failure(service, f"failing repeatedly: {_last_error(looping[0])}")
+        elif abandoned and not runs.has_schedule(service) and tasks.since(abandoned[0][-1]) > since:
+            yield _job_failure(service, f"failed: {_last_error(abandoned[0])}")
+        return
+    breaker = tx.breakers.get(service.id)
+    is_held = breaker is not None and breakers.suspends(breaker, service) and bool(current)
+    if looping or is_held:
+        cause = breakers.cause(breaker) if breaker and is_held else _last_error(looping[0])
+        version = max(task.spec_version.index for task in current)
+        message = f"service {name} is crash-looping: {cause}"
+        yield _observation(topic, f"loop {version}", _about(service), "service.crash-loop", message)
+    elif abandoned:
+        slot = max(abandoned, key=lambda slot: tasks.since(slot[-1]))
+        message = f"service {name} has a replica that will not be restarted: {_last_error(slot)}"
+        yield _observation(topic, slot[-1].id, _about(service), "service.failed", message)
+    elif current and all(_is_stable(task, now, stable_seconds) for task in current):
+        message = f"service {name} has recovered"
+        yield _observation(topic, _RESOLVED, _about(service), "service.recovered", message)
+
+
+def _slots(tx: ReadTx, service: api.Service) -> list[_Slot]:
+    """Return the tasks of each replica, oldest first. For a job, only the current run counts."""
+    per_node, iteration = services.is_per_node(service), services.job_iteration(service)
+    slots: dict[int | str, list[api.Task]] = defaultdict(list)
+    for task in tx.tasks.find(by.service(service.id)):
+        if task.job_iteration.index == iteration and not runs.is_failure_hook(task):
+            slots[task.node_id if per_node else task.slot].append(task)
+    return [sorted(slot, key=tasks.created) for slot in slots.values()]
+
+
+def _is_current(task: api.Task) -> bool:
+    return tasks.is_wanted_job(task) and task.status.state != api.TaskState.COMPLETE
+
+
+def _is_stable(task: api.Task, now: float, stable_seconds: float) -> bool:
+    return tasks.is_running(task) and now - tasks.since(task) >= stable_seconds
+
+
+def _is_looping(slot: _Slot, now: float, stable_seconds: float) -> bool:
+    task = slot[-1]
+    if not _is_current(task) or _is_stable(task, now, stable_seconds):
+        return False
+    # The label needs no task history, but misses a process that fails every few seconds.
+    consecutive = int(task.annotations.labels.get(labels.RESTART_FAILURES, 0))
+    recent = sum(
+        has_failed(other)
+        and other.spec_version == task.spec_version
+        and now - tasks.since(other) < CRASH_LOOP_SECONDS
+        for other in slot
+    )
+    return max(consecutive, recent) >= CRASH_LOOP_FAILURES
+
+
+def _is_abandoned(tx: ReadTx, service: api.Service, slot: _Slot, current_tasks: int) -> bool:
+    """Return whether a replica that is still needed failed, and its policy forbids a restart."""
+    task = slot[-1]
+    if not (has_failed(task) and task.desired_state == api.TaskState.SHUTDOWN):
+        return False
+    if restarts.should_restart(task, restarts.attempts_used(task)) or any(map(_is_current, slot)):
+        return False
+    if services.is_replicated(service):
+        return current_tasks < service.spec.replicated.replicas
+    return services.is_job(service) or nodes.can_keep_tasks(tx.nodes.get(task.node_id))
+
+
+def _last_error(slot: _Slot) -> str:
+    task = next(filter(has_failed, reversed(slot)), None)
+    if task is None:
+        return "the failed tasks are no longer in the task history"
+    return f"task {tasks.name(task)}: {task.status.err or task.status.message}"
+
+
+def _job_failure(service: api.Service, reason: str) -> Observation:
+    message = f"job {service.spec.annotations.name} {reason}"
+    run = str(services.job_iteration(service))
+    return _observation(f"job/{service.id}", run, _about(service), "job.failed", message)
+
+
+def _about(service: api.Service) -> Alert:
+    return Alert(service_id=service.id, service_name=service.spec.annotations.name)
+
+
+def _observation(
+    topic: str, occurrence: str, alert: Alert, event: str, message: str
+) -> Observation:
+    alert.event, alert.resolved = event, occurrence == _RESOLVED
+    # Errors can contain a program's output, and an environment variable cannot contain NUL.
+    alert.message = "".join(
+        character if character.isprintable() else " " for character in message[:_MAX_MESSAGE_CHARS]
+    )
+    return Observation(topic, occurrence, alert)
