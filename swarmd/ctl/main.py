@@ -34,6 +34,7 @@ _COMMANDS: Final = {
     "explain": LazyCommand(
         f"{_PACKAGE}.explain", "Explain the state of a task, service or node", _MONITORING
     ),
+    "alert": LazyCommand(f"{_PACKAGE}.alert", "List and test alerts", _MONITORING),
     "ui": LazyCommand(f"{_PACKAGE}.ui", "Open the cluster dashboard in a browser", _MONITORING),
     "task": LazyCommand(f"{_PACKAGE}.task", "Manage tasks", _MONITORING),
     "secret": LazyCommand(f"{_PACKAGE}.secret", "Manage secrets", _RESOURCES),

@@ -6,6 +6,7 @@ from random import Random
 
 from swarmd.clock import Clock
 from swarmd.store import Store
+from workers.manager.alerts.server import AlertsApi
 from workers.manager.apis.attachments import Attachments
 from workers.manager.apis.backup import BackupApi
 from workers.manager.apis.watch import WatchServicer
@@ -73,6 +74,7 @@ class Servicers:
             probe=probe,
             cross_sign=partial(cross_sign, load_certificates=load_certificates),
         )
+        alerts = AlertsApi(store, clock, rng)
         self.all: Sequence[object] = (
             control,
             PagesServicer(control),
@@ -87,6 +89,7 @@ class Servicers:
             Attachments(store, clock, rng),
             BackupApi(store, clock),
             SettingsApi(store),
+            alerts,
             ConditionApi(store, clock, self.dispatcher.vitals, lambda: self.status.lags),
             GovernorApi(store, clock),
             MaintenanceApi(store, clock, rng),
@@ -98,4 +101,5 @@ class Servicers:
             signer,
             self.dispatcher,
             JobSuccesses(store),
+            alerts,
         )
