@@ -9,6 +9,7 @@ import click
 from swarmd import api
 from swarmd.api import tasks as task_helpers
 from swarmd.api.protos.stats_pb2 import StatsRequest, TaskStats
+from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks, resolve
 from swarmd.ctl.output.formats import list_format_option, show_list
@@ -42,7 +43,7 @@ _WATCH_WINDOW_SECONDS: Final = 2.0
 _MAX_WARNINGS: Final = 10
 
 
-@click.command(examples="swarmctl stats --watch --sort memory web worker.2")
+@click.command(cls=SwarmCommand, examples="swarmctl stats --watch --sort memory web worker.2")
 @click.argument("names", metavar="[SERVICE|TASK]...", nargs=-1)
 @click.option("--node", "node_names", multiple=True, help="Only show the tasks on this node")
 @click.option(
