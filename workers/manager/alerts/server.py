@@ -50,7 +50,7 @@ class AlertsApi(AlertsServicer):
             alerts=sorted(alerts, key=lambda alert: times.seconds(alert.at)),
             targets=[
                 AlertTarget(
-                    name=name, queued=len(delivery.queued(tx, name)), error=errors.get(name)
+                    name=name, queued=len(delivery.queued(tx, name)), error=errors.get(name, "")
                 )
                 for name in delivery.targets(tx)
             ],

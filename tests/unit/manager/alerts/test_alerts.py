@@ -1,0 +1,272 @@
+"""Tests for the detection, grouping and queueing of alerts, with a fake clock."""
+
+import asyncio
+import itertools
+import json
+from collections.abc import AsyncIterator
+from functools import partial
+from random import Random
+
+import pytest
+
+from swarmd import api
+from swarmd.api import labels, runs, tasks, times
+from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
+from swarmd.store import MemoryBackend, Store
+from tests.fakes.clock import FakeClock
+from tests.support import builders
+from tests.support.store_helpers import add, edit
+from workers.manager import cluster_settings
+from workers.manager.alerts import delivery, grouping, targets
+from workers.manager.alerts.detection import Observation
+from workers.manager.alerts.server import AlertsApi
+
+State, NodeState, Update = api.TaskState, api.NodeStatus.State, api.UpdateStatus.UpdateState
+
+
+class Cluster:
+    """A store with a leader whose webhook is replaced by a list."""
+
+    def __init__(self, store: Store, clock: FakeClock) -> None:
+        self.store, self.clock = store, clock
+        self.sent: list[dict] = []
+        self.error: targets.DeliveryError | None = None
+        self.attempts = 0
+        self._rng = Random(1)
+        self._leader: asyncio.Task[None] | None = None
+
+    async def post(self, _: str, message: targets.Message) -> None:
+        self.attempts += 1
+        if self.error:
+            raise self.error
+        self.sent.append(json.loads(message.body))
+
+    @property
+    def events(self) -> list[str]:
+        return [alert["event"] for alert in self.sent]
+
+    async def configure(self, **values: str) -> None:
+        await self.store.update(partial(cluster_settings.write, values=values))
+
+    async def elect(self) -> None:
+        await self.depose()
+        self._leader = asyncio.create_task(AlertsApi(self.store, self.clock, self._rng).run())
+        await self.run_for(1)
+
+    async def depose(self) -> None:
+        if self._leader:
+            assert not self._leader.done(), self._leader.exception()
+            self._leader.cancel()
+            await asyncio.wait([self._leader])
+            self._leader = None
+
+    async def run_for(self, seconds: float, steps: int = 5) -> None:
+        for _ in range(steps):
+            self.clock.advance(seconds=seconds / steps)
+            for _ in range(100):
+                await asyncio.sleep(0)
+
+    async def set_state(self, node: api.Node, state: api.NodeStatus.State.ValueType) -> None:
+        await edit(self.store, node, lambda node: setattr(node.status, "state", state))
+        await self.run_for(1)
+
+    async def report(self, task: api.Task, state: api.TaskState.ValueType) -> None:
+        def change(task: api.Task) -> None:
+            task.status.CopyFrom(api.TaskStatus(state=state, err="exit status 3\0"))
+            task.status.timestamp.CopyFrom(times.timestamp(self.clock.now()))
+            if state > State.RUNNING:
+                task.desired_state = State.SHUTDOWN
+
+        await edit(self.store, task, change)
+
+    async def crash(self, service: api.Service, count: int, uptime: float) -> api.Task:
+        """Let a replica fail `count` times, and return the running replacement."""
+        for number in range(count + 1):
+            task = builders.task(service)
+            await add(self.store, task)
+            await self.report(task, State.RUNNING)
+            await self.run_for(uptime)
+            if number < count:
+                await self.report(task, State.FAILED)
+        return task
+
+
+@pytest.fixture
+async def cluster(monkeypatch) -> AsyncIterator[Cluster]:
+    clock = FakeClock()
+    async with Store(MemoryBackend(), clock) as store:
+        cluster = Cluster(store, clock)
+        monkeypatch.setitem(targets.SENDERS, "webhook", cluster.post)
+        await cluster.configure(alert_webhook="http://127.0.0.1/")
+        await cluster.elect()
+        yield cluster
+        await cluster.depose()
+
+
+async def new_service(cluster: Cluster, **arguments) -> api.Service:
+    service = builders.service("web", **arguments)
+    await add(cluster.store, service)
+    return service
+
+
+async def new_node(cluster: Cluster) -> api.Node:
+    node = builders.node()
+    await add(cluster.store, node)
+    return node
+
+
+async def test_two_failures_are_not_a_crash_loop(cluster):
+    await cluster.crash(await new_service(cluster), 2, uptime=10)
+    await cluster.run_for(120)
+    assert cluster.events == []
+
+
+async def test_crash_loop_is_reported_once_and_recovers_after_a_stable_minute(cluster):
+    await cluster.crash(await new_service(cluster), 8, uptime=10)
+    await cluster.elect()
+    await cluster.run_for(40)
+    assert cluster.events == ["service.crash-loop"]
+    assert cluster.sent[0]["text"].endswith("exit status 3 ")
+    await cluster.run_for(20)
+    assert cluster.events == ["service.crash-loop", "service.recovered"]
+    assert [alert["status"] for alert in cluster.sent] == ["firing", "resolved"]
+
+
+async def test_crash_loop_is_detected_without_task_history(cluster):
+    task = builders.task(await new_service(cluster))
+    task.annotations.labels[labels.RESTART_FAILURES] = "3"
+    await add(cluster.store, task)
+    await cluster.elect()
+    assert cluster.events == ["service.crash-loop"]
+
+
+@pytest.mark.parametrize(("replicas", "expected"), [(1, ["service.failed"]), (0, [])])
+async def test_replica_that_is_not_restarted_is_reported_if_it_is_needed(
+    cluster, replicas, expected
+):
+    policy = api.RestartPolicy(condition=api.RestartPolicy.RestartCondition.NONE)
+    spec = api.TaskSpec(container=builders.container(), restart=policy)
+    task = builders.task(await new_service(cluster, replicas=replicas, task_spec=spec))
+    await add(cluster.store, task)
+    await cluster.report(task, State.FAILED)
+    await cluster.run_for(10)
+    assert cluster.events == expected
+
+
+async def test_tasks_lost_with_their_engine_are_not_failures(cluster):
+    service = await new_service(cluster)
+    for _ in range(4):
+        task = builders.task(service, state=State.FAILED, desired_state=State.SHUTDOWN)
+        task.status.err = tasks.engine_lost_message(task.id)
+        task.status.timestamp.CopyFrom(times.timestamp(cluster.clock.now()))
+        await add(cluster.store, task)
+    await add(cluster.store, builders.task(service))
+    await cluster.elect()
+    assert cluster.events == []
+
+
+async def new_job(cluster: Cluster) -> api.Service:
+    job = builders.service("backup", labels={labels.CRON: "@hourly"})
+    job.spec.replicated_job.total_completions = 1
+    await add(cluster.store, job)
+    return job
+
+
+async def test_failed_runs_are_grouped_even_if_the_next_run_starts_at_once(cluster):
+    job = await new_job(cluster)
+    for _ in range(4):
+        await edit(cluster.store, job, lambda job: runs.end(job, 0, "exit code 1"))
+        await edit(cluster.store, job, lambda job: runs.begin(job, 0, runs.BY_SCHEDULE))
+        await cluster.run_for(60)
+    assert [alert["count"] for alert in cluster.sent] == [1]
+    await cluster.elect()
+    await cluster.run_for(90)
+    assert [alert["count"] for alert in cluster.sent] == [1, 3]
+    assert cluster.sent[1]["text"] == "job backup run 3 failed after 0s: exit code 1 (3 times)"
+
+
+async def test_rollback_is_reported_once_and_not_if_it_predates_the_target(cluster):
+    service = await new_service(cluster)
+    for state in (Update.ROLLBACK_STARTED, Update.ROLLBACK_COMPLETED):
+        status = api.UpdateStatus(state=state, message="rollback")
+        await edit(cluster.store, service, lambda s, new=status: s.update_status.CopyFrom(new))
+        await cluster.run_for(600)
+    assert cluster.events == ["update.rolled-back"]
+    await cluster.configure(alert_webhook="")
+    await cluster.run_for(1)
+    assert len(cluster.store.view().alerts) == 0
+    await cluster.configure(alert_webhook="http://127.0.0.1/")
+    await cluster.run_for(10)
+    assert cluster.events == ["update.rolled-back"]
+
+
+async def test_flapping_node_is_reported_once_per_interval_and_ends_in_its_final_state(cluster):
+    node = await new_node(cluster)
+    for state in [NodeState.DOWN, NodeState.READY] * 5 + [NodeState.DOWN]:
+        await cluster.set_state(node, state)
+    assert cluster.events == ["node.down", "node.recovered"]
+    await cluster.run_for(400)
+    assert cluster.events[2:] == ["node.down"]
+    assert cluster.sent[2]["count"] == 5
+
+
+async def test_new_leader_reports_what_happened_without_a_leader_and_keeps_the_order(cluster):
+    node = await new_node(cluster)
+    cluster.error = targets.DeliveryError("connection failed")
+    await cluster.set_state(node, NodeState.DOWN)
+    await cluster.depose()
+    await cluster.set_state(node, NodeState.READY)
+    await cluster.elect()
+    await cluster.run_for(3600, steps=30)
+    cluster.error = None
+    await cluster.run_for(150)
+    assert cluster.events == ["node.down", "node.recovered"]
+    assert len(cluster.store.view().deliveries) == 0
+
+
+async def test_full_queue_drops_the_oldest_alerts(cluster, monkeypatch):
+    monkeypatch.setattr(delivery, "MAX_QUEUED", 3)
+    cluster.error = targets.DeliveryError("connection failed")
+    nodes = [await new_node(cluster) for _ in range(6)]
+    for node in nodes:
+        await cluster.set_state(node, NodeState.DOWN)
+    cluster.error = None
+    await cluster.configure(alert_webhook="http://127.0.0.1/other")  # retries at once
+    await cluster.run_for(0)
+    assert [alert["node_id"] for alert in cluster.sent] == [node.id for node in nodes[3:]]
+
+
+@pytest.mark.parametrize(("max_attempts", "seconds"), [(3, 60), (10**9, 25 * 3600)])
+async def test_rejected_or_expired_alert_is_dropped(cluster, max_attempts, seconds):
+    cluster.error = targets.DeliveryError("HTTP status", max_attempts)
+    await cluster.set_state(await new_node(cluster), NodeState.DOWN)
+    assert len(cluster.store.view().deliveries) == 1
+    await cluster.run_for(seconds)
+    assert len(cluster.store.view().deliveries) == 0
+    assert 3 <= cluster.attempts <= max_attempts
+
+
+async def test_history_is_deleted_with_its_node(cluster):
+    node = await new_node(cluster)
+    await cluster.set_state(node, NodeState.DOWN)
+    assert len(cluster.store.view().alerts) == 1
+    await cluster.store.update(lambda tx: tx.nodes.delete(node.id))
+    await cluster.run_for(1)
+    assert len(cluster.store.view().alerts) == 0
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_grouping_limits_the_rate_and_always_sends_the_final_state(seed):
+    rng, topic, sent, now, event = Random(seed), AlertTopic(), [], 0.0, "down"
+    for step in range(300):
+        now += rng.uniform(0, 20)
+        if step < 200:
+            event = rng.choice(("down", "up")) if step else "down"
+            alert = Alert(event=event, resolved=event == "up")
+            grouping.record(topic, Observation("node/a", event, alert), now)
+        if grouping.is_due(topic, now, 60):
+            sent.append((grouping.take(topic, now).event, now))
+    assert sent[-1][0] == event
+    for name in ("down", "up"):
+        at = [time for sent_event, time in sent if sent_event == name]
+        assert all(later - earlier >= 60 for earlier, later in itertools.pairwise(at))
