@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import breakers, labels, nodes, restarts, runs, services, tasks, times
+from swarmd.api import breakers, labels, node_loss, nodes, restarts, runs, services, tasks, times
 from swarmd.api.protos.alerts_pb2 import Alert
 from swarmd.store import ReadTx, by
 
@@ -47,6 +47,16 @@ def observe_node(node: api.Node) -> Iterator[Observation]:
         yield _observation(topic, "down", alert, "node.down", f"node {name} is down: {reason}")
     elif nodes.is_ready(node):
         yield _observation(topic, _RESOLVED, alert, "node.recovered", f"node {name} is ready again")
+
+
+def observe_rescheduling(tx: ReadTx, now: float) -> Observation:
+    """Return whether rescheduling is paused after a mass failure."""
+    topic = "rescheduling/"
+    for pause in tx.pauses.find():
+        message = node_loss.describe_pause(pause, now)
+        occurrence = str(times.seconds(pause.meta.created_at))
+        return _observation(topic, occurrence, Alert(), "rescheduling.paused", message)
+    return _observation(topic, _RESOLVED, Alert(), "rescheduling.resumed", "rescheduling resumed")
 
 
 def observe_status(service: api.Service) -> Iterator[Observation]:

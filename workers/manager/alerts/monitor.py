@@ -7,6 +7,8 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
+from swarmd.api.protos.node_loss_pb2 import Pause
+
 from swarmd import api, ids
 from swarmd.api import restarts, times
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
@@ -87,6 +89,7 @@ class AlertMonitor:
             self._services_to_check.add(service.id)
             if times.seconds(service.meta.updated_at) > since:
                 self._observe(detection.observe_status(service))
+        self._observe([detection.observe_rescheduling(tx, self._clock.now())])
         self._changed.set()
 
     def _handle(self, event: Event) -> None:
@@ -94,7 +97,9 @@ class AlertMonitor:
         if isinstance(event, Committed):
             return
         changed = event.object
-        if isinstance(changed, api.Task):
+        if isinstance(changed, Pause):
+            self._observe([detection.observe_rescheduling(self._store.view(), self._clock.now())])
+        elif isinstance(changed, api.Task):
             self._services_to_check.add(changed.service_id)
         elif isinstance(changed, Breaker):
             self._services_to_check.add(changed.id)
@@ -208,4 +213,5 @@ _SELECTS: Final[Sequence[Select[Any]]] = (
     Select(api.Node, actions={Updated, Deleted}, where=_changes_node_state),
     Select(api.Service, actions={Updated, Deleted}, where=_changes_update_state),
     Select(Breaker),
+    Select(Pause),
 )

@@ -136,6 +136,8 @@ class StoreCollector(Collector):
         help_text = "1 if this manager is the leader, 0 otherwise."
         is_leader = self._store.lease.held
         yield GaugeMetricFamily("swarm_manager_leader", help_text, is_leader)
+        help_text = "1 if rescheduling is paused after a mass failure, 0 otherwise."
+        yield GaugeMetricFamily("swarm_rescheduling_paused", help_text, bool(tx.pauses.find()))
         help_text = "Number of alerts that a webhook or command has not accepted yet."
         yield GaugeMetricFamily("swarm_alerts_queued", help_text, len(tx.deliveries))
 

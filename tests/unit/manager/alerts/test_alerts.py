@@ -12,6 +12,7 @@ import pytest
 from swarmd import api
 from swarmd.api import labels, runs, tasks, times
 from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
+from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders
@@ -222,6 +223,15 @@ async def test_new_leader_reports_what_happened_without_a_leader_and_keeps_the_o
     await cluster.run_for(150)
     assert cluster.events == ["node.down", "node.recovered"]
     assert len(cluster.store.view().deliveries) == 0
+
+
+async def test_rescheduling_pause_is_reported_until_it_ends(cluster):
+    await add(cluster.store, Pause(id="pause", node_ids=["a", "b"], total_nodes=3))
+    await cluster.elect()
+    assert "2 of 3 nodes" in cluster.sent[0]["text"]
+    await cluster.store.update(lambda tx: tx.pauses.delete("pause"))
+    await cluster.run_for(1)
+    assert cluster.events == ["rescheduling.paused", "rescheduling.resumed"]
 
 
 async def test_full_queue_drops_the_oldest_alerts(cluster, monkeypatch):
