@@ -7,6 +7,7 @@ own stream, so a slow subscriber applies backpressure only to its own reads.
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress
+from functools import partial
 from random import Random
 from typing import Any, Final, Protocol
 
@@ -22,6 +23,8 @@ from swarmd.logs import fields, get_logger
 from swarmd.rpc.errors import from_rpc_error
 from workers.agent.executors.errors import GoneError, RejectedError
 from workers.agent.session.session import first_error
+from workers.agent.task_logs.merge import Messages, Source, merge
+from workers.agent.task_logs.retained import RetainedLogs
 
 log = get_logger(__name__)
 
@@ -30,14 +33,13 @@ _MIN_RETRY_SECONDS: Final = 0.1
 _MAX_RETRY_SECONDS: Final = 8.0
 _MAX_QUEUED_MESSAGES: Final = 256
 _BATCH_BYTES: Final = 64 << 10
-_MAX_CONCURRENT_READS: Final = 16  # Per subscription, unless it uses `follow`.
 
 
 class Tasks(Protocol):
     """The part of the task set that the publisher uses."""
 
-    def assigned(self) -> Sequence[api.Task]:
-        """Return the currently assigned tasks."""
+    def known(self) -> Sequence[api.Task]:
+        """Return the assigned tasks and those that are being removed."""
 
     async def wait_assigned(self) -> None:
         """Wait until another task is assigned."""
@@ -51,7 +53,14 @@ class Tasks(Protocol):
 class LogPublisher:
     """The log broker client for one channel. The caller owns the channel."""
 
-    def __init__(self, channel: aio.Channel, tasks: Tasks, clock: Clock, rng: Random) -> None:
+    def __init__(
+        self,
+        channel: aio.Channel,
+        tasks: Tasks,
+        clock: Clock,
+        rng: Random,
+        retained: RetainedLogs | None = None,
+    ) -> None:
         # grpcio's stubs have no useful static type for an async channel.
         self._broker: Any = LogBrokerStub(channel)
         # SwarmKit completes this call without a response, which the generated stub would log.
@@ -60,6 +69,7 @@ class LogPublisher:
         )
         self._tasks = tasks
         self._clock = clock
+        self._retained = retained
         self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
 
     async def run(self) -> None:
@@ -115,7 +125,9 @@ class LogPublisher:
         details = fields(subscription=message.id)
         log.debug("publishing logs", extra=details)
         try:
-            await _Publication(self._publish, self._tasks, message, self._clock).run()
+            await _Publication(
+                self._publish, self._tasks, self._retained, message, self._clock
+            ).run()
         except SwarmError as error:
             extra = fields(subscription=message.id, reason=error)
             log.info("stopped publishing logs", extra=extra)
@@ -130,21 +142,27 @@ def _ignore_response(_: bytes) -> None:
 
 
 class _Publication:
-    """The merged output of all tasks that one subscription selects."""
+    """The merged output of all existing and removed tasks that one subscription selects."""
 
     def __init__(
-        self, publish: Any, tasks: Tasks, message: api.SubscriptionMessage, clock: Clock
+        self,
+        publish: Any,
+        tasks: Tasks,
+        retained: RetainedLogs | None,
+        message: api.SubscriptionMessage,
+        clock: Clock,
     ) -> None:
         self._clock = clock
         self._publish = publish
         self._tasks = tasks
+        self._retained = retained
         self._id = message.id
+        self._selector = message.selector
         self._options = message.options
         self._task_ids = frozenset(message.selector.task_ids)
         self._service_ids = frozenset(message.selector.service_ids)
         self._node_ids = frozenset(message.selector.node_ids)
         self._queue: asyncio.Queue[api.LogMessage] = asyncio.Queue(_MAX_QUEUED_MESSAGES)
-        self._read_limit = asyncio.Semaphore(_MAX_CONCURRENT_READS)
 
     async def run(self) -> None:
         """Publish all output, indefinitely with `follow`. Raise SwarmError on failure."""
@@ -152,7 +170,7 @@ class _Publication:
         try:
             async with asyncio.TaskGroup() as group:
                 sender = group.create_task(self._send(call))
-                await self._collect()
+                await self._collect(call)
                 await self._queue.join()
                 sender.cancel()
             await call.write(api.PublishLogsMessage(subscription_id=self._id, close=True))
@@ -164,35 +182,61 @@ class _Publication:
         finally:
             call.cancel()
 
-    async def _collect(self) -> None:
+    async def _collect(self, call: Any) -> None:
         """Read the matching tasks. With `follow`, include tasks that are assigned later."""
+        if self._retained:
+            await self._retained.archive.wait_loaded()
+        # Take both lists at the same time, so that a task that is being removed is in one of them.
+        tasks = {task.id: task for task in self._tasks.known() if self._matches(task)}
+        entries = (
+            self._retained.archive.select(self._selector, self._retained.node_id)
+            if self._retained
+            else []
+        )
+        entries = [entry for entry in entries if entry.task_id not in tasks]
+        if (tasks or entries) and not self._options.follow:
+            # An empty batch makes the manager wait for this node before it orders the lines.
+            await call.write(api.PublishLogsMessage(subscription_id=self._id))
+        sources = await self._retained.sources(entries, self._options) if self._retained else []
+        if not self._options.follow:
+            sources += [Source(0.0, partial(self._read_task, task)) for task in tasks.values()]
+        await self._copy(merge(sources))
+        if self._options.follow:
+            await self._follow(list(tasks.values()))
+
+    async def _follow(self, tasks: Sequence[api.Task]) -> None:
         seen: set[str] = set()
         async with asyncio.TaskGroup() as group:
             while True:
-                for task in self._tasks.assigned():
+                for task in (*tasks, *self._tasks.known()):
                     if task.id not in seen and self._matches(task):
                         seen.add(task.id)
-                        group.create_task(self._read_task(task))
-                if not self._options.follow:
-                    return
+                        group.create_task(self._copy(self._read_task(task)))
+                tasks = ()
                 await self._tasks.wait_assigned()
 
-    async def _read_task(self, task: api.Task) -> None:
+    async def _read_task(self, task: api.Task) -> Messages:
+        """Yield a task's output, from the archive if it has been removed in the meantime."""
+        is_empty = True
         try:
-            if self._options.follow:
-                await self._copy(task.id)
-            else:
-                async with self._read_limit:
-                    await self._copy(task.id)
+            async with aclosing(self._tasks.output(task.id, self._options)) as output:
+                async for message in output:
+                    is_empty = False
+                    yield message
         except (GoneError, RejectedError):
             log.debug("task has no logs", extra=fields(task=task.id))
         except Exception as error:  # noqa: BLE001 - one task's failure must not affect the others
             log.warning("cannot read a task's logs", extra=fields(task=task.id, reason=error))
-            await self._queue.put(_error_message(task, error, self._clock.now()))
+            yield _error_message(task, error, self._clock.now())
+        if is_empty and self._retained and (entry := await self._retained.archive.find(task)):
+            retained = self._retained.read(entry, self._options, self._options.tail)
+            async with aclosing(retained):
+                async for message in retained:
+                    yield message
 
-    async def _copy(self, task_id: str) -> None:
-        async with aclosing(self._tasks.output(task_id, self._options)) as output:
-            async for message in output:
+    async def _copy(self, messages: Messages) -> None:
+        async with aclosing(messages):
+            async for message in messages:
                 await self._queue.put(message)
 
     async def _send(self, call: Any) -> None:

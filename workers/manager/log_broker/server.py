@@ -18,6 +18,9 @@ from workers.manager.log_broker.subscriptions import Subscription
 RESPONSE_TIMEOUT_SECONDS: Final = 30.0
 """The time that a node has to send its first message for a subscription."""
 
+ORDER_TIMEOUT_SECONDS: Final = 2.0
+"""The time for which a silent node delays the lines of the others, to keep them in order."""
+
 _DOWN: Final = api.NodeStatus.State.DOWN
 
 
@@ -56,7 +59,9 @@ class LogBroker(LogsServicer, LogBrokerServicer):
             async with asyncio.TaskGroup() as group:
                 watching = group.create_task(self._watch(subscription))
                 waiting = group.create_task(self._expire_unresponsive(subscription))
+                group.create_task(subscription.sequencer.run())
                 await subscription.finished.wait()
+                subscription.sequencer.end()
                 watching.cancel()
                 waiting.cancel()
         finally:
@@ -67,17 +72,22 @@ class LogBroker(LogsServicer, LogBrokerServicer):
         await self._store.follow(partial(self._follow, subscription), *_selects(subscription))
 
     async def _follow(self, subscription: Subscription, watcher: Watcher) -> None:
-        self._notify_nodes(subscription, subscription.match(self._store.view()))
+        self._notify_nodes(subscription, subscription.match(self._store.view(), self._listeners))
         async for events in watcher:
             for event in events:
                 obj = getattr(event, "object", None)
                 if isinstance(obj, api.Task):
                     self._notify_nodes(subscription, subscription.add_task(obj))
                 elif isinstance(obj, api.Node):
-                    subscription.finish_node(obj.id, f"{self._describe_node(obj.id)} is down")
+                    subscription.lose_node(obj.id, f"{self._describe_node(obj.id)} is down")
 
     async def _expire_unresponsive(self, subscription: Subscription) -> None:
-        await self._clock.sleep(RESPONSE_TIMEOUT_SECONDS)
+        deadline = self._clock.monotonic() + RESPONSE_TIMEOUT_SECONDS
+        await self._clock.sleep(ORDER_TIMEOUT_SECONDS)
+        for node_id in subscription.unresponsive:
+            subscription.sequencer.finish(node_id)
+        if (remaining := deadline - self._clock.monotonic()) > 0:
+            await self._clock.sleep(remaining)
         if not subscription.follow:
             for node_id in subscription.unresponsive:
                 subscription.finish_node(node_id, f"{self._describe_node(node_id)} did not respond")
@@ -137,8 +147,7 @@ class LogBroker(LogsServicer, LogBrokerServicer):
                 if message.close:
                     break
                 _check_sender(message, node_id)
-                subscription.record_progress(node_id, message.messages)
-                await subscription.outbox.put(message.messages)
+                await subscription.publish(node_id, message.messages)
             failure = ""
         finally:
             if subscription is not None:
@@ -158,11 +167,11 @@ class LogBroker(LogsServicer, LogBrokerServicer):
         return subscription
 
     def _subscriptions_for(self, node_id: str) -> dict[str, Subscription]:
-        return {key: sub for key, sub in self._subscriptions.items() if node_id in sub.nodes}
+        return {key: sub for key, sub in self._subscriptions.items() if sub.expects(node_id)}
 
     def _handle_disconnect(self, node_id: str) -> None:
         for subscription in self._subscriptions_for(node_id).values():
-            subscription.finish_node(node_id, f"{self._describe_node(node_id)} disconnected")
+            subscription.lose_node(node_id, f"{self._describe_node(node_id)} disconnected")
 
 
 class _Listener:
@@ -209,7 +218,7 @@ def _selects(subscription: Subscription) -> list[Select[Any]]:
 
     def went_down(event: AnyChange) -> bool:
         is_gone = isinstance(event, Deleted) or event.object.status.state == _DOWN
-        return is_gone and event.object.id in subscription.nodes
+        return is_gone and subscription.expects(event.object.id)
 
     down = Select(api.Node, {Updated, Deleted}, went_down)
     return [down, Select(api.Task, where=is_new_placement)] if subscription.follow else [down]

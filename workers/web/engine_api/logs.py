@@ -12,8 +12,9 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from grpc import StatusCode, aio
 
 from swarmd import api
+from swarmd.api import task_logs as log_api
 from workers.web.cluster import Cluster
-from workers.web.engine_api import queries
+from workers.web.engine_api import queries, removed_tasks
 from workers.web.engine_api.timestamps import NANO, parse_nanoseconds
 from workers.web.http.messages import HttpError, Response
 from workers.web.http.routes import Call, Route
@@ -51,7 +52,7 @@ def _format_timestamp(stamp: Timestamp) -> str:
 
 def _format_details(message: api.LogMessage) -> str:
     context, prefix = message.context, "com.docker.swarm"
-    details = {attribute.key: attribute.value for attribute in message.attrs} | {
+    details = log_api.details(message) | {
         f"{prefix}.node.id": context.node_id,
         f"{prefix}.service.id": context.service_id,
         f"{prefix}.task.id": context.task_id,
@@ -106,6 +107,8 @@ async def stream_logs(call: Call, selector: api.LogSelector, *, tty: bool) -> Re
     query = call.request.query
     request = api.SubscribeLogsRequest(selector=selector, options=_parse_options(query))
     until = parse_nanoseconds(query.get("until", ""), "until")
+    if until > 0:
+        log_api.set_until(request.options, Timestamp(seconds=until // NANO, nanos=until % NANO))
     if 0 < until <= time.time_ns():
         request.options.follow = False
     formatter = _Formatter(
@@ -130,6 +133,8 @@ async def _stream_lines(
     subscription = cluster.logs.SubscribeLogs(request, timeout=timeout)
     try:
         async for reply in subscription:
+            for message in reply.messages if formatter.details else ():
+                removed_tasks.remember(message)
             lines = [
                 formatter.format_line(message)
                 for message in reply.messages

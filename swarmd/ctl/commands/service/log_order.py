@@ -5,7 +5,8 @@ even if its host's clock jumps, and the fragments of a line stay together.
 """
 
 import heapq
-from collections.abc import Iterator
+import time
+from collections.abc import AsyncIterable, AsyncIterator, Iterator
 from itertools import count
 from typing import Final
 
@@ -13,7 +14,41 @@ from swarmd import api
 
 WINDOW_BYTES: Final = 32 << 20
 NO_BUFFERING: Final = -1
+_BACKLOG_PAUSE_SECONDS: Final = 0.2
+_MAX_BACKLOG_SECONDS: Final = 1.0
 Source = tuple[str, int]  # task ID and stream
+
+
+async def in_order(
+    responses: AsyncIterable[api.SubscribeLogsMessage], *, follow: bool
+) -> AsyncIterator[list[api.LogMessage]]:
+    """Yield the messages in sorted batches. An error is raised after all received messages.
+
+    With `follow`, only the backlog is sorted: the messages before the first pause.
+    """
+    import asyncio  # noqa: PLC0415 - deferred for startup time
+
+    sorter, stream = LogSorter(), aiter(responses)
+    deadline = 0.0
+    while True:
+        receiving = asyncio.ensure_future(anext(stream, None))
+        try:
+            if follow and deadline:
+                pause = min(_BACKLOG_PAUSE_SECONDS, deadline - time.monotonic())
+                if pause <= 0 or not (await asyncio.wait([receiving], timeout=pause))[0]:
+                    deadline = time.monotonic()
+                    yield list(sorter.drain())
+            response = await receiving
+        except Exception:
+            yield list(sorter.drain())
+            raise
+        finally:
+            receiving.cancel()
+        if response is None:
+            yield list(sorter.drain())
+            return
+        deadline = deadline or time.monotonic() + _MAX_BACKLOG_SECONDS
+        yield [ready for message in response.messages for ready in sorter.add(message)]
 
 
 class LogSorter:

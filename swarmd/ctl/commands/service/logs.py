@@ -7,10 +7,11 @@ unavailable, the command prints the rest, reports the error and exits with a non
 import contextlib
 import itertools
 import json
+import math
 import re
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, BinaryIO, Final
 from urllib.parse import quote
@@ -19,10 +20,11 @@ import click
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd import api
+from swarmd.api import task_logs, times
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve
-from swarmd.ctl.commands.service.log_order import NO_BUFFERING, WINDOW_BYTES, LogSorter
+from swarmd.ctl.commands.service.log_order import in_order
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.output.render import use_color
 from swarmd.ctl.output.table import printable
@@ -31,6 +33,7 @@ from swarmd.errors import ExitStatus, NotFoundError
 
 _COLORS: Final = ("cyan", "yellow", "green", "magenta", "blue", "bright_cyan", "bright_yellow")
 _SHORT_ID_LENGTH: Final = 12
+_DELIVERY_SECONDS: Final = 2.0  # for lines written just before --until
 _STDERR: Final = api.LogStream.LOG_STREAM_STDERR
 _BUFFERING_HINT: Final = "the program may be buffering its output (for Python, use -u)"
 _STREAMS: Final = {"stdout": api.LogStream.LOG_STREAM_STDOUT, "stderr": _STDERR}
@@ -46,6 +49,9 @@ _OPTIONS: Final = (
     ),
     click.option(
         "--since", help="Show logs after a timestamp (RFC 3339) or for a recent period (e.g. 10m)"
+    ),
+    click.option(
+        "--until", help="Show logs before a timestamp (RFC 3339) or a period ago (e.g. 10m)"
     ),
     click.option("-t", "--timestamps", is_flag=True, help="Prefix each line with its timestamp"),
     click.option("--raw", is_flag=True, help="Omit the task and node prefix"),
@@ -92,37 +98,44 @@ async def show_logs(
     """Print logs and return the exit status. Each name is looked up in `kinds`, in order."""
     import asyncio  # noqa: PLC0415 - deferred for startup time
 
-    from grpc import aio  # noqa: PLC0415 - deferred for startup time
+    from grpc import StatusCode, aio  # noqa: PLC0415 - deferred for startup time
 
     sources = [await _resolve(control, kinds, name) for name in names]
-    services = [source.id for source in sources if isinstance(source, api.Service)]
+    services = {
+        source.id: display_name(source) for source in sources if isinstance(source, api.Service)
+    }
     tasks = [source for source in sources if isinstance(source, api.Task)]
     selector = api.LogSelector(service_ids=services, task_ids=[task.id for task in tasks])
     request = api.SubscribeLogsRequest(selector=selector, options=subscription_options(flags))
-    if flags["follow"]:
-        await _warn_about_down_nodes(control, services, tasks)
-    printer = _create_printer(control, flags)
-    sorter = LogSorter(NO_BUFFERING if flags["follow"] else WINDOW_BYTES)
+    until = task_logs.get_until(request.options)
+    end = math.inf if until is None else times.seconds(until)
+    timeout = None
+    if request.options.follow:
+        await _warn_about_down_nodes(control, list(services), tasks)
+        timeout = None if until is None else end - time.time() + _DELIVERY_SECONDS
+    printer = _create_printer(control, services, flags)
     failure: aio.AioRpcError | None = None
     printed = False
     try:
         try:
-            async for response in control.logs.SubscribeLogs(request):
-                for message in response.messages:
-                    printed = True
-                    for ready in sorter.add(message):
-                        await printer.show(ready)
+            responses = control.logs.SubscribeLogs(request, timeout=timeout)
+            async for messages in in_order(responses, follow=request.options.follow):
+                for message in messages:
+                    if until is None or times.seconds(message.timestamp) <= end:
+                        printed = True
+                        await printer.show(message)
                 printer.flush()
-        except aio.AioRpcError as error:  # print the available logs before reporting the error
-            failure = error
-        for ready in sorter.drain():
-            await printer.show(ready)
+        except aio.AioRpcError as error:
+            if timeout is None or error.code() is not StatusCode.DEADLINE_EXCEEDED:
+                failure = error
     except asyncio.CancelledError:  # Ctrl+C is the usual way to stop --follow
         return ExitStatus.INTERRUPTED
     finally:
         printer.close()
     if failure is not None:
         raise failure
+    if services and not flags["follow"] and sys.stderr.isatty():
+        await _note_down_nodes(control)
     if not printed and sys.stderr.isatty():
         click.echo(f"no output from {', '.join(names)}; {_BUFFERING_HINT}", err=True)
     return 0
@@ -135,7 +148,9 @@ async def _resolve(control: Control, kinds: Sequence[str], name: str) -> Any:
     raise NotFoundError(" or ".join(kinds), name)
 
 
-def _create_printer(control: Control, flags: dict[str, Any]) -> "TextPrinter | JsonPrinter":
+def _create_printer(
+    control: Control, service_names: Mapping[str, str], flags: dict[str, Any]
+) -> "TextPrinter | JsonPrinter":
     if flags["output_format"] == "json":
         return JsonPrinter()
     prefixes = PrefixFormatter(
@@ -146,6 +161,7 @@ def _create_printer(control: Control, flags: dict[str, Any]) -> "TextPrinter | J
         full_ids=flags["no_trunc"],
         resolve_names=not (flags["no_resolve"] or control.settings.no_resolve),
         details=flags["details"],
+        service_names=service_names,
     )
     return TextPrinter(prefixes)
 
@@ -157,8 +173,18 @@ def subscription_options(flags: dict[str, Any]) -> api.LogSubscriptionOptions:
         tail=_parse_tail(flags["tail"]),
         streams=[_STREAMS[name] for name in flags["streams"]],
     )
+    now = time.time()
     if flags["since"]:
-        options.since.CopyFrom(_parse_since(flags["since"], time.time()))
+        options.since.CopyFrom(_parse_time(flags["since"], now, "--since"))
+    if flags["until"]:
+        until = _parse_time(flags["until"], now, "--until")
+        if until.ToNanoseconds() < options.since.ToNanoseconds():
+            raise click.BadParameter(
+                f"{flags['until']!r} is earlier than --since {flags['since']!r}",
+                param_hint="--until",
+            )
+        task_logs.set_until(options, until)
+        options.follow &= times.seconds(until) > now
     return options
 
 
@@ -171,10 +197,10 @@ def _parse_tail(text: str) -> int:
     return -int(text) - 1
 
 
-def _parse_since(text: str, now: float) -> Timestamp:
+def _parse_time(text: str, now: float, flag: str) -> Timestamp:
     """Parse a Unix timestamp, an RFC 3339 timestamp, or a duration before `now`."""
     timestamp = Timestamp()
-    if re.fullmatch(r"\d+(\.\d{1,9})?", text):
+    if re.fullmatch(r"\d{1,11}(\.\d{1,9})?", text):
         timestamp.FromNanoseconds(int(float(text) * 1e9))
     elif re.match(r"\d{4}-", text):
         try:
@@ -182,10 +208,10 @@ def _parse_since(text: str, now: float) -> Timestamp:
             timestamp.FromDatetime(moment if moment.tzinfo else moment.replace(tzinfo=UTC))
         except (ValueError, OverflowError) as error:
             raise click.BadParameter(
-                f"{text!r} is not a time such as 2026-01-31T08:00:00Z", param_hint="--since"
+                f"{text!r} is not a time such as 2026-01-31T08:00:00Z", param_hint=flag
             ) from error
     else:
-        age = parse_duration(text, "--since").ToNanoseconds()
+        age = parse_duration(text, flag).ToNanoseconds()
         timestamp.FromNanoseconds(max(0, int(now * 1e9) - age))
     return timestamp
 
@@ -201,6 +227,15 @@ async def _warn_about_down_nodes(
             click.echo(f"Warning: node {display_name(node)} ({node.id}) is down", err=True)
 
 
+async def _note_down_nodes(control: Control) -> None:
+    """Mention down nodes, which the manager skips if they have no task of the service."""
+    nodes = await list_all(control, "node")
+    down = sum(node.status.state == api.NodeStatus.State.DOWN for node in nodes)
+    if down:
+        count = "1 node is" if down == 1 else f"{down} nodes are"
+        click.echo(f"Note: {count} down; logs of removed tasks there are not shown", err=True)
+
+
 class PrefixFormatter:
     """A formatter for log line prefixes. On a terminal, it assigns a color to each task."""
 
@@ -214,7 +249,9 @@ class PrefixFormatter:
         full_ids: bool,
         resolve_names: bool = True,
         details: bool = False,
+        service_names: Mapping[str, str],
     ) -> None:
+        self._service_names = service_names
         self._control = control
         self._resolve_names = resolve_names
         self._details = details
@@ -230,31 +267,35 @@ class PrefixFormatter:
     async def format(self, message: api.LogMessage) -> bytes:
         """Return the message's prefix: its timestamp, source and attributes, as enabled."""
         timestamp = f"{message.timestamp.ToJsonString()} " if self._timestamps else ""
-        source = "" if self._raw else await self._format_source(message.context)
+        source = "" if self._raw else await self._format_source(message)
         return (
             timestamp + source + (_format_attributes(message) if self._details else "")
         ).encode()
 
-    async def _format_source(self, context: api.LogContext) -> str:
+    async def _format_source(self, message: api.LogMessage) -> str:
+        context = message.context
         if context.task_id not in self._cache:
-            text = await self._source_name(context)
+            text = await self._source_name(context, task_logs.removed_slot(message))
             self._cache[context.task_id] = text, next(self._colors)
             self._width = max(self._width, len(text))
         text, color = self._cache[context.task_id]
         padded = f"{text:<{self._width}} |"
         return (click.style(padded, fg=color) if color else padded) + " "
 
-    async def _source_name(self, context: api.LogContext) -> str:
+    async def _source_name(self, context: api.LogContext, removed_slot: int | None) -> str:
         """Return SERVICE.SLOT.TASK@NODE, falling back to IDs if names are unavailable."""
         nodes = await self._names.by_id("node") if self._resolve_names else {}
-        task = await self._task_name(context)
+        task = await self._task_name(context, removed_slot)
         if self._with_ids and self._resolve_names:
             task += f".{context.task_id[: self._id_length]}"
         return printable(f"{task}@{nodes.get(context.node_id, context.node_id)}")
 
-    async def _task_name(self, context: api.LogContext) -> str:
+    async def _task_name(self, context: api.LogContext, removed_slot: int | None) -> str:
         if not self._resolve_names:
             return context.task_id
+        if removed_slot is not None:
+            service = self._service_names.get(context.service_id, context.service_id)
+            return f"{service}.{removed_slot or context.node_id}"
         filters = api.ListTasksRequest.Filters(id_prefixes=[context.task_id])
         response = await self._control.api.ListTasks(api.ListTasksRequest(filters=filters))
         if response.tasks:
@@ -263,7 +304,9 @@ class PrefixFormatter:
 
 
 def _format_attributes(message: api.LogMessage) -> str:
-    pairs = sorted(f"{quote(attr.key)}={quote(attr.value)}" for attr in message.attrs)
+    pairs = sorted(
+        f"{quote(key)}={quote(value)}" for key, value in task_logs.details(message).items()
+    )
     return ",".join(pairs) + " " if pairs else ""
 
 

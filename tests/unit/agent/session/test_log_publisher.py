@@ -88,7 +88,7 @@ class Tasks:
         self._task_added = asyncio.Event()
         return task
 
-    def assigned(self) -> list[api.Task]:
+    def known(self) -> list[api.Task]:
         return self.all
 
     async def wait_assigned(self) -> None:

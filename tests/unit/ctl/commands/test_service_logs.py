@@ -8,7 +8,7 @@ from swarmd import api
 from swarmd.ctl.commands.service import logs
 from swarmd.ctl.commands.service.logs import TextPrinter, subscription_options
 
-FLAGS = {"follow": False, "tail": "all", "since": None, "streams": ()}
+FLAGS = {"follow": False, "tail": "all", "since": None, "until": None, "streams": ()}
 NOW = 1_700_000_000.0
 
 
@@ -41,14 +41,14 @@ def test_streams_are_selected_by_name():
     ],
 )
 def test_since_accepts_timestamps_and_durations(text: str, seconds: float):
-    timestamp: Timestamp = logs._parse_since(text, NOW)
+    timestamp: Timestamp = logs._parse_time(text, NOW, "--since")
     assert seconds == pytest.approx(timestamp.ToNanoseconds() / 1e9)
 
 
 @pytest.mark.parametrize("text", ["2023-14-14", "yesterday", "-"])
 def test_invalid_since_is_rejected(text: str):
     with pytest.raises(click.BadParameter, match="is not a"):
-        logs._parse_since(text, NOW)
+        logs._parse_time(text, NOW, "--since")
 
 
 class TaskIdPrefixes:

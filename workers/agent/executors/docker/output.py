@@ -12,6 +12,7 @@ from typing import Any, Final
 from urllib.parse import unquote_plus
 
 from swarmd import api
+from swarmd.api import task_logs
 from workers.agent.executors.docker import timestamps
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.errors import ExecutorError
@@ -73,12 +74,18 @@ async def read(
 ) -> AsyncGenerator[api.LogMessage, None]:
     """Yield the log messages selected by `options`. Raise ExecutorError on failure."""
     decoder = LineDecoder() if tty else FrameDecoder()
-    to_skip = max(0, options.tail)
-    async with aclosing(
-        _read_frames(engine, f"/containers/{name}/logs", options, decoder)
-    ) as frames:
+    path, params, to_skip = f"/containers/{name}/logs", parameters(options), max(0, options.tail)
+    if options.tail < 0 and "until" in params:
+        # The engine applies the tail first, so count the lines and skip all but the last ones.
+        params["tail"] = "all"
+        counted = _read_frames(engine, path, params | {"follow": 0}, type(decoder)())
+        to_skip = options.tail + 1
+        async with aclosing(counted):
+            async for _ in counted:
+                to_skip += 1
+    async with aclosing(_read_frames(engine, path, params, decoder)) as frames:
         async for stream, text in frames:
-            if to_skip:
+            if to_skip > 0:
                 to_skip -= 1
             else:
                 yield parse_message(stream, text)
@@ -87,10 +94,10 @@ async def read(
 async def _read_frames(
     engine: Engine,
     path: str,
-    options: api.LogSubscriptionOptions,
+    params: dict[str, Any],
     decoder: FrameDecoder | LineDecoder,
 ) -> AsyncGenerator[Frame, None]:
-    async with aclosing(engine.stream("GET", path, parameters(options), None)) as body:
+    async with aclosing(engine.stream("GET", path, params, None)) as body:
         async for chunk in body:
             for frame in decoder.feed(chunk):
                 yield frame
@@ -111,6 +118,8 @@ def parameters(options: api.LogSubscriptionOptions) -> dict[str, Any]:
     }
     if options.HasField("since"):
         params["since"] = f"{options.since.seconds}.{options.since.nanos:09d}"
+    if until := task_logs.get_until(options):
+        params["until"] = f"{until.seconds}.{until.nanos:09d}"
     return params
 
 

@@ -5,10 +5,11 @@ The log itself contains only the task's output. The index is written inside supe
 module must use only the standard library.
 """
 
+import bisect
 import contextlib
 import os
 import struct
-from pathlib import Path
+from operator import itemgetter
 from typing import BinaryIO, Final
 
 _ENTRY: Final = struct.Struct("<Qd")
@@ -33,7 +34,7 @@ class IndexWriter:
             if self._file < 0:
                 flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
                 self._file = os.open(path(self._log), flags, 0o644)
-            self._bytes += os.write(self._file, _ENTRY.pack(offset, now))
+            self._bytes += os.write(self._file, pack(offset, now))
             self._last = now
 
     def restart(self) -> None:
@@ -59,19 +60,41 @@ def move(log: str, destination: str) -> None:
 
 
 class IndexReader:
-    """A sequential reader of a log's index."""
+    """A reader of the index of a log in the directory with the given descriptor."""
 
-    def __init__(self, log: Path) -> None:
-        self._path = path(str(log))
+    def __init__(self, log: str, directory: int) -> None:
+        self._name = path(log)
+        self._directory = directory
         self._file: BinaryIO | None = None
         self._next: tuple[int, float] | None = None
         self._time = 0.0
+        self.refresh()
 
     def refresh(self) -> None:
         """Open the index if it has been created since the last call."""
         if self._file is None:
             with contextlib.suppress(OSError):
-                self._file = Path(self._path).open("rb")  # noqa: SIM115 - closed by close()
+                self._file = os.fdopen(
+                    os.open(self._name, os.O_RDONLY, dir_fd=self._directory), "rb"
+                )
+
+    def __len__(self) -> int:
+        return os.fstat(self._file.fileno()).st_size // _ENTRY.size if self._file else 0
+
+    def __getitem__(self, number: int) -> tuple[int, float]:
+        """Return the offset and time of an entry, without moving the read position."""
+        assert self._file is not None
+        offset, time = _ENTRY.unpack(
+            os.pread(self._file.fileno(), _ENTRY.size, number * _ENTRY.size)
+        )
+        return offset, time
+
+    def seek(self, offset: int) -> None:
+        """Skip the entries that `time_at` does not need for this and later offsets."""
+        if self._file:
+            number = bisect.bisect_right(self, offset, key=itemgetter(0))
+            self._file.seek(max(0, number - 1) * _ENTRY.size)
+            self._next = None
 
     def time_at(self, offset: int) -> float:
         """Return the time of the data at `offset`, or 0 if unknown. Offsets must not decrease."""
@@ -93,6 +116,11 @@ class IndexReader:
             elif data:
                 self._file.seek(-len(data), os.SEEK_CUR)  # Partial entry; read it again later.
         return self._next
+
+
+def pack(offset: int, time: float) -> bytes:
+    """Encode an index entry."""
+    return _ENTRY.pack(offset, time)
 
 
 def path(log: str) -> str:

@@ -124,10 +124,10 @@ async def test_follow_flushes_the_last_line_on_exit(directory: Path) -> None:
 async def test_file_rotated_during_a_read_is_finished(tmp_path: Path) -> None:
     log = tmp_path / "stdout.log"
     log.write_text("1\n")
-    reader = output._Reader(log, OUT, 0.0)
+    reader = output._TaskReader(tmp_path, api.LogSubscriptionOptions(follow=True))
 
     def read_next() -> list[bytes]:
-        return [line.data for line in output._merge_next([reader])]
+        return [line.data for line in reader.next_lines(is_final=False)[0]]
 
     assert [b"1\n"] == read_next()
     with log.open("a") as file:

@@ -1,0 +1,64 @@
+"""Write a rotated log from the agent, in the format in which supervisord writes task output."""
+
+import contextlib
+from pathlib import Path
+from typing import BinaryIO, Final, Self
+
+from workers.agent.executors.supervisor import line_times, log_files
+
+_SETUP_FILE_BYTES: Final = 5 << 20
+
+
+class LogWriter:
+    """A log with a timestamp index, created on first write. Methods block and may raise OSError."""
+
+    def __init__(self, path: Path, file_bytes: int, backups: int) -> None:
+        self._path = path
+        self._file_bytes = file_bytes
+        self._backups = backups
+        self._files: tuple[BinaryIO, BinaryIO] | None = None
+        self._closer = contextlib.ExitStack()
+        self._last_time = 0.0
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def write(self, data: bytes, time: float, *, flush: bool = True) -> None:
+        """Append data that was produced at the given time."""
+        log, index = self._files or self._open()
+        if log.tell() + index.tell() >= self._file_bytes:
+            self._rotate()
+            log, index = self._open()
+        if time != self._last_time:
+            index.write(line_times.pack(log.tell(), time))
+            self._last_time = time
+        log.write(data)
+        if flush:
+            index.flush()
+            log.flush()
+
+    def close(self) -> None:
+        self._files, self._last_time = None, 0.0
+        self._closer.close()
+
+    def _open(self) -> tuple[BinaryIO, BinaryIO]:
+        log = self._closer.enter_context(self._path.open("ab"))
+        index = self._closer.enter_context(Path(line_times.path(str(self._path))).open("ab"))  # noqa: SIM115
+        self._files = log, index
+        return log, index
+
+    def _rotate(self) -> None:
+        self.close()
+        for number in reversed(range(self._backups)):
+            source = f"{self._path}.{number}" if number else str(self._path)
+            with contextlib.suppress(FileNotFoundError):
+                Path(source).replace(f"{self._path}.{number + 1}")
+                line_times.move(source, f"{self._path}.{number + 1}")
+
+
+def setup_log(task_directory: Path) -> LogWriter:
+    """Return a writer for output from before a task starts, which is shown as its stdout."""
+    return LogWriter(task_directory / log_files.SETUP, _SETUP_FILE_BYTES, backups=1)

@@ -1,0 +1,1 @@
+"""Retain the logs of removed tasks, and read them together with those of existing tasks."""
