@@ -13,7 +13,6 @@ from typing import Final
 from swarmd import api
 
 WINDOW_BYTES: Final = 32 << 20
-NO_BUFFERING: Final = -1
 _BACKLOG_PAUSE_SECONDS: Final = 0.2
 _MAX_BACKLOG_SECONDS: Final = 1.0
 Source = tuple[str, int]  # task ID and stream

@@ -98,8 +98,6 @@ async def show_logs(
     """Print logs and return the exit status. Each name is looked up in `kinds`, in order."""
     import asyncio  # noqa: PLC0415 - deferred for startup time
 
-    from grpc import StatusCode, aio  # noqa: PLC0415 - deferred for startup time
-
     sources = [await _resolve(control, kinds, name) for name in names]
     services = {
         source.id: display_name(source) for source in sources if isinstance(source, api.Service)
@@ -107,38 +105,43 @@ async def show_logs(
     tasks = [source for source in sources if isinstance(source, api.Task)]
     selector = api.LogSelector(service_ids=services, task_ids=[task.id for task in tasks])
     request = api.SubscribeLogsRequest(selector=selector, options=subscription_options(flags))
-    until = task_logs.get_until(request.options)
-    end = math.inf if until is None else times.seconds(until)
-    timeout = None
     if request.options.follow:
         await _warn_about_down_nodes(control, list(services), tasks)
-        timeout = None if until is None else end - time.time() + _DELIVERY_SECONDS
     printer = _create_printer(control, services, flags)
-    failure: aio.AioRpcError | None = None
-    printed = False
     try:
-        try:
-            responses = control.logs.SubscribeLogs(request, timeout=timeout)
-            async for messages in in_order(responses, follow=request.options.follow):
-                for message in messages:
-                    if until is None or times.seconds(message.timestamp) <= end:
-                        printed = True
-                        await printer.show(message)
-                printer.flush()
-        except aio.AioRpcError as error:
-            if timeout is None or error.code() is not StatusCode.DEADLINE_EXCEEDED:
-                failure = error
+        printed = await _print_logs(control, request, printer)
     except asyncio.CancelledError:  # Ctrl+C is the usual way to stop --follow
         return ExitStatus.INTERRUPTED
     finally:
         printer.close()
-    if failure is not None:
-        raise failure
     if services and not flags["follow"] and sys.stderr.isatty():
         await _note_down_nodes(control)
     if not printed and sys.stderr.isatty():
         click.echo(f"no output from {', '.join(names)}; {_BUFFERING_HINT}", err=True)
     return 0
+
+
+async def _print_logs(
+    control: Control, request: api.SubscribeLogsRequest, printer: "TextPrinter | JsonPrinter"
+) -> bool:
+    """Print the available lines before raising any error. Return whether there were any."""
+    from grpc import StatusCode, aio  # noqa: PLC0415 - deferred for startup time
+
+    follow, (_, until) = request.options.follow, task_logs.time_range(request.options)
+    timeout = until - time.time() + _DELIVERY_SECONDS if follow and until < math.inf else None
+    printed = False
+    try:
+        responses = control.logs.SubscribeLogs(request, timeout=timeout)
+        async for messages in in_order(responses, follow=follow):
+            for message in messages:
+                if until == math.inf or times.seconds(message.timestamp) <= until:
+                    printed = True
+                    await printer.show(message)
+            printer.flush()
+    except aio.AioRpcError as error:
+        if timeout is None or error.code() is not StatusCode.DEADLINE_EXCEEDED:
+            raise
+    return printed
 
 
 async def _resolve(control: Control, kinds: Sequence[str], name: str) -> Any:

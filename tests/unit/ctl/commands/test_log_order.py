@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from swarmd.ctl.commands.service.log_order import NO_BUFFERING, LogSorter
+from swarmd.ctl.commands.service.log_order import LogSorter
 
 
 def message(task: str, seconds: int, data: bytes) -> api.LogMessage:
@@ -23,7 +23,7 @@ def test_lines_are_sorted_by_timestamp():
     a = [message("a", seconds, b"a%d\n" % seconds) for seconds in (1, 3, 5)]
     b = [message("b", seconds, b"b%d\n" % seconds) for seconds in (2, 4)]
     assert [b"a1\n", b"b2\n", b"a3\n", b"b4\n", b"a5\n"] == sort_messages([*a, *b])
-    assert [b"a1\n", b"a3\n", b"a5\n", b"b2\n", b"b4\n"] == sort_messages([*a, *b], NO_BUFFERING)
+    assert [b"a1\n", b"a3\n", b"a5\n", b"b2\n", b"b4\n"] == sort_messages([*a, *b], -1)
 
 
 def test_line_fragments_stay_together():

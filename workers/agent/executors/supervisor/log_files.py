@@ -45,7 +45,7 @@ class Span:
 
 def list_spans(directory: int, log: str) -> list[Span]:
     """Return a span for each file of a log, oldest first."""
-    matches = (FILE_NAME.fullmatch(name) for name in os.listdir(directory))  # noqa: PTH208
+    matches = (FILE_NAME.fullmatch(name) for name in os.listdir(directory))
     files = [
         (int(match["number"] or 0), match[0])
         for match in matches
