@@ -21,9 +21,9 @@ from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import PRIVATE_DIR
 from workers.agent.executors import Controller
 from workers.agent.executors.supervisor import log_files
-from workers.agent.executors.supervisor.log_writer import LogWriter
 from workers.agent.task_logs import archive_files
 from workers.agent.task_logs.retention import ID, Entry, Index, Policy
+from workers.agent.task_logs.writer import LogWriter
 
 log = get_logger(__name__)
 
@@ -179,7 +179,7 @@ async def _copy_logs(controller: Controller, directory: Path, max_bytes: int) ->
         with writers[log_files.STDOUT] as stdout, writers[log_files.STDERR] as stderr:
             for message in messages:
                 writer = stderr if message.stream == api.LogStream.LOG_STREAM_STDERR else stdout
-                writer.write(message.data, times.seconds(message.timestamp), flush=False)
+                writer.write(message.data, times.seconds(message.timestamp))
 
     batch: list[api.LogMessage] = []
     size = 0

@@ -1,22 +1,29 @@
-"""Copies a changed `swarmd.depends-on` label to current tasks, without replacing them.
+"""Copies changed dependency and log retention labels to current tasks, without replacing them.
 
-Agents read it from their tasks to order a shutdown, or a boot without a manager.
+Agents read them from their tasks: to order a shutdown or a boot without a manager, and to limit the
+logs of removed tasks.
 """
 
 from collections.abc import Sequence
 from functools import partial
 from random import Random
-from typing import Any
+from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, tasks
+from swarmd.api import labels, options, tasks
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.store import Created, Event, ReadTx, Select, Store, Updated, WriteTx, by
 from workers.manager.orchestrators.loop import Loop
 
+_LABELS: Final = (
+    labels.DEPENDS_ON,
+    options.OPTIONS["log_retention"].label,
+    options.OPTIONS["log_retention_size"].label,
+)
+
 
 class DependencyLabels(Loop):
-    """Keeps the dependencies of each current task equal to those of its service."""
+    """Keeps these labels of each current task equal to those of its service."""
 
     def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         super().__init__(store, clock, rng)
@@ -24,7 +31,7 @@ class DependencyLabels(Loop):
 
     def selects(self) -> Sequence[Select[Any]]:
         return (
-            Select(api.Service, {Updated}, _changes_dependencies),
+            Select(api.Service, {Updated}, _changes_labels),
             # A task that restarts with an older version inherits that version's labels.
             Select(api.Task, {Created}, lambda event: _is_stale(self.store.view(), event.object)),
         )
@@ -42,15 +49,15 @@ class DependencyLabels(Loop):
         to_check, self._to_check = self._to_check, []
         tx = self.store.view()
         stale = [task.id async for task in iter_cooperatively(to_check) if _is_stale(tx, task)]
-        await self.commit([partial(_copy_label, task_id=task_id) for task_id in stale])
+        await self.commit([partial(_copy_labels, task_id=task_id) for task_id in stale])
 
 
-def _label(annotations: api.Annotations) -> str:
-    return annotations.labels.get(labels.DEPENDS_ON, "")
+def _values(annotations: api.Annotations) -> list[str]:
+    return [annotations.labels.get(label, "") for label in _LABELS]
 
 
-def _changes_dependencies(event: Any) -> bool:
-    return _label(event.object.spec.annotations) != _label(event.old.spec.annotations)
+def _changes_labels(event: Any) -> bool:
+    return _values(event.object.spec.annotations) != _values(event.old.spec.annotations)
 
 
 def _is_stale(tx: ReadTx, task: api.Task) -> bool:
@@ -59,16 +66,17 @@ def _is_stale(tx: ReadTx, task: api.Task) -> bool:
     service = tx.services.get(task.service_id)
     if service is None:
         return False
-    return _label(task.service_annotations) != _label(service.spec.annotations)
+    return _values(task.service_annotations) != _values(service.spec.annotations)
 
 
-def _copy_label(tx: WriteTx, task_id: str) -> None:
+def _copy_labels(tx: WriteTx, task_id: str) -> None:
     task = tx.tasks.get(task_id)
     service = tx.services.get(task.service_id) if task is not None else None
     if service is None:
         return
     task = tx.tasks.copy(task_id)
-    task.service_annotations.labels.pop(labels.DEPENDS_ON, None)
-    if value := _label(service.spec.annotations):
-        task.service_annotations.labels[labels.DEPENDS_ON] = value
+    for label, value in zip(_LABELS, _values(service.spec.annotations), strict=True):
+        task.service_annotations.labels.pop(label, None)
+        if value:
+            task.service_annotations.labels[label] = value
     tx.tasks.update(task)

@@ -6,7 +6,7 @@ from swarmd import api
 from swarmd.docker_json.enums import TASK_STATES
 from swarmd.docker_json.tables import JsonObject
 from swarmd.docker_json.tasks import task_to_json
-from workers.web.engine_api import queries
+from workers.web.engine_api import queries, removed_tasks
 from workers.web.http.messages import HttpError, Response, json_response
 from workers.web.http.routes import Call, Route
 
@@ -57,7 +57,8 @@ def _parse_state(name: str) -> api.TaskState.ValueType:
 
 
 async def inspect(call: Call) -> Response:
-    task = await (await call.cluster()).find("task", call.params["id"])
+    reference = call.params["id"]
+    task = removed_tasks.find(reference) or await (await call.cluster()).find("task", reference)
     return json_response(_to_public_json(task, call.minor))
 
 

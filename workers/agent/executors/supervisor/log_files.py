@@ -19,9 +19,7 @@ from workers.agent.executors.supervisor.line_times import IndexReader
 
 STDOUT: Final = "stdout.log"
 STDERR: Final = "stderr.log"
-SETUP: Final = "setup.log"
 STREAMS: Final = {
-    SETUP: api.LogStream.LOG_STREAM_STDOUT,
     STDOUT: api.LogStream.LOG_STREAM_STDOUT,
     STDERR: api.LogStream.LOG_STREAM_STDERR,
 }

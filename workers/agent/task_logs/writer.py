@@ -2,11 +2,9 @@
 
 import contextlib
 from pathlib import Path
-from typing import BinaryIO, Final, Self
+from typing import BinaryIO, Self
 
-from workers.agent.executors.supervisor import line_times, log_files
-
-_SETUP_FILE_BYTES: Final = 5 << 20
+from workers.agent.executors.supervisor import line_times
 
 
 class LogWriter:
@@ -26,7 +24,7 @@ class LogWriter:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def write(self, data: bytes, time: float, *, flush: bool = True) -> None:
+    def write(self, data: bytes, time: float) -> None:
         """Append data that was produced at the given time."""
         log, index = self._files or self._open()
         if log.tell() + index.tell() >= self._file_bytes:
@@ -36,9 +34,6 @@ class LogWriter:
             index.write(line_times.pack(log.tell(), time))
             self._last_time = time
         log.write(data)
-        if flush:
-            index.flush()
-            log.flush()
 
     def close(self) -> None:
         self._files, self._last_time = None, 0.0
@@ -57,8 +52,3 @@ class LogWriter:
             with contextlib.suppress(FileNotFoundError):
                 Path(source).replace(f"{self._path}.{number + 1}")
                 line_times.move(source, f"{self._path}.{number + 1}")
-
-
-def setup_log(task_directory: Path) -> LogWriter:
-    """Return a writer for output from before a task starts, which is shown as its stdout."""
-    return LogWriter(task_directory / log_files.SETUP, _SETUP_FILE_BYTES, backups=1)
