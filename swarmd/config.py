@@ -33,6 +33,7 @@ LIST_OPTIONS: Final = frozenset(
     }
 )
 DEFAULT_QUOTA_BYTES: Final = 8 << 30
+DEFAULT_RETAINED_LOG_BYTES: Final = 1 << 30
 
 
 def flag_name(option: str) -> str:
@@ -63,6 +64,7 @@ class NodeConfig:
     engine_addr: tuple[str, ...] = ()
     csi_plugin: tuple[str, ...] = ()
     generic_node_resources: str = ""
+    max_retained_log_bytes: int = DEFAULT_RETAINED_LOG_BYTES
     force_new_cluster: bool = False
     store: str = "auto"
     quota_backend_bytes: int = DEFAULT_QUOTA_BYTES
@@ -94,6 +96,8 @@ class NodeConfig:
         for name in _ADDED_AFTER_0_1:
             if not options[name]:
                 del options[name]
+        if self.max_retained_log_bytes == DEFAULT_RETAINED_LOG_BYTES:
+            del options["max_retained_log_bytes"]
         return json.dumps(options, default=str)
 
     @classmethod

@@ -42,6 +42,7 @@ SINCE: Final[dict[str, str]] = {
     "delivery": "0.3.0",
     "success": "0.3.0",
     "service.option": "0.3.0",
+    "task.logs": "0.3.0",
 }
 """The first release that can read each kind of object, by the kind's name in the store."""
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, Generic, TypeVar
 
-from swarmd.api import calendars, listening, times
+from swarmd.api import calendars, listening, sizes, times
 
 _T_co = TypeVar("_T_co", covariant=True)
 _Choice = TypeVar("_Choice", bound=StrEnum)
@@ -175,6 +175,7 @@ DURATION: Final = OptionType("DURATION", _duration)
 LEASE: Final = OptionType("DURATION", _lease)
 TIMEOUT: Final = OptionType("DURATION", _timeout)
 SCHEDULE: Final = OptionType("CRON", _schedule)
+BYTES: Final = OptionType("SIZE", sizes.read_size)
 TIME_ZONE: Final = OptionType("ZONE", calendars.read_zone)
 EXIT_CODES: Final = OptionType("CODE", _exit_codes, is_list=True)
 RELATIVE_PATHS: Final = OptionType("NAME", _relative_paths, is_list=True)

@@ -179,6 +179,24 @@ class ServiceOptions:
         default="on",
         example="off",
     )
+    log_retention: float = _option(
+        "swarmd.log-retention",
+        option_types.DURATION,
+        Scope.SERVICE,
+        "Time to keep the logs of a task after the task is removed",
+        default="168h",
+        example="720h",
+        feature="task.logs",
+    )
+    log_retention_size: int = _option(
+        "swarmd.log-retention-size",
+        option_types.BYTES,
+        Scope.SERVICE,
+        "Total size of the logs of removed tasks to keep on each node; 0 keeps none",
+        default="100m",
+        example="500m",
+        feature="task.logs",
+    )
     listen: Mapping[str, str] = _option(
         labels.LISTEN,
         option_types.BIND_ADDRESSES,

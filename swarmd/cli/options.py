@@ -22,6 +22,7 @@ from swarmd.config import (
     DEFAULT_CONTROL_SOCKET,
     DEFAULT_QUOTA_BYTES,
     DEFAULT_REMOTE_API,
+    DEFAULT_RETAINED_LOG_BYTES,
     DEFAULT_STATE_DIR,
     LIST_OPTIONS,
     NodeConfig,
@@ -332,6 +333,13 @@ _NODE_OPTIONS: Final = (
         "--generic-node-resources",
         default="",
         help='Generic resources that services can reserve, such as "fpga=2,gpu=UUID1,gpu=UUID2".',
+    ),
+    _option(
+        "--max-retained-log-bytes",
+        type=click.IntRange(min=0),
+        default=DEFAULT_RETAINED_LOG_BYTES,
+        show_default="1 GiB",
+        help="Total size of the logs of removed tasks on this node, in bytes. 0 keeps none.",
     ),
     _option(
         "--label",

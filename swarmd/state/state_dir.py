@@ -135,6 +135,11 @@ class StateDir:
         return self.root / "tasks"
 
     @property
+    def retained_logs(self) -> Path:
+        """The logs of removed tasks."""
+        return self.root / "worker" / "logs"
+
+    @property
     def volumes(self) -> Path:
         """The mount points of cluster volumes, grouped by plugin."""
         return self.root / "csi"

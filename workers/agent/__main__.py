@@ -59,6 +59,8 @@ from workers.agent.session.manager_contact import STARTUP_GRACE_SECONDS
 from workers.agent.session.remotes import Remote, Remotes
 from workers.agent.session.reporter import Reporter
 from workers.agent.session.vitals import VitalsSampler
+from workers.agent.task_logs.archive import LogArchive
+from workers.agent.task_logs.retained import RetainedLogs
 from workers.agent.tasks.config_cache import ConfigCache
 from workers.agent.tasks.node_shutdown import shut_down
 from workers.agent.tasks.task_db import TaskDb
@@ -177,6 +179,7 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
         base.create_task(engines.run())
         base.create_task(db.run())
         mesh = RoutingMesh(node_id, discovery, clock)
+        log_archive = LogArchive(state_dir.retained_logs, config.max_retained_log_bytes, clock)
         tasks = TaskSet(
             engines=engines,
             db=db,
@@ -186,6 +189,7 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
             rng=rng,
             volumes=volumes,
             networks=networks,
+            retain_logs=log_archive.retain,
             router=mesh,
             config_cache=ConfigCache(state_dir.tasks_db.with_name("configs")),
             boot_time=psutil.boot_time(),
@@ -209,6 +213,7 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
             peers=state_dir.remotes,
             clock=clock,
             rng=rng,
+            retained_logs=RetainedLogs(log_archive, node_id, clock),
             certificate_expiry=dialer.certificate_expiry,
             vitals=VitalsSampler(lambda: dialer.certificates).sample,
             wait_address_change=wait_address_change,
@@ -220,6 +225,7 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
         group.create_task(local_endpoints.publish(agent, tasks, networks, discovery, clock))
         group.create_task(renewal.run())
         group.create_task(serve_metrics(config.listen_metrics, tasks, lambda: dialer.role, clock))
+        group.create_task(log_archive.run(tasks.assigned))
         stop_requested = asyncio.Event()
         group.create_task(_handle_parent_messages(link, remotes, dialer, stop_requested))
         group.create_task(_stop_tasks_on_request(link, stop_requested, agent, tasks, clock))

@@ -34,6 +34,7 @@ from workers.agent.session.log_publisher import LogPublisher
 from workers.agent.session.remotes import BAD, GOOD, Remote, Remotes
 from workers.agent.session.reporter import Reporter
 from workers.agent.session.session import MetadataSource, Session, first_error
+from workers.agent.task_logs.retained import RetainedLogs
 from workers.agent.tasks.task_set import TaskSet
 
 log = get_logger(__name__)
@@ -87,6 +88,7 @@ class Agent:
         clock: Clock,
         rng: Random,
         certificate_expiry: Callable[[], float] = lambda: math.inf,
+        retained_logs: RetainedLogs | None = None,
         vitals: MetadataSource = tuple,
         wait_address_change: Callable[[str], Awaitable[None]] = _wait_forever,
         session_tasks: Sequence[Callable[[aio.Channel], Coroutine[None, None, None]]] = (),
@@ -100,6 +102,7 @@ class Agent:
         """
         self._wait_address_change = wait_address_change
         self._vitals = vitals
+        self._retained_logs = retained_logs
         self._certificate_expiry = certificate_expiry
         self._connection_expiry = math.inf
         self._dial = dial
@@ -196,7 +199,7 @@ class Agent:
         """Register and run one session. Always raise the error that ended it."""
         description = await self._describe()
         session = Session(channel, self._clock, lambda: (*self._vitals(), *self._shutdown_metadata))
-        logs = LogPublisher(channel, self._tasks, self._clock, self._rng)
+        logs = LogPublisher(channel, self._tasks, self._clock, self._rng, self._retained_logs)
         first_message = await session.register(
             description, self._session_id, self._shutdown_metadata
         )

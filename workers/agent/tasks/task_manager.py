@@ -76,6 +76,7 @@ class TaskManager:
         on_status: Callable[["TaskManager"], None] = lambda _: None,
         explain_exit: Callable[[str, api.TaskStatus], None] = lambda *_: None,
         before_start: Callable[[api.Task], Awaitable[None]] | None = None,
+        before_remove: Callable[[api.Task, Controller], Awaitable[None]] | None = None,
     ) -> None:
         self._task = task
         self._status = task.status
@@ -86,6 +87,7 @@ class TaskManager:
         self._on_status = on_status
         self._explain_exit = explain_exit
         self._before_start = before_start
+        self._before_remove = before_remove
         self._clock = clock
         self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
         self._controller: Controller | None = None
@@ -487,6 +489,8 @@ class TaskManager:
                 if not task_steps.is_terminal(self._status.state):
                     await self._call_controller(Call.SHUTDOWN)
                     self._set_status(api.TaskState.SHUTDOWN, "shutdown")
+                if self._before_remove is not None:
+                    await self._before_remove(self._task, controller)
                 await controller.remove()
             except (RejectedError, GoneError):
                 return

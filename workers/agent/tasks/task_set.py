@@ -6,7 +6,7 @@ deleted from the database. If the agent crashes in between, the next one complet
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Iterator
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -57,6 +57,7 @@ class TaskSet:
         volumes: VolumeSet | None = None,
         networks: OverlayDriver | None = None,
         router: TrafficRouter | None = None,
+        retain_logs: Callable[[api.Task, Controller, Path], Awaitable[None]] | None = None,
         config_cache: ConfigCache | None = None,
         boot_time: float = 0.0,
         guard: Guard | None = None,
@@ -70,6 +71,7 @@ class TaskSet:
         self._clock = clock
         self._rng = rng
         self._router = router or TrafficRouter()
+        self._retain_logs = retain_logs
         self._statuses = Statuses(db, reporter)
         self._starts = StartLimit(_MAX_CONCURRENT_STARTS, _START_SLOT_SECONDS, clock)
         self._dependencies = DependencySet()
@@ -183,6 +185,10 @@ class TaskSet:
         """Return the currently assigned tasks."""
         return [manager.task for manager in self._managers.values()]
 
+    def known(self) -> list[api.Task]:
+        """Return the assigned tasks and those that are being removed."""
+        return [task for task, _ in self.task_statuses()]
+
     def live(self) -> list[api.Task]:
         """Return the tasks that have not exited, including those being removed."""
         return [manager.task for manager in self._active()]
@@ -200,7 +206,7 @@ class TaskSet:
         self, task_id: str, options: api.LogSubscriptionOptions
     ) -> AsyncGenerator[api.LogMessage, None]:
         """Stream a task's output, if it is known. With `follow`, wait until it is prepared."""
-        manager = self._managers.get(task_id)
+        manager = self._managers.get(task_id) or self._removing.get(task_id)
         if manager is None:
             return
         if options.follow:
@@ -266,6 +272,7 @@ class TaskSet:
             on_status=self._on_status,
             explain_exit=self.leases.explain_exit,
             before_start=self._wait_until_startable,
+            before_remove=self._before_remove,
             clock=self._clock,
             rng=self._rng,
         )
@@ -317,6 +324,10 @@ class TaskSet:
     def _retry(self, task_id: str) -> None:
         if manager := self._managers.get(task_id):
             manager.retry()
+
+    async def _before_remove(self, task: api.Task, controller: Controller) -> None:
+        if self._retain_logs is not None:
+            await self._retain_logs(task, controller, self._directory / task.id)
 
     def _missing(self, task: api.Task) -> str:
         """Describe what the task needs to start that only a manager can provide."""
