@@ -4,12 +4,20 @@ import asyncio
 import heapq
 from collections import deque
 from collections.abc import Sequence
+from dataclasses import dataclass, field
 from typing import Final
 
 from swarmd import api
 from workers.manager.log_broker.outbox import Outbox
 
 _BATCH_BYTES: Final = 64 << 10
+
+
+@dataclass(slots=True)
+class _Batch:
+    messages: deque[api.LogMessage] = field(default_factory=deque)
+    size: int = 0  # including the messages that were already passed on
+    done: asyncio.Event = field(default_factory=asyncio.Event)
 
 
 class Sequencer:
@@ -19,7 +27,7 @@ class Sequencer:
         self._outbox = outbox
         self._expected: set[str] = set()
         self._starved: set[str] = set()  # expected nodes without a batch
-        self._batches: dict[str, tuple[deque[api.LogMessage], asyncio.Event]] = {}
+        self._batches: dict[str, _Batch] = {}
         self._heap: list[tuple[int, int, str]] = []  # the time of each batch's next line
         self._changed = asyncio.Event()
         self._is_ending = False
@@ -42,16 +50,21 @@ class Sequencer:
         self._changed.set()
 
     async def put(self, node_id: str, messages: Sequence[api.LogMessage]) -> None:
-        """Add a node's next batch, after its previous one has been passed on."""
-        while node_id in self._batches:
-            await self._batches[node_id][1].wait()
+        """Add lines to a node's batch. If it is full, wait until it has been passed on."""
+        while (batch := self._batches.get(node_id)) and batch.size >= _BATCH_BYTES:
+            await batch.done.wait()
         if self._is_closed:
             await self._outbox.put(messages)
-        elif messages:
-            self._batches[node_id] = deque(messages), asyncio.Event()
+            return
+        if not messages:
+            return
+        if batch is None:
+            batch = self._batches[node_id] = _Batch()
             self._starved.discard(node_id)
             self._push(node_id, messages[0])
             self._changed.set()
+        batch.messages += messages
+        batch.size += sum(message.ByteSize() for message in messages)
 
     async def run(self) -> None:
         """Move lines to the outbox until `end` is called."""
@@ -65,21 +78,20 @@ class Sequencer:
         finally:
             self._is_closed = True
             while self._batches:
-                self._batches.popitem()[1][1].set()
+                self._batches.popitem()[1].done.set()
 
     def _next_batch(self) -> list[api.LogMessage]:
         batch: list[api.LogMessage] = []
         size = 0
         while self._heap and not self._starved and size < _BATCH_BYTES:
             node_id = heapq.heappop(self._heap)[2]
-            messages, is_done = self._batches[node_id]
+            messages = self._batches[node_id].messages
             batch.append(messages.popleft())
             size += batch[-1].ByteSize()
             if messages:
                 self._push(node_id, messages[0])
                 continue
-            del self._batches[node_id]
-            is_done.set()
+            self._batches.pop(node_id).done.set()
             if node_id in self._expected:
                 self._starved.add(node_id)
         return batch
