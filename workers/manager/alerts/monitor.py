@@ -7,12 +7,11 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
-from swarmd.api.protos.node_loss_pb2 import Pause
-
 from swarmd import api, ids
 from swarmd.api import restarts, times
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.clock import Clock, iter_cooperatively, wait_event
 from swarmd.errors import SwarmError
