@@ -14,6 +14,7 @@ from workers.simulation.disk import Disk
 from workers.simulation.engine import Workload
 from workers.simulation.host import Host
 from workers.simulation.leader import SimulatedManager
+from workers.simulation.maintenance import Operator
 from workers.simulation.network import NetworkConditions
 from workers.simulation.user import User
 
@@ -208,6 +209,15 @@ async def drain(faults: Faults) -> None:
     await faults.user.set_availability(host.node_id, _Availability.ACTIVE)
 
 
+async def maintenance(faults: Faults) -> None:
+    manager, rng = faults.manager, faults.rng
+    for _ in range(rng.randint(1, 6)):
+        if manager.store is not None:
+            report = faults.user.report_violation
+            await Operator(manager.store, manager.clock, rng, faults.trace, report).act()
+        await asyncio.sleep(rng.uniform(*_SHORT))
+
+
 async def removal(faults: Faults) -> None:
     """Remove a node and power off its host, keeping at least two nodes."""
     if len(faults.hosts) < 3:  # noqa: PLR2004
@@ -249,6 +259,7 @@ KINDS: Final[Mapping[str, Fault]] = {
     "alike": broken_service,
     "labels": labels,
     "drain": drain,
+    "maintenance": maintenance,
     "removal": removal,
     "full-disk": full_disk,
     "slow-disk": slow_disk,

@@ -144,7 +144,7 @@ class SimulatedManager:
         self._on_exit(None)
 
     def _disconnect(self) -> None:
-        self.control = None
+        self.control = self.store = None
         if self._backend is not None:
             self._backend.crashed = True
         if self._network.server is not None:
@@ -164,6 +164,7 @@ class SimulatedManager:
             self.store = store
             dispatcher = Dispatcher(store, self.clock, self._rng)
             self._network.server = Server(dispatcher)
+            self.store = store
             self.control = ControlServicer(store, self.clock, self._rng, NoMembers())
             leadership = Leadership(store, partial(self._components, store, dispatcher))
             async with asyncio.TaskGroup() as group:
