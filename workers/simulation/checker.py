@@ -11,7 +11,7 @@ from swarmd.api import breakers, defaults, runs, times
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.store import Committed, Created, Deleted, Event, Select, Store, Updated
-from workers.simulation import invariants
+from workers.simulation import invariants, maintenance
 from workers.simulation.disk import Disk
 from workers.simulation.engine import Process
 from workers.simulation.invariants import Violations, describe_task
@@ -133,6 +133,8 @@ class Checker:
         self._allocated.update(dict.fromkeys(addresses(after)))
         if isinstance(event, Updated):
             self._report_all(invariants.check_version(obj, event.old))
+        if isinstance(after, api.Task) and actor != "unknown":
+            self._report_all(maintenance.check_task(self.cluster, after, before, self.now))
         if isinstance(obj, api.Task):
             self._apply_task(event, obj, actor)
         elif isinstance(obj, api.Service):

@@ -9,7 +9,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import defaults, dependencies, runs
 from workers.manager.placement.dirty import is_dirty
-from workers.simulation import model
+from workers.simulation import maintenance, model
 from workers.simulation.invariants import describe_task
 from workers.simulation.model import ClusterModel
 
@@ -40,6 +40,7 @@ def find_differences(
             yield f"{service.spec.annotations.name}: {message}"
     for task in cluster.tasks.values():
         yield from _check_cleanup(cluster, task)
+    yield from maintenance.find_unfinished(cluster)
     yield from _check_processes(cluster, running)
 
 

@@ -43,6 +43,10 @@ DESCRIPTIONS: Final[Mapping[str, str]] = {
     "update": "only the updater or a user changes an update's status, using valid transitions",
     "first-batch": "without an update config, an update creates no second task"
     " until the first has run for 5 s or exited",
+    "moves": "a drain, rebalance or restart keeps a slot's version and follows the update order"
+    " and parallelism",
+    "rebalance": "rebalancing moves no pinned replica, and none to a node that another one leaves",
+    "plan": "a plan lists every task of a drained or lost node, and uses only available nodes",
     "job": "a job completes each slot once, never loses a completion, and never has more"
     " active tasks than max_concurrent",
     "history": "a slot's task history is bounded",

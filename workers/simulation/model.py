@@ -3,13 +3,14 @@
 It is built from store events only, independently of the components under test.
 """
 
+import math
 from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, network_addresses, options
+from swarmd.api import defaults, labels, network_addresses, options
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.runs import is_failure_hook
@@ -50,6 +51,8 @@ class ClusterModel:
     """The IDs of global services and jobs, including removed ones."""
     overlaps: set[str] = field(default_factory=set)
     """The IDs of services that have ever used start-first order."""
+    max_parallelism: dict[str, float] = field(default_factory=lambda: defaultdict(float))
+    """The highest update or rollback parallelism that each service has had."""
     created_at: dict[str, float] = field(default_factory=dict)
     state_since: dict[str, float] = field(default_factory=dict)
     """When each task entered its state, in simulated time, which no clock fault changes."""
@@ -89,6 +92,9 @@ class ClusterModel:
             self.per_node.add(service.id)
         if _START_FIRST in (spec.update.order, spec.rollback.order):
             self.overlaps.add(service.id)
+        full = defaults.interpolate(spec)
+        limits = (config.parallelism or math.inf for config in (full.update, full.rollback))
+        self.max_parallelism[service.id] = max(self.max_parallelism[service.id], *limits)
 
     def put_task(self, task: api.Task, now: float) -> None:
         old = self.tasks.get(task.id)

@@ -36,7 +36,7 @@ class User:
         self._disk = disk
         self._rng = rng
         self._trace = trace
-        self._report_violation = report_violation
+        self.report_violation = report_violation
         self._service_count = 0
         self._inventory = specs.Inventory()
 
@@ -201,15 +201,13 @@ class User:
         request = api.RemoveServiceRequest(service_id=service.id)
         await control.RemoveService(request, None)
         if ("service", service.id) in self._disk.rows:
-            self._report_violation("durable", f"{service.id} was removed but is still on disk")
+            self.report_violation("durable", f"{service.id} was removed but is still on disk")
         self._trace(f"user: removes {service.spec.annotations.name}")
 
     def _check_durable(self, kind: str, obj: Any) -> None:
         row = self._disk.rows.get((kind, obj.id))
         if row is None or row.version < obj.meta.version.index:
-            self._report_violation(
-                "durable", f"{kind} {obj.id} was acknowledged but is not on disk"
-            )
+            self.report_violation("durable", f"{kind} {obj.id} was acknowledged but is not on disk")
 
 
 def _copy(spec: api.ServiceSpec) -> api.ServiceSpec:

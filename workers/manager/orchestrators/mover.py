@@ -131,6 +131,8 @@ class Mover(TimedLoop):
         changes += [
             partial(restarts.restart, task_id=move.old.id, now=now, rng=rng) for move in step.drop
         ]
-        changes += [partial(moves.finish, old_id=old.id, new_id=new.id) for old, new in step.finish]
+        changes += [
+            partial(moves.finish, old_id=old.id, replacement=new) for old, new in step.finish
+        ]
         changes += [partial(moves.cancel, task_id=old.id, error=text) for old, text in step.cancel]
         return changes

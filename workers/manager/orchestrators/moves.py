@@ -33,6 +33,8 @@ def request(tx: WriteTx, task_id: str, reason: Reason, node_id: str = "") -> Non
         problem = "it has been shut down"
     elif nodes.is_down(tx.nodes.get(task.node_id)):
         problem = "its node is down"
+    elif task != min(slots.desired(restarts.slot_tasks(tx, service, task)), key=tasks.created):
+        problem = "it is still taking over from an older task"
     if problem:
         raise FailedPreconditionError(f"cannot replace task {tasks.name(task)}: {problem}")
     if labels.MOVE in task.annotations.labels:
@@ -69,15 +71,15 @@ def begin(
     new_task.put(tx, replacement, service)
 
 
-def finish(tx: WriteTx, old_id: str, new_id: str) -> None:
-    """Stop the old task, unless its replacement has ended in the meantime."""
-    old, new = tx.tasks.get(old_id), tx.tasks.get(new_id)
+def finish(tx: WriteTx, old_id: str, replacement: api.Task) -> None:
+    """Stop the old task, unless the state of its replacement has changed in the meantime."""
+    old, new = tx.tasks.get(old_id), tx.tasks.get(replacement.id)
     if old is None or new is None or not tasks.is_wanted(old):
         return
-    if tasks.is_wanted(new) and not tasks.is_terminal(new):
+    if tasks.is_wanted(new) and new.status.state == replacement.status.state:
         old = tx.tasks.copy(old_id)
         old.desired_state = api.TaskState.SHUTDOWN
-        tx.tasks.update(old, reason=new_id)  # the journal names the replacement
+        tx.tasks.update(old, reason=new.id)  # the journal names the replacement
 
 
 def cancel(tx: WriteTx, task_id: str, error: str) -> None:
