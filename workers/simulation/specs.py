@@ -114,8 +114,6 @@ def change(rng: Random, spec: api.ServiceSpec, inventory: Inventory) -> None:
     spec.task.CopyFrom(_task_spec(rng, list(inventory.networks.values()), job=mode.endswith("job")))
     if mode == "replicated" and _flip(rng, 0.3):
         spec.annotations.labels[options.OPTIONS["auto_rebalance"].label] = "true"
-    if mode == "replicated" and _flip(rng, 0.3):
-        spec.annotations.labels[options.OPTIONS["auto_rebalance"].label] = "true"
     _add_references(rng, spec.task.container, inventory)
     spec.ClearField("endpoint")
     if _flip(rng, 0.25):
