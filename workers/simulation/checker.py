@@ -133,9 +133,8 @@ class Checker:
         self._allocated.update(dict.fromkeys(addresses(after)))
         if isinstance(event, Updated):
             self._report_all(invariants.check_version(obj, event.old))
-        if isinstance(after, api.Task) and actor != "unknown":
-            self._report_all(maintenance.check_task(self.cluster, after, before, self.now))
         if isinstance(obj, api.Task):
+            self._check_move(after, before, actor)
             self._apply_task(event, obj, actor)
         elif isinstance(obj, api.Service):
             self._apply_service(event, obj, actor)
@@ -210,6 +209,10 @@ class Checker:
             self._starts[task.id] = None
             if actor != "unknown":
                 self._report_all(invariants.check_dependencies(cluster, task))
+
+    def _check_move(self, task: api.Task | None, old: api.Task | None, actor: str) -> None:
+        if task is not None and actor != "unknown":  # otherwise, several commits may be merged
+            self._report_all(maintenance.check_task(self.cluster, task, old, self.now))
 
     def _check_exited(self, task: api.Task, action: str) -> None:
         if task.status.state == api.TaskState.COMPLETE and task.id in self._interrupted:
