@@ -41,6 +41,7 @@ from swarmd.security import join_tokens
 from swarmd.security.certificates import BadCertificateError, parse_chain, parse_identity
 from swarmd.security.identity import MANAGER, WORKER, Identity
 from swarmd.security.root_ca import digest
+from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.quorum_file import QuorumFile
 from swarmd.state.state_dir import StateDir
 from swarmd.supervision.environment import child_environment
@@ -285,6 +286,7 @@ def _leave(state_dir: StateDir, member: Identity | None, deadline: float, *, for
             shutil.rmtree(path)
         else:
             path.unlink()
+    ArtifactDirs(state_dir).remove_artifacts()
     state_dir.node_report.unlink(missing_ok=True)
 
 

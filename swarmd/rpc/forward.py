@@ -28,6 +28,7 @@ _LOCAL_SERVICES: Final = frozenset(
     {
         "docker.swarmkit.v1.Health",
         "docker.swarmkit.v1.Watch",
+        "swarmd.v1.Artifacts",
         "swarmd.v1.Autolock",
         "swarmd.v1.Discovery",
     }

@@ -5,6 +5,7 @@ from typing import Any
 
 import yaml
 
+from swarmd.ctl.compose import artifacts, service_options
 from swarmd.ctl.compose.mounts import absolute_path
 from swarmd.ctl.compose.project import LoadContext
 from swarmd.ctl.compose.services import working_dir
@@ -48,6 +49,8 @@ def with_absolute_paths(value: dict[str, Any], context: LoadContext) -> dict[str
     for service in result.get("services", {}).values():
         if "image" in service and "working_dir" in service:
             service["working_dir"] = working_dir(service, context)
+        if "artifact" in (extension := service.get(service_options.KEY) or {}):
+            extension["artifact"] = artifacts.with_absolute_path(extension["artifact"], context)
         for volume in service.get("volumes", ()):
             if volume.get("type") == "bind" and "source" in volume:
                 volume["source"] = absolute_path(volume["source"], context)

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, listening, services
+from swarmd.api import artifacts, labels, listening, services
 from swarmd.api import tasks as api_tasks
 from swarmd.api.placement_keys import unmet
 from swarmd.api.protos.explain_pb2 import ExplainServiceRequest, NodeVerdict, Placement
@@ -162,7 +162,8 @@ async def _fetch_log_tail(control: Control, task: api.Task) -> list[str]:
     """Fetch the task's last log lines, giving up on an error or timeout."""
     from grpc import aio  # noqa: PLC0415 - deferred for startup time
 
-    if task.status.state == api.TaskState.REJECTED:
+    has_setup_output = task.status.err.startswith(artifacts.SETUP_ERROR)
+    if task.status.state == api.TaskState.REJECTED and not has_setup_output:
         return []  # the task never started
     request = api.SubscribeLogsRequest(
         selector=api.LogSelector(task_ids=[task.id]),

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import host_tasks, schedules, services
+from swarmd.api import artifacts, host_tasks, schedules, services
 from swarmd.errors import InvalidArgumentError, ResourceExhaustedError, Status, SwarmError
 from swarmd.store.transaction import MAX_BYTES
 from workers.manager.control import names, port_checks, task_checks
@@ -85,7 +85,7 @@ def _find_host_problem(spec: api.ServiceSpec, *, networked: bool) -> str:
     labels, ports = spec.annotations.labels, spec.endpoint.ports
     return _capture_error(
         lambda: host_tasks.check_spec(spec.task, ports, labels, networked=networked)
-    )
+    ) or _capture_error(lambda: artifacts.check_spec(spec))
 
 
 def _capture_error(check: Callable[[], None]) -> str:

@@ -1,0 +1,1 @@
+"""Pack, download and unpack artifacts in constant memory. All functions block."""

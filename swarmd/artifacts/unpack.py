@@ -1,0 +1,230 @@
+"""Unpack an untrusted archive into a new directory.
+
+Python 3.11.2 has no extraction filters, so `tarfile` and `zipfile` only read. Symbolic links are
+created last, after all files and directories, so nothing is ever written through one. The caller
+must keep other users out of the directory until unpacking has finished.
+"""
+
+import bz2
+import contextlib
+import errno
+import gzip
+import lzma
+import os
+import stat
+import tarfile
+import zipfile
+import zlib
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import IO, Any, Final, Self
+
+from swarmd.artifacts import formats, limits
+from swarmd.artifacts.formats import Format
+from swarmd.artifacts.limits import ArtifactError
+
+_TAR_OPENERS: Final[dict[Format, Callable[..., Any]]] = {
+    Format.TAR: open,
+    Format.TAR_GZIP: gzip.open,
+    Format.TAR_BZIP2: bz2.open,
+    Format.TAR_XZ: lzma.open,
+}
+_DAMAGED: Final = (
+    *(tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError),
+    *(EOFError, ValueError, OverflowError, RuntimeError, MemoryError),
+)
+_CONFLICTS: Final = frozenset({errno.EEXIST, errno.EISDIR, errno.ENOTDIR})
+_FILE_MODE: Final = 0o644
+_DIRECTORY_MODE: Final = 0o755
+_MAX_PATH_BYTES: Final = 2048
+_MAX_DEPTH: Final = 128
+_MAX_QUOTED_CHARS: Final = 200
+_MAX_MTIME: Final = 1 << 33
+
+
+def unpack(
+    archive: Path,
+    name: str,
+    root: Path,
+    owner: tuple[int, int],
+    report: Callable[[int], None] = lambda _: None,
+) -> None:
+    """Unpack into the empty directory `root`, or raise ArtifactError.
+
+    `name` is the name of a single executable, `owner` is the UID and GID of the files, and `report`
+    receives the number of bytes written so far.
+    """
+    tree = _Tree(root.resolve(), owner, report)
+    try:
+        with archive.open("rb") as file:
+            kind = formats.detect(name, file.read(formats.HEADER_BYTES))
+            file.seek(0)
+            if kind is Format.EXECUTABLE:
+                tree.add_file(name, file, archive.stat().st_size, _DIRECTORY_MODE)
+            elif kind is Format.ZIP:
+                _unpack_zip(file, tree)
+            else:
+                with _TAR_OPENERS[kind](archive, "rb") as stream:
+                    _unpack_tar(stream, tree)
+        tree.create_links()
+    except (OSError, *_DAMAGED) as error:
+        if isinstance(error, OSError) and error.errno:
+            raise limits.disk_error(error, root.parent) from error
+        reason = str(error) or "it needs too much memory"
+        raise ArtifactError(f"the archive is damaged or unsupported: {reason}") from error
+
+
+class _StrictTarInfo(tarfile.TarInfo):
+    """A header whose damage is an error. `tarfile` would treat it as the end of the archive."""
+
+    @classmethod
+    def frombuf(cls, buf: bytes | bytearray, encoding: str, errors: str) -> Self:
+        try:
+            return super().frombuf(buf, encoding, errors)
+        except tarfile.HeaderError as error:
+            if buf == bytes(tarfile.BLOCKSIZE):
+                raise
+            raise tarfile.ReadError(f"invalid or truncated tar header ({error})") from error
+
+
+def _unpack_tar(stream: IO[bytes], tree: "_Tree") -> None:
+    with tarfile.open(fileobj=stream, mode="r|", tarinfo=_StrictTarInfo) as archive:
+        while (entry := archive.next()) is not None:
+            archive.members.clear()  # type: ignore[attr-defined]  # would grow with the archive
+            if entry.isdir():
+                tree.add_directory(entry.name, entry.mode)
+            elif entry.issym():
+                tree.add_symlink(entry.name, entry.linkname)
+            elif entry.islnk():
+                tree.add_hard_link(entry.name, entry.linkname)
+            elif entry.isfile() and (content := archive.extractfile(entry)):
+                tree.add_file(entry.name, content, entry.size, entry.mode, entry.mtime)
+            else:
+                raise _entry_error(entry.name, "is a device or another special file")
+    stream.read(limits.CHUNK_BYTES)  # reach the compression format's checksum
+
+
+def _unpack_zip(file: IO[bytes], tree: "_Tree") -> None:
+    with zipfile.ZipFile(file) as archive:
+        for entry in archive.infolist():
+            mode = entry.external_attr >> 16  # 0 if the archive was created on Windows
+            if entry.filename.endswith("/"):
+                tree.add_directory(entry.filename, mode or _DIRECTORY_MODE)
+                continue
+            with archive.open(entry) as content:
+                if stat.S_ISLNK(mode):
+                    tree.add_symlink(entry.filename, os.fsdecode(content.read(_MAX_PATH_BYTES + 1)))
+                else:
+                    tree.add_file(entry.filename, content, entry.file_size, mode or _FILE_MODE)
+
+
+def _entry_error(name: str, problem: str) -> ArtifactError:
+    return ArtifactError(f"the archive entry {name[:_MAX_QUOTED_CHARS]!r} {problem}")
+
+
+def _split(name: str) -> list[str] | None:
+    """Return the components of a path, or None if it could leave the directory."""
+    parts = [part for part in name.split("/") if part not in ("", ".")]
+    return None if name.startswith("/") or ".." in parts else parts
+
+
+class _Tree:
+    """The directory being written. It enforces the limits and the safety rules."""
+
+    def __init__(self, root: Path, owner: tuple[int, int], report: Callable[[int], None]) -> None:
+        self._root = root
+        self._owner = owner
+        self._report = report
+        self._symlinks: dict[str, str] = {}
+        self._entries = 0
+        self._bytes = 0
+
+    def add_directory(self, name: str, mode: int) -> None:
+        with self._entry(name) as path:
+            if path != self._root:
+                self._make_directory(path)
+                path.chmod(mode & _DIRECTORY_MODE | stat.S_IRWXU)
+
+    def add_file(
+        self, name: str, content: IO[bytes], size: int, mode: int, mtime: float = 0
+    ) -> None:
+        if self._bytes + size > limits.MAX_UNPACKED_BYTES:
+            limit = limits.MAX_UNPACKED_BYTES >> 30
+            raise ArtifactError(f"unpacks to more than the size limit of {limit} GiB")
+        limits.check_space(self._root.parent, size)
+        with self._entry(name) as path:
+            path.unlink(missing_ok=True)  # as in tar, a later entry replaces an earlier one
+            with path.open("xb") as file:
+                os.fchown(file.fileno(), *self._owner)
+                os.fchmod(file.fileno(), mode & _DIRECTORY_MODE | stat.S_IRUSR)
+                while data := content.read(limits.CHUNK_BYTES):
+                    file.write(data)
+                    self._bytes += len(data)
+                    self._report(self._bytes)
+            if 0 < mtime < _MAX_MTIME:
+                os.utime(path, (mtime, mtime))
+
+    def add_hard_link(self, name: str, target: str) -> None:
+        parts = _split(target)
+        if parts is None:
+            raise _entry_error(name, "is a link that points outside the directory")
+        with self._entry(name) as path:
+            original = self._root.joinpath(*parts)
+            if not original.is_file():
+                raise _entry_error(name, "is a hard link to a file that is not in the archive")
+            if original != path:
+                path.unlink(missing_ok=True)
+                path.hardlink_to(original)
+
+    def add_symlink(self, name: str, target: str) -> None:
+        if not 0 < len(os.fsencode(target)) <= _MAX_PATH_BYTES:
+            raise _entry_error(name, "is a link whose target is empty or too long")
+        with self._entry(name) as path:
+            self._symlinks[str(path.relative_to(self._root))] = target
+
+    def create_links(self) -> None:
+        """Create the symbolic links. Their parents already exist, so none can replace a parent."""
+        for name, target in self._symlinks.items():
+            try:
+                (self._root / name).symlink_to(target)
+            except FileExistsError as error:
+                raise _entry_error(name, "is both a link and a file or directory") from error
+            os.lchown(self._root / name, *self._owner)
+        for name, target in self._symlinks.items():  # a link's target can depend on later links
+            resolved = Path(os.path.realpath(self._root / name))
+            if target.startswith("/") or not resolved.is_relative_to(self._root):
+                raise _entry_error(name, "is a link that points outside the directory")
+
+    @contextlib.contextmanager
+    def _entry(self, name: str) -> Iterator[Path]:
+        """Validate an entry's name, create its parents and yield its path."""
+        parts = _split(name)
+        if parts is None:
+            raise _entry_error(name, "is outside the directory")
+        if len(parts) > _MAX_DEPTH or len(os.fsencode(name)) > _MAX_PATH_BYTES:
+            raise _entry_error(name, "has a path that is too long")
+        self._count_entry()
+        path = self._root.joinpath(*parts)
+        try:
+            if parts:
+                self._make_directory(path.parent)
+            yield path
+        except OSError as error:
+            if error.errno in _CONFLICTS:
+                raise _entry_error(name, "conflicts with an earlier entry") from error
+            raise
+
+    def _make_directory(self, path: Path) -> None:
+        if path.is_dir():
+            return
+        if not path.parent.is_dir():
+            self._count_entry()
+            self._make_directory(path.parent)
+        path.mkdir()
+        path.chmod(_DIRECTORY_MODE)
+        os.lchown(path, *self._owner)
+
+    def _count_entry(self) -> None:
+        self._entries += 1
+        if self._entries > limits.MAX_ENTRIES:
+            raise ArtifactError(f"has more than the limit of {limits.MAX_ENTRIES} files")

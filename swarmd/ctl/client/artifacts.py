@@ -1,0 +1,206 @@
+"""Pin the artifacts of services to their SHA-256, and upload the local ones to the manager."""
+
+import asyncio
+import hashlib
+import sys
+import time
+from collections.abc import AsyncIterator, Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+import click
+
+from swarmd import api
+from swarmd.api import artifacts, options
+from swarmd.api.artifact_sources import UPLOAD, Source
+from swarmd.artifacts import limits
+from swarmd.ctl.client.connection import CALL_TIMEOUT_SECONDS, Control
+from swarmd.ctl.client.image_digests import SpecChange
+from swarmd.ctl.client.references import add_references
+from swarmd.ctl.output.table import printable
+from swarmd.errors import SwarmError, UnimplementedError
+
+TYPE_CHECKING = False  # most commands need neither tarfile nor these messages
+if TYPE_CHECKING:
+    from swarmd.api.protos.artifacts_pb2 import UploadRequest
+    from swarmd.artifacts.pack import LocalArtifact
+
+_OPTION: Final = options.OPTIONS["artifact"]
+_QUIET_SECONDS: Final = 1.0
+_TERMINAL_SECONDS: Final = 0.2
+_LOG_SECONDS: Final = 5.0
+
+
+async def resolve_artifact_flags(
+    control: Control, spec: api.ServiceSpec, current: api.ServiceSpec | None
+) -> None:
+    """Make the secret reference match `--artifact-secret`, and pin the artifact."""
+    name = options.of_service(spec).artifact_secret
+    if name != ("" if current is None else options.of_service(current).artifact_secret):
+        artifacts.remove_secret_reference(spec.task.container)
+    if name and artifacts.secret_reference(spec.task.container) is None:
+        reference = (f"source={name}", f"target={artifacts.SECRET_TARGET}")
+        await add_references(control, spec, "secret", [reference])
+    await pin_artifacts(control, [(spec, current)])
+
+
+async def pin_artifacts(
+    control: Control, changes: Iterable[SpecChange], *, upload: bool = True
+) -> None:
+    """Pin the artifact of each new spec, or raise SwarmError.
+
+    Without `upload`, nothing is stored on the manager.
+    """
+    pinned: dict[tuple[Source, str], Source] = {}
+    for spec, current in changes:
+        artifacts.check_host_process(spec)
+        if (source := options.of_service(spec).artifact) is None:
+            continue
+        reference = artifacts.secret_reference(spec.task.container)
+        secret_id = reference.secret_id if reference else ""
+        if source.is_url and reference and not secret_id:
+            continue  # a dry run has not created the secret
+        old = None if current is None else options.of_service(current).artifact
+        if (source, secret_id) not in pinned and source != old:
+            with _name_errors(source):
+                pinned[source, secret_id] = await _pin(control, source, secret_id, old, upload)
+        options.set_option(spec, _OPTION, str(pinned.get((source, secret_id), source)))
+
+
+@contextmanager
+def _name_errors(source: Source) -> Iterator[None]:
+    from grpc import aio  # noqa: PLC0415 - deferred for startup time
+
+    from swarmd.rpc.errors import from_rpc_error  # noqa: PLC0415
+
+    try:
+        yield
+    except (SwarmError, OSError, aio.AioRpcError) as error:
+        cause = from_rpc_error(error) if isinstance(error, aio.AioRpcError) else error
+        reason = str(cause)
+        if isinstance(cause, UnimplementedError):
+            reason = "the manager is too old for artifacts: upgrade it to 0.3.0 or later"
+        elif isinstance(cause, OSError):
+            reason = f"cannot read {cause.filename}: {cause.strerror}"
+        raise SwarmError(f"artifact {source.location}: {reason}") from error
+
+
+async def _pin(
+    control: Control, source: Source, secret_id: str, old: Source | None, upload: bool
+) -> Source:
+    if source.is_local:
+        return await _pin_local(control, source, upload=upload)
+    if source.digest:
+        await _find_upload(control, source.digest)  # an older manager would ignore the option
+        return source
+    from grpc import StatusCode, aio  # noqa: PLC0415 - deferred for startup time
+
+    try:
+        return replace(source, digest=await _resolve(control, source, secret_id))
+    except aio.AioRpcError as error:
+        is_download_error = error.code() is StatusCode.FAILED_PRECONDITION
+        if old is None or replace(old, digest="") != source or not is_download_error:
+            raise
+        warning = f"artifact {source.location}: {error.details()}: keeping its current digest"
+        click.echo(f"Warning: {printable(warning)}", err=True)
+        return old
+
+
+async def _resolve(control: Control, source: Source, secret_id: str) -> str:
+    from swarmd.api.protos.artifacts_pb2 import ResolveArtifactRequest  # noqa: PLC0415
+
+    request, digest = ResolveArtifactRequest(url=source.location, secret_id=secret_id), ""
+    with _Progress(f"Checking {source.name}") as progress:
+        async for response in control.artifacts.Resolve(request):
+            if not (digest := response.digest):
+                progress.show(response.received, response.size)
+    return digest
+
+
+async def _find_upload(control: Control, digest: str) -> bool:
+    from swarmd.api.protos.artifacts_pb2 import FindUploadRequest  # noqa: PLC0415
+
+    request = FindUploadRequest(digest=digest)
+    return bool((await control.artifacts.FindUpload(request, timeout=CALL_TIMEOUT_SECONDS)).exists)
+
+
+async def _pin_local(control: Control, source: Source, *, upload: bool) -> Source:
+    from swarmd.artifacts.pack import LocalArtifact  # noqa: PLC0415 - deferred for startup time
+
+    path = _absolute(source.location)
+    name = Source(str(path)).name
+    local, content_hash = await asyncio.to_thread(LocalArtifact, path), hashlib.sha256()
+    async for data in _read(local, f"Reading {name}"):
+        content_hash.update(data)
+    digest = content_hash.hexdigest()
+    if source.digest not in ("", digest):
+        raise SwarmError(
+            f"checksum mismatch: expected sha256:{source.digest}, but it has sha256:{digest}"
+        )
+    if not await _find_upload(control, digest) and upload:
+        await _upload(control, local, name, digest)
+    return Source(f"{UPLOAD}{name}", digest)
+
+
+def _absolute(location: str) -> Path:
+    """Return the path without "." and "..". A link keeps its name, which a command may refer to."""
+    path = Path(location).expanduser().absolute()
+    return path.resolve() if path.name == ".." else path
+
+
+async def _upload(control: Control, local: "LocalArtifact", name: str, digest: str) -> None:
+    from swarmd.api.protos.artifacts_pb2 import UploadRequest  # noqa: PLC0415
+
+    read_errors: list[Exception] = []
+
+    async def requests() -> AsyncIterator["UploadRequest"]:
+        yield UploadRequest(digest=digest, size=local.size)
+        try:
+            async for data in _read(local, f"Uploading {name}"):
+                yield UploadRequest(data=data)
+        except (SwarmError, OSError) as error:  # grpcio would reduce it to a cancellation
+            read_errors.append(error)
+
+    try:
+        await control.artifacts.Upload(requests())
+    finally:
+        if read_errors:
+            raise read_errors.pop()
+
+
+async def _read(local: "LocalArtifact", title: str) -> AsyncIterator[bytes]:
+    chunks, done = local.chunks(), 0
+    with _Progress(title) as progress:
+        while (data := await asyncio.to_thread(next, chunks, None)) is not None:
+            yield data
+            done += len(data)
+            progress.show(done, local.size)
+
+
+class _Progress:
+    """The progress of a long transfer: one changing line on a terminal, or occasional lines."""
+
+    def __init__(self, title: str) -> None:
+        self._title = printable(title)
+        self._is_terminal = sys.stderr.isatty()
+        self._due = time.monotonic() + _QUIET_SECONDS
+        context = click.get_current_context(silent=True)
+        self._is_quiet = bool(context and context.params.get("quiet"))
+
+    def __enter__(self) -> "_Progress":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._is_terminal and not self._is_quiet:
+            click.echo("\r\x1b[K", nl=False, err=True)
+
+    def show(self, done: int, total: int) -> None:
+        if self._is_quiet or time.monotonic() < self._due:
+            return
+        self._due = time.monotonic() + (_TERMINAL_SECONDS if self._is_terminal else _LOG_SECONDS)
+        line = f"{self._title}: {limits.format_progress(done, total)}"
+        click.echo(
+            f"\r{line}\x1b[K" if self._is_terminal else line, nl=not self._is_terminal, err=True
+        )

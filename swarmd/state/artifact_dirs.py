@@ -1,0 +1,64 @@
+"""The directories for artifacts and for the data of replicas.
+
+Only its owner can enter the state directory, so a root node keeps the files of its tasks next to
+it, in STATE_DIR-apps. The tasks of any other node run as its own user, and use STATE_DIR/apps.
+"""
+
+import os
+import shutil
+import stat
+from pathlib import Path
+from typing import Final
+
+from swarmd.state.state_dir import PRIVATE_DIR, StateDir
+
+_TRAVERSE_MODE: Final = 0o711
+_OTHERS_WRITE: Final = 0o022
+
+
+class ArtifactDirs:
+    """The paths of one node. They are created on first use."""
+
+    def __init__(self, state_dir: StateDir) -> None:
+        state = Path(os.path.abspath(state_dir.root))  # noqa: PTH100 - must not resolve links
+        self.root = state / "apps" if os.getuid() else Path(f"{state}-apps")
+        self.archives = self.root / "archives"
+        self.releases = self.root / "releases"
+        self.data = self.root / "data"
+        self.uploads = state / "uploads" / "v1"
+        """A manager's uploads, named after their digests. The last component is the format."""
+
+    def make(self) -> None:
+        """Create the directories for tasks. Raise OSError if another user could control them."""
+        make_traversable(self.root)
+        self.check_owner()
+        self.archives.mkdir(mode=PRIVATE_DIR, exist_ok=True)
+        make_traversable(self.releases)
+        make_traversable(self.data)
+
+    def check_owner(self) -> None:
+        """Raise OSError unless the root, which may be a link, exists and belongs to this user."""
+        link, target = self.root.lstat(), self.root.stat()
+        if {link.st_uid, target.st_uid} != {os.getuid()} or target.st_mode & _OTHERS_WRITE:
+            raise PermissionError("it must belong to the node's user and be writable only by it")
+
+    def remove_artifacts(self) -> None:
+        """Delete all uploads and cached artifacts, but not the data of replicas."""
+        shutil.rmtree(self.uploads.parent, ignore_errors=True)
+        try:
+            self.check_owner()
+        except OSError:
+            return
+        for directory in (self.archives, self.releases):
+            shutil.rmtree(directory, ignore_errors=True)
+
+
+def make_traversable(directory: Path) -> None:
+    """Create a directory that all users can pass through but not list, unless it exists."""
+    try:
+        directory.mkdir(mode=_TRAVERSE_MODE)
+    except FileExistsError:
+        if not stat.S_ISDIR(directory.stat().st_mode):
+            raise
+    else:
+        directory.chmod(_TRAVERSE_MODE)  # regardless of the umask

@@ -1,0 +1,248 @@
+"""Install each release once, and delete the ones that are no longer needed.
+
+    archives/<digest>        a verified download
+    releases/<name>/         the unpacked files, owned by the task's user
+    releases/<name>.json     the record, written last: without it, the directory is incomplete
+
+A release is built at its final path, because a virtualenv cannot be moved. All names start with the
+digest, and one lock covers everything that belongs to a digest.
+"""
+
+import asyncio
+import contextlib
+import json
+import os
+import sys
+import weakref
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from swarmd import api
+from swarmd.api import artifacts
+from swarmd.api.artifacts import PREFIX_CHARS, Release
+from swarmd.artifacts import limits
+from swarmd.artifacts.incoming import PARTIAL_SUFFIX
+from swarmd.artifacts.limits import ArtifactError
+from swarmd.clock import Clock, wait_event
+from swarmd.errors import SwarmError
+from swarmd.logs import fields, get_logger
+from swarmd.state.artifact_dirs import ArtifactDirs
+from swarmd.state.state_dir import replace_file
+from swarmd.system.libc import LIBC
+from workers.agent.artifacts.managers import Managers
+from workers.agent.executors.supervisor.leftovers import remove_tree
+
+log = get_logger(__name__)
+
+FORMAT: Final = 1
+_RECORD_SUFFIX: Final = ".json"
+_SWEEP_SECONDS: Final = 600.0
+_SWEEP_DELAY_SECONDS: Final = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """What one task provides to install its release."""
+
+    release: Release
+    task_id: str
+    owner: tuple[int, int]
+    secret: bytes | None = field(repr=False)
+    stop_setup: Callable[[], Awaitable[None]]
+    """Kills a setup command that an earlier attempt left running."""
+    run_setup: Callable[[], Awaitable[None]]
+
+
+@dataclass(slots=True, weakref_slot=True)
+class _Work:
+    """The state that the tasks waiting for one digest share."""
+
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    progress: str = "downloading"
+    failures: dict[str, ArtifactError] = field(default_factory=dict)  # the latest, by release
+
+    def report(self, progress: str) -> None:
+        self.progress = progress
+
+
+class ArtifactCache:
+    """The artifacts on this node."""
+
+    def __init__(self, dirs: ArtifactDirs, managers: Managers, clock: Clock) -> None:
+        self.dirs = dirs
+        self._managers = managers
+        self._clock = clock
+        self._work: weakref.WeakValueDictionary[str, _Work] = weakref.WeakValueDictionary()
+        self._sweep_requested = asyncio.Event()
+
+    def directory(self, release: Release) -> Path:
+        return self.dirs.releases / release.name
+
+    def progress(self, release: Release) -> str:
+        """Describe the current step of a release's installation."""
+        return self._work_for(release.name).progress
+
+    def is_installed(self, release: Release, uid: int) -> bool:
+        """Return whether the release is complete. Raise ArtifactError if its format is unknown."""
+        path = self._record(release.name)
+        try:
+            record = json.loads(path.read_bytes())
+            version = record["format"]
+        except (OSError, ValueError, LookupError, TypeError):
+            return False
+        if version != FORMAT:
+            raise ArtifactError(
+                f"{path} has format {version}, but this release of swarmd reads format {FORMAT}:"
+                " upgrade the node, or delete that file"
+            )
+        return bool(record.get("uid") == uid) and self.directory(release).is_dir()
+
+    async def install(self, request: Request) -> None:
+        """Install a release unless another task has done so, or raise ArtifactError.
+
+        Tasks that wait for the same attempt share its failure.
+        """
+        release = request.release
+        work = self._work_for(release.name)
+        earlier_failure = work.failures.get(release.name)
+        async with work.lock:
+            if self.is_installed(release, request.owner[0]):
+                return
+            if (failure := work.failures.get(release.name)) is not earlier_failure:
+                raise ArtifactError(str(failure))
+            try:
+                await self._install(request, work)
+            except ArtifactError as error:
+                work.failures[release.name] = ArtifactError(str(error))  # without the traceback
+                await self._delete_release(release.name)
+                raise
+            finally:
+                self.request_sweep()
+        log.info("installed an artifact", extra=fields(directory=self.directory(release)))
+
+    def request_sweep(self) -> None:
+        """Check soon which artifacts are still needed."""
+        self._sweep_requested.set()
+
+    async def run(self, live_tasks: Callable[[], Iterable[api.Task]]) -> None:
+        """Delete unused artifacts until cancelled. Nothing is deleted without a leader."""
+        while True:
+            await self._clock.sleep(_SWEEP_DELAY_SECONDS)
+            self._sweep_requested.clear()
+            try:
+                await self.sweep(live_tasks)
+            except (SwarmError, OSError) as error:
+                log.info("cannot delete unused artifacts now", extra=fields(reason=error))
+            await wait_event(self._sweep_requested, self._clock, _SWEEP_SECONDS)
+
+    async def sweep(self, live_tasks: Callable[[], Iterable[api.Task]]) -> None:
+        """Delete incomplete entries, and those that no retained revision or live task needs."""
+        paths = [*self.dirs.archives.glob("*"), *self.dirs.releases.glob("*")]
+        if not paths:
+            return
+        self.dirs.check_owner()
+        names = {path.name.removesuffix(_RECORD_SUFFIX): path for path in paths}
+        retained = await self._managers.retained(names)
+        for name, path in names.items():
+            work, is_archive = self._work_for(name), path.parent == self.dirs.archives
+            is_complete = is_archive or self._record(name).exists()
+            if work.lock.locked() or (name in retained and is_complete):
+                continue
+            async with work.lock:
+                if name in _names_in_use(live_tasks()):
+                    continue
+                if is_archive:
+                    await asyncio.to_thread(path.unlink, missing_ok=True)
+                else:
+                    await self._delete_release(name)
+            log.info("deleted an unused artifact", extra=fields(name=name))
+
+    def _work_for(self, name: str) -> _Work:
+        return self._work.setdefault(name[:PREFIX_CHARS], _Work())
+
+    def _record(self, name: str) -> Path:
+        return self.dirs.releases / f"{name}{_RECORD_SUFFIX}"
+
+    async def _delete_release(self, name: str) -> None:
+        with contextlib.suppress(OSError):
+            self._record(name).unlink()  # before any await, so that no task starts to use it
+        await asyncio.to_thread(remove_tree, self.dirs.releases / name)
+
+    async def _install(self, request: Request, work: _Work) -> None:
+        release, source = request.release, request.release.source
+        archive = self.dirs.archives / source.digest
+        await request.stop_setup()
+        await self._delete_release(release.name)
+        for partial in self.dirs.archives.glob(f"{source.digest}.*{PARTIAL_SUFFIX}"):
+            await asyncio.to_thread(partial.unlink, missing_ok=True)
+        try:
+            if not (source.is_url or archive.exists()):
+                await self._managers.download(request.task_id, archive, work.report)
+            await _run_installer(request, archive, self.directory(release), work.report)
+        except ArtifactError as error:
+            raise ArtifactError(f"{source.name}: {error}") from error
+        if release.setup:
+            work.report("running the setup command")
+            await request.run_setup()
+        await asyncio.to_thread(self._commit, release, request.owner[0])
+
+    def _commit(self, release: Release, uid: int) -> None:
+        """Write the record once the files would survive a power failure."""
+        record = {"format": FORMAT, "digest": release.source.digest, "uid": uid}
+        try:
+            descriptor = os.open(self.dirs.releases, os.O_RDONLY)
+            LIBC.syncfs(descriptor)
+            os.close(descriptor)
+            replace_file(self._record(release.name), json.dumps(record).encode())
+        except OSError as error:
+            raise limits.disk_error(error, self.dirs.releases) from error
+
+
+def _names_in_use(live_tasks: Iterable[api.Task]) -> set[str]:
+    releases = set(filter(None, map(artifacts.of_task, live_tasks)))
+    return {name for release in releases for name in (release.name, release.source.digest)}
+
+
+async def _run_installer(
+    request: Request, archive: Path, directory: Path, report: Callable[[str], None]
+) -> None:
+    source = request.release.source
+    message = {
+        "parent": os.getpid(),
+        "url": source.location,
+        "name": source.name,
+        "secret": None if request.secret is None else request.secret.hex(),
+        "archive": str(archive),
+        "directory": str(directory),
+        "owner": request.owner,
+    }
+    try:
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-P", "-m", "workers.agent.artifacts.installer"),
+            stdin=asyncio.subprocess.PIPE,
+            stdout=asyncio.subprocess.PIPE,
+            start_new_session=True,
+        )
+    except OSError as error:
+        raise ArtifactError(f"cannot start the installer: {error.strerror}") from error
+    assert process.stdin is not None
+    assert process.stdout is not None
+    last_line = ""
+    try:
+        process.stdin.write(json.dumps(message).encode())
+        process.stdin.close()
+        async for line in process.stdout:
+            report(last_line := json.loads(line))
+    except BaseException:
+        with contextlib.suppress(ProcessLookupError):
+            process.kill()
+        raise
+    finally:
+        code = await process.wait()
+    if code == os.EX_DATAERR:
+        raise ArtifactError(last_line)
+    if code:
+        cause = f"was killed by signal {-code}" if code < 0 else f"exited with {code}"
+        raise ArtifactError(f"the installer {cause}; the node's log may have details")

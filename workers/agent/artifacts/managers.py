@@ -1,0 +1,97 @@
+"""The calls that the artifact cache makes to managers."""
+
+import asyncio
+from collections.abc import Callable, Collection
+from contextlib import AbstractAsyncContextManager
+from pathlib import Path
+from typing import Any, Final
+
+from grpc import aio
+
+from swarmd.api.protos.artifacts_pb2 import DownloadRequest, ListRetainedRequest
+from swarmd.api.protos.artifacts_pb2_grpc import ArtifactRetentionStub, ArtifactsStub
+from swarmd.artifacts import limits
+from swarmd.artifacts.incoming import IncomingFile
+from swarmd.artifacts.limits import ArtifactError
+from swarmd.clock import Clock, time_limit
+from swarmd.errors import NotFoundError, SwarmError, UnavailableError, UnimplementedError
+from swarmd.rpc.errors import from_rpc_error
+from workers.agent.session.remotes import Remotes
+
+_CALL_SECONDS: Final = 30.0
+_RETRY_SECONDS: Final = 1.0
+_PATIENCE_SECONDS: Final = 30.0  # a manager may be restarting, or may not have seen the task yet
+
+
+class Managers:
+    """A client of all known managers. Transfers use their own connections, not the session's."""
+
+    def __init__(
+        self,
+        dial: Callable[[str], AbstractAsyncContextManager[aio.Channel]],
+        remotes: Remotes,
+        clock: Clock,
+    ) -> None:
+        self._dial = dial
+        self._remotes = remotes
+        self._clock = clock
+
+    async def retained(self, names: Collection[str]) -> set[str]:
+        """Return the cache entries that retained revisions need, or raise SwarmError."""
+        request = ListRetainedRequest(names=names)
+        try:
+            async with self._dial(self._remotes.select().addr) as channel:
+                stub: Any = ArtifactRetentionStub(channel)
+                return set((await stub.ListRetained(request, timeout=_CALL_SECONDS)).names)
+        except aio.AioRpcError as error:
+            raise from_rpc_error(error) from error
+
+    async def download(self, task_id: str, path: Path, report: Callable[[str], None]) -> None:
+        """Download a task's upload from whichever manager has it, or raise ArtifactError."""
+        deadline = self._clock.monotonic() + _PATIENCE_SECONDS
+        while True:
+            errors: dict[str, SwarmError] = {}
+            weights = self._remotes.weights
+            ranked = sorted(weights, key=weights.__getitem__, reverse=True)
+            for address in dict.fromkeys(remote.addr for remote in ranked):
+                try:
+                    await self._download_from(address, task_id, path, report)
+                except ArtifactError:
+                    raise
+                except SwarmError as error:
+                    errors[address] = error
+                else:
+                    return
+            reasons = "; ".join(f"{address}: {error}" for address, error in errors.items())
+            is_lost = bool(errors) and all(
+                isinstance(error, NotFoundError | UnimplementedError) for error in errors.values()
+            )
+            if is_lost or self._clock.monotonic() > deadline:
+                raise ArtifactError(
+                    f"no reachable manager has this upload ({reasons}); deploy the same files"
+                    " again to upload them to another manager"
+                )
+            report("waiting for the manager that has the upload")
+            await self._clock.sleep(_RETRY_SECONDS)
+
+    async def _download_from(
+        self, address: str, task_id: str, path: Path, report: Callable[[str], None]
+    ) -> None:
+        async with self._dial(address) as channel:
+            stub: Any = ArtifactsStub(channel)
+            call = stub.Download(DownloadRequest(task_id=task_id))
+            with IncomingFile(path) as file:
+                while (response := await _read(call)) is not aio.EOF:  # type: ignore[attr-defined]
+                    await asyncio.to_thread(file.write, response.data, response.size)
+                    report(f"downloading: {limits.format_progress(file.received, response.size)}")
+                await asyncio.to_thread(file.commit)
+
+
+async def _read(call: Any) -> Any:
+    try:
+        async with time_limit(limits.STALL_SECONDS):
+            return await call.read()
+    except TimeoutError as error:
+        raise UnavailableError(f"the download stalled for {limits.STALL_SECONDS:g} s") from error
+    except aio.AioRpcError as error:
+        raise from_rpc_error(error) from error

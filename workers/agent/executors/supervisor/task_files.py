@@ -1,0 +1,227 @@
+"""Provide a host process with its artifact and its data directory.
+
+The setup command runs as a separate supervisord program with the task's user, environment and log
+files. It therefore leaves no processes behind, and its output is the start of the task's log.
+"""
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from swarmd import api
+from swarmd.api import artifacts, options
+from swarmd.api.artifacts import Release
+from swarmd.artifacts.limits import ArtifactError
+from swarmd.clock import time_limit
+from swarmd.state.artifact_dirs import make_traversable
+from swarmd.state.state_dir import PRIVATE_DIR
+from workers.agent.artifacts.cache import ArtifactCache, Request
+from workers.agent.executors import Dependencies
+from workers.agent.executors.errors import GoneError, InProgressError, RejectedError, TemporaryError
+from workers.agent.executors.supervisor import program
+from workers.agent.executors.supervisor.link import Link
+from workers.agent.executors.supervisor.messages import Limits, ProgramSettings, ProgramStatus
+
+ARTIFACT_VARIABLE: Final = "ARTIFACT_DIRECTORY"
+DATA_VARIABLE: Final = "DATA_DIRECTORY"
+_REPORT_SECONDS: Final = 4.0
+_SHELL: Final = "/bin/sh"
+_SETUP_MARKER: Final = "setup-started"
+
+WriteCredentials = Callable[[], Awaitable[None]]
+
+
+def are_required(task: api.Task) -> bool:
+    """Return whether the task has an artifact or a data directory."""
+    values = options.of_task(task)
+    return values.artifact is not None or values.data_directory
+
+
+class TaskFiles:
+    """One task's view of the artifact cache and the data directories."""
+
+    def __init__(self, task: api.Task, dependencies: Dependencies, link: Link) -> None:
+        assert dependencies.artifacts is not None
+        self._cache: ArtifactCache = dependencies.artifacts
+        self._task = task
+        self._secrets = dependencies.secrets
+        self._link = link
+        self._release = artifacts.of_task(task)
+        self._data: Path | None = None
+        if options.of_task(task).data_directory:
+            self._data = self._cache.dirs.data / program.names(task)[0] / str(task.slot)
+        self._installation: asyncio.Task[None] | None = None
+
+    def apply(self, spec: api.ContainerSpec) -> api.ContainerSpec:
+        """Return a copy of the spec with the directories, and without the download credentials."""
+        container = api.ContainerSpec()
+        container.CopyFrom(spec)
+        if self._release is not None:
+            directory = str(self._code_directory(self._release))
+            container.dir = container.dir or directory
+            container.env.insert(0, f"{ARTIFACT_VARIABLE}={directory}")
+            artifacts.remove_secret_reference(container)
+        if self._data is not None:
+            container.env.insert(0, f"{DATA_VARIABLE}={self._data}")
+        return container
+
+    async def prepare(self, settings: ProgramSettings, write_credentials: WriteCredentials) -> None:
+        """Create the directories, or raise RejectedError.
+
+        A long installation continues in the background. Until it ends, each call raises
+        InProgressError after a few seconds.
+        """
+        release = self._release
+        try:
+            if self._installation is None:
+                await asyncio.to_thread(self._make_directories, settings)
+            if release is not None:
+                await self._wait_installed(release, settings, write_credentials)
+        except ArtifactError as error:
+            raise RejectedError(f"artifact: {error}") from error
+
+    async def close(self) -> None:
+        """Stop this task's installation. Another task that needs the release starts it again."""
+        installation, self._installation = self._installation, None
+        if installation is not None:
+            installation.cancel()
+            await asyncio.gather(installation, return_exceptions=True)
+
+    async def stop(self) -> None:
+        """Stop the installation, including a setup command that an earlier agent started."""
+        await self.close()
+        if self._release is not None:
+            status = await self._link.status(_setup_id(self._release))
+            if status is not None and status.namespec.endswith(self._task.id):
+                await self._stop_setup(self._release)
+            self._cache.request_sweep()
+
+    def _code_directory(self, release: Release) -> Path:
+        return self._cache.directory(release) / release.source.directory
+
+    def _make_directories(self, settings: ProgramSettings) -> None:
+        try:
+            self._cache.dirs.make()
+            if self._data is not None:
+                _make_data_directory(self._data, settings.uid, settings.gid)
+        except OSError as error:
+            field = "artifact" if self._release else "data-directory"
+            path = error.filename or self._cache.dirs.root
+            raise RejectedError(f"{field}: cannot use {path}: {error.strerror or error}") from error
+
+    async def _wait_installed(
+        self, release: Release, settings: ProgramSettings, write_credentials: WriteCredentials
+    ) -> None:
+        if self._installation is None and not self._cache.is_installed(release, settings.uid):
+            reference = artifacts.secret_reference(self._task.spec.container)
+            request = Request(
+                release,
+                self._task.id,
+                (settings.uid, settings.gid) if os.getuid() == 0 else (os.getuid(), -1),
+                self._secrets[reference.secret_id].spec.data if reference else None,
+                stop_setup=partial(self._stop_setup, release),
+                run_setup=partial(self._run_setup, release, settings, write_credentials),
+            )
+            self._installation = asyncio.create_task(self._cache.install(request))
+        if (installation := self._installation) is not None:
+            await asyncio.wait([installation], timeout=_REPORT_SECONDS)
+            if not installation.done():
+                progress = self._cache.progress(release)
+                raise InProgressError(f"artifact {release.source.name}: {progress}")
+            self._installation = None
+            installation.result()
+        self._check_code_directory(release)
+
+    def _check_code_directory(self, release: Release) -> None:
+        if not self._code_directory(release).is_dir():
+            source = release.source
+            raise ArtifactError(f"{source.name} has no directory {source.directory}")
+
+    async def _run_setup(
+        self, release: Release, settings: ProgramSettings, write_credentials: WriteCredentials
+    ) -> None:
+        self._check_code_directory(release)
+        setup = _setup_settings(settings, release, self._code_directory(release))
+        timeout = options.of_task(self._task).artifact_setup_timeout
+        await asyncio.to_thread(Path(setup.started_mark).unlink, missing_ok=True)
+        await write_credentials()
+        await self._link.add(setup)
+        await (await self._link.wait_connected()).start(setup.id)
+        try:
+            async with time_limit(timeout or None):
+                failure = _describe_failure(await self._link.wait(setup.id, _has_ended))
+        except TimeoutError:
+            failure = f"timed out after {timeout:g} s; raise --artifact-setup-timeout"
+        except GoneError as error:
+            raise TemporaryError("supervisord exited during the artifact's setup") from error
+        await self._stop_setup(release)
+        if failure:
+            raise ArtifactError(f"{artifacts.SETUP_ERROR.removeprefix('artifact: ')} {failure}")
+
+    async def _stop_setup(self, release: Release) -> None:
+        setup_id = _setup_id(release)
+        if await self._link.status(setup_id) is not None:
+            with contextlib.suppress(GoneError):
+                await (await self._link.wait_connected()).kill(setup_id)
+                await self._link.wait(setup_id, _has_ended)
+            await self._link.release_id(setup_id)
+
+
+def _setup_id(release: Release) -> str:
+    return f"setup-{release.name}"
+
+
+def _has_ended(status: ProgramStatus) -> bool:
+    return status.ended
+
+
+def _setup_settings(task: ProgramSettings, release: Release, directory: Path) -> ProgramSettings:
+    """Derive the setup program from the task's. A build usually needs more than its limits."""
+    return replace(
+        task,
+        id=_setup_id(release),
+        name=f"setup.{task.id}",
+        file=_SHELL,
+        argv=[_SHELL, "-c", release.setup],
+        directory=str(directory),
+        started_mark=str(Path(task.started_mark).with_name(_SETUP_MARKER)),
+        stdin_open=False,
+        limits=Limits(),
+        runtime_directories=[],
+        notify=False,
+        notify_timeout=0.0,
+        wait_for_children=False,
+    )
+
+
+def _describe_failure(status: ProgramStatus) -> str:
+    if status.failure:
+        return f"cannot start: {status.failure}"
+    if status.signal:
+        return f"was killed by signal {status.signal}"
+    if status.state == "STOPPED":
+        return "was stopped through supervisord"
+    return f"exited with {status.exit_code}" if status.exit_code else ""
+
+
+def _make_data_directory(path: Path, uid: int, gid: int) -> None:
+    """Create a replica's directory. Its parents belong to the node, so it cannot be a task's link.
+
+    Existing data is never given to another user, because the previous task may still be using it.
+    """
+    make_traversable(path.parent)
+    path.mkdir(mode=PRIVATE_DIR, exist_ok=True)
+    owner = path.stat().st_uid
+    if uid in (0, owner):
+        return
+    if any(path.iterdir()):
+        raise RejectedError(
+            f"data-directory: {path} belongs to user {owner}, but the task runs as user {uid};"
+            f" run chown -R {uid}:{gid} on it"
+        )
+    os.chown(path, uid, gid)

@@ -1,0 +1,41 @@
+"""Determine which artifacts are still needed."""
+
+from collections.abc import Iterator
+from typing import Any
+
+from swarmd import api
+from swarmd.api import artifacts
+from swarmd.api.protos.artifacts_pb2 import ListRetainedRequest, ListRetainedResponse
+from swarmd.api.protos.artifacts_pb2_grpc import ArtifactRetentionServicer
+from swarmd.clock import iter_cooperatively
+from swarmd.errors import NotLeaderError
+from swarmd.store import ReadTx, Store
+
+
+class RetentionApi(ArtifactRetentionServicer):
+    """The servicer that nodes ask before they delete cached artifacts."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    async def ListRetained(
+        self, request: ListRetainedRequest, context: Any
+    ) -> ListRetainedResponse:
+        if not self._store.lease.held:
+            raise NotLeaderError
+        retained = await retained_names(self._store.view())
+        return ListRetainedResponse(names=[name for name in request.names if name in retained])
+
+
+async def retained_names(tx: ReadTx) -> set[str]:
+    """Return the digests and release names of all retained revisions."""
+    names: set[str] = set()
+    async for spec in iter_cooperatively(_retained_specs(tx)):
+        if release := artifacts.of_service(spec):
+            names |= {release.source.digest, release.name}
+    return names
+
+
+def _retained_specs(tx: ReadTx) -> Iterator[api.ServiceSpec]:
+    for service in tx.services.find():
+        yield from (service.spec, service.previous_spec)
