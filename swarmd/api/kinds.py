@@ -35,6 +35,7 @@ SINCE: Final[dict[str, str]] = {
     "pause": "0.3.0",
     "node.probe": "0.3.0",
     "service.node-loss": "0.3.0",
+    "service.artifact": "0.3.0",
     "node.call": "0.3.0",
     "pin": "0.3.0",
     "setting": "0.3.0",

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, Generic, TypeVar
 
-from swarmd.api import calendars, listening, sizes, times
+from swarmd.api import artifact_sources, calendars, listening, sizes, times
 
 _T_co = TypeVar("_T_co", covariant=True)
 _Choice = TypeVar("_Choice", bound=StrEnum)
@@ -171,6 +171,8 @@ BOOLEAN: Final = OptionType("true|false", _boolean, switch=("false", "true"))
 ON_OFF: Final = OptionType("on|off", _boolean, switch=("off", "on"))
 AUTO: Final = OptionType("auto", _auto, switch=("", "auto"))
 COMMAND: Final = OptionType("COMMAND", str)
+SECRET: Final = OptionType("SECRET", str)
+ARTIFACT: Final = OptionType("URL|PATH", artifact_sources.parse)
 DURATION: Final = OptionType("DURATION", _duration)
 LEASE: Final = OptionType("DURATION", _lease)
 TIMEOUT: Final = OptionType("DURATION", _timeout)

@@ -17,11 +17,13 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import images, kinds, labels, listening, option_types
+from swarmd.api.artifact_sources import Source
 from swarmd.api.option_types import Condition, Missed, NodeLoss, OptionType, Overlap
 from swarmd.errors import InvalidArgumentError
 
 PREFIX: Final = "swarmd."
 _SINCE_0_3: Final = "service.option"
+_ARTIFACTS: Final = "service.artifact"
 _MAX_QUOTED_CHARS: Final = 200
 _FIXED_AT_START: Final = ("docker_socket", "node_loss", "node_loss_lease")
 
@@ -247,6 +249,53 @@ class ServiceOptions:
         unset=False,
         example="auto",
     )
+    artifact: Source | None = _option(
+        "swarmd.artifact",
+        option_types.ARTIFACT,
+        Scope.PROCESS,
+        "The code to run and the default working directory: a local directory, or the URL or path"
+        " of a tar archive, zip archive or executable",
+        example="./app",
+        rejects_task=True,
+        feature=_ARTIFACTS,
+    )
+    artifact_secret: str = _option(
+        "swarmd.artifact-secret",
+        option_types.SECRET,
+        Scope.PROCESS,
+        "Secret with the credentials for the artifact's URL: a token, USER:PASSWORD or headers",
+        unset="",
+        example="download-token",
+        requires="artifact",
+    )
+    artifact_setup: str = _option(
+        "swarmd.artifact-setup",
+        option_types.COMMAND,
+        Scope.PROCESS,
+        "Shell command to run once per node in the unpacked artifact, as the task's user",
+        unset="",
+        example="python3 -m venv .venv",
+        requires="artifact",
+    )
+    artifact_setup_timeout: float = _option(
+        "swarmd.artifact-setup-timeout",
+        option_types.TIMEOUT,
+        Scope.PROCESS,
+        "Time limit of the setup command; 0 means no limit",
+        default="15m",
+        example="1h",
+        requires="artifact_setup",
+    )
+    data_directory: bool = _option(
+        "swarmd.data-directory",
+        option_types.BOOLEAN,
+        Scope.PROCESS,
+        "Give each replica a persistent directory in $DATA_DIRECTORY, and pin it to its node",
+        default="false",
+        example="true",
+        rejects_task=True,
+        feature=_ARTIFACTS,
+    )
     umask: int = _option(
         labels.UMASK,
         option_types.octal(0o777),
@@ -462,6 +511,7 @@ def _parse(texts: frozenset[tuple[str, str]]) -> ServiceOptions:
             invalid[option] = text
             if option.if_invalid is not None:
                 values[option.name] = option.if_invalid
+    values["pin"] |= values["data_directory"]
     return ServiceOptions(**values, invalid=invalid)
 
 

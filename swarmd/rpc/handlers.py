@@ -31,7 +31,7 @@ from swarmd.security.identity import WORKER
 
 _GENERATED_PACKAGE: Final = "swarmd.api.protos."
 _SERVED_PROTOS: Final = (
-    *("alerts", "settings"),
+    *("alerts", "artifacts", "settings"),
     *("autolock", "backup", "ca", "condition", "control", "discovery", "dispatcher", "explain"),
     *("governor", "health", "journal", "logbroker", "pages", "quorum", "raft", "resource"),
     *("node_calls", "node_loss", "watch"),

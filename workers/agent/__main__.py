@@ -36,9 +36,12 @@ from swarmd.logs import fields, get_logger
 from swarmd.rpc import task_stats
 from swarmd.security import identity
 from swarmd.security.certificates import NodeCertificates
+from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from swarmd.system.etcd_program import etcd_unavailable_reason
 from workers.agent.agent import Agent
+from workers.agent.artifacts.cache import ArtifactCache
+from workers.agent.artifacts.managers import Managers as ArtifactManagers
 from workers.agent.calls.server import CallServer
 from workers.agent.calls.stats import send_stats
 from workers.agent.certificates.enrollment import enroll
@@ -153,6 +156,9 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
         rng=rng,
     )
     reporter = Reporter(clock, rng)
+    artifacts = ArtifactCache(
+        ArtifactDirs(state_dir), ArtifactManagers(dialer.dial, remotes, clock), clock
+    )
     discovery = Discovery(state_dir.discovery, clock, rng, remotes.address_of)
     node_id = dialer.certificates.identity.node_id
     networks = OverlayDriver(
@@ -191,6 +197,7 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
             networks=networks,
             retain_logs=log_archive.retain,
             router=mesh,
+            artifacts=artifacts,
             config_cache=ConfigCache(state_dir.tasks_db.with_name("configs")),
             boot_time=psutil.boot_time(),
             guard=GuardClient(state_dir.leases, engines.url_of),
@@ -226,6 +233,7 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
         group.create_task(renewal.run())
         group.create_task(serve_metrics(config.listen_metrics, tasks, lambda: dialer.role, clock))
         group.create_task(log_archive.run(tasks.assigned))
+        group.create_task(artifacts.run(tasks.live))
         stop_requested = asyncio.Event()
         group.create_task(_handle_parent_messages(link, remotes, dialer, stop_requested))
         group.create_task(_stop_tasks_on_request(link, stop_requested, agent, tasks, clock))

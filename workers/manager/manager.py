@@ -16,8 +16,10 @@ from swarmd.rpc.sockets import get_port, join_host_port
 from swarmd.security import unlock_key
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import Identity
+from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from workers.manager.addresses import listens_everywhere
+from workers.manager.artifacts.uploads import Uploads
 from workers.manager.ca.renewal import CertificateRenewer
 from workers.manager.ca.revocation import Revocation, current_role
 from workers.manager.components import leader_components
@@ -63,6 +65,7 @@ class Manager:
         state_dir = StateDir(self._config.state_dir)
         address, port = self._mode.address, get_port(self._listener)
         is_wildcard = listens_everywhere(self._config)
+        uploads = Uploads(ArtifactDirs(state_dir).uploads, self._store, self._clock)
         servicers = Servicers(
             self._store,
             self._clock,
@@ -72,6 +75,7 @@ class Manager:
             address=lambda: address.text,
             wildcard_port=port if is_wildcard else 0,
             why_single_manager=self._mode.why_single_manager,
+            uploads=uploads,
         )
         certificates = await asyncio.to_thread(NodeCertificates.load, state_dir)
         server = make_server(
@@ -127,6 +131,7 @@ class Manager:
             servicers.dispatcher.serving_clock,
             servicers.dispatcher.probes,
             servicers.discovery,
+            uploads,
             *self._http_pages(),
             ClockJumpMonitor(self._clock),
         )

@@ -10,6 +10,9 @@ from workers.manager.alerts.server import AlertsApi
 from workers.manager.apis.attachments import Attachments
 from workers.manager.apis.backup import BackupApi
 from workers.manager.apis.watch import WatchServicer
+from workers.manager.artifacts.retention import RetentionApi
+from workers.manager.artifacts.server import ArtifactsApi
+from workers.manager.artifacts.uploads import Uploads
 from workers.manager.ca.external import LoadCertificates, cross_sign, external_ca, probe_endpoints
 from workers.manager.ca.server import CAServer
 from workers.manager.ca.signer import Signer
@@ -49,6 +52,7 @@ class Servicers:
         address: Callable[[], str],
         wildcard_port: int,
         why_single_manager: Callable[[], str],
+        uploads: Uploads,
     ) -> None:
         self.signer = signer = Signer(
             store, clock, rng, partial(external_ca, load_certificates=load_certificates)
@@ -87,6 +91,8 @@ class Servicers:
             LogBroker(store, clock, rng),
             NodeCallRelay(store, clock, rng),
             Attachments(store, clock, rng),
+            ArtifactsApi(uploads, store, clock),
+            RetentionApi(store),
             BackupApi(store, clock),
             SettingsApi(store),
             alerts,

@@ -40,6 +40,7 @@ _STUBS_WITH_TIMEOUT: Final = (
 STUBS: Final = {
     "alerts": ("alerts", "AlertsStub"),
     "api": ("control", "ControlStub"),
+    "artifacts": ("artifacts", "ArtifactsStub"),
     "backup": ("backup", "BackupStub"),
     "ca": ("ca", "CAStub"),
     "cluster_settings": ("settings", "SettingsStub"),

@@ -18,7 +18,7 @@ from swarmd.api import (
     security_options,
     times,
 )
-from swarmd.ctl.compose import service_options
+from swarmd.ctl.compose import artifacts, service_options
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.mounts import absolute_path, build_mounts
 from swarmd.ctl.compose.objects import (
@@ -89,6 +89,7 @@ def service_spec(
     _set_placement(spec.task, deploy.get("placement", {}), (*key_path, "deploy", "placement"))
     _set_update_configs(spec, deploy)
     service_options.apply(spec, service, key_path)
+    artifacts.resolve(spec, _full_names("secret", stack, project), context, key_path)
     warnings = _set_endpoint(
         spec, service, key_path, mesh=joins_overlay_by_default(service, context)
     )

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 if TYPE_CHECKING:
     from swarmd import api
+    from workers.agent.artifacts.cache import ArtifactCache
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +56,7 @@ class Dependencies:
     configs: dict[str, api.Config] = field(default_factory=dict)
     volumes: Sequence[MountedVolume] = ()
     networks: Sequence[AttachedNetwork] = ()
+    artifacts: ArtifactCache | None = None
     update_filter: Callable[[], Awaitable[None]] | None = None
     """Installs the network isolation rules of a host process, once its cgroup exists."""
 

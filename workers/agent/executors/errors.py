@@ -19,6 +19,10 @@ class NotReadyError(TemporaryError):
     """A dependency is not available yet. This is normal and is not logged as a warning."""
 
 
+class InProgressError(NotReadyError):
+    """A long step continues in the background. The message is reported and the call is repeated."""
+
+
 class AlreadyStartedError(ExecutorError):
     """The task was started earlier, so the caller should wait for it."""
 

@@ -21,6 +21,7 @@ from workers.agent.executors.errors import (
     ExecutorError,
     ExitError,
     GoneError,
+    InProgressError,
     NotReadyError,
     RejectedError,
     TemporaryError,
@@ -381,7 +382,7 @@ class TaskManager:
 
     async def _back_off(self, error: BaseException) -> None:
         """Report a temporary error and wait before the next attempt."""
-        delay = self._backoff.next()
+        delay = 0.0 if isinstance(error, InProgressError) else self._backoff.next()
         reason = str(error) or "the engine cancelled the operation"
         level = logging.DEBUG if isinstance(error, NotReadyError) else logging.INFO
         details = self._fields(reason=reason, retry_seconds=delay)

@@ -17,6 +17,7 @@ from swarmd.api import restarts, tasks
 from swarmd.clock import Clock, wait_event
 from swarmd.csi.driver import Drivers
 from swarmd.logs import fields, get_logger
+from workers.agent.artifacts.cache import ArtifactCache
 from workers.agent.csi.volume_set import VolumeSet, tasks_using
 from workers.agent.executors import Controller, Dependencies
 from workers.agent.executors.choose import Engines
@@ -58,12 +59,14 @@ class TaskSet:
         networks: OverlayDriver | None = None,
         router: TrafficRouter | None = None,
         retain_logs: Callable[[api.Task, Controller, Path], Awaitable[None]] | None = None,
+        artifacts: ArtifactCache | None = None,
         config_cache: ConfigCache | None = None,
         boot_time: float = 0.0,
         guard: Guard | None = None,
     ) -> None:
         """Initialize the set. Omit `volumes` or `networks` to disable CSI or overlay networks."""
         self._networks = networks
+        self._artifacts = artifacts
         self._engines = engines
         self._db = db
         self._reporter = reporter
@@ -371,11 +374,12 @@ class TaskSet:
     def _controller(self, task: api.Task, call: Call) -> Controller:
         """Create a controller. Dependencies are resolved only if the task must be prepared."""
         needed = call is Call.PREPARE
-        dependencies = Dependencies()
+        dependencies = Dependencies(artifacts=self._artifacts)
         if needed:
             dependencies = replace(
                 self._dependencies.for_task(task),
                 volumes=self.volumes.for_task(task),
+                artifacts=self._artifacts,
                 networks=self._networks.task_networks(task) if self._networks else (),
             )
         if self._networks is not None:

@@ -139,7 +139,9 @@ def pin_message(tx: ReadTx, task: api.Task, node_id: str, reason: str = "") -> s
     if services.is_global(service):
         return f"{tasks.PINNED_TO}{hostname} ({reason})"
     flag = "--label-rm swarmd.pin"
-    if service is not None and not has_pins(service):
+    if service is not None and options.of_service(service.spec).data_directory:
+        flag = f"--no-data-directory {flag}"
+    elif service is not None and not has_pins(service):
         flag = f"--constraint-rm '{tasks.node_constraint(service.spec.task)}'"
     command = f"swarmctl service update {flag} {task.service_annotations.name}"
     return f"{tasks.PINNED_TO}{hostname} ({reason}); to let it move without its files: {command}"

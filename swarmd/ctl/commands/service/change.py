@@ -11,6 +11,7 @@ from swarmd import api
 from swarmd.api import images, labels, networks, routing_mesh, service_warnings
 from swarmd.api.placement_keys import find_mistakes
 from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.ctl.client.artifacts import resolve_artifact_flags
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.image_digests import is_pinning_disabled, pin_images
 from swarmd.ctl.client.references import (
@@ -63,6 +64,7 @@ async def create(
     await _resolve_references(control, spec, flags)
     if not (flags["no_resolve_image"] or is_pinning_disabled()):
         await pin_images([(spec, None)])
+    await resolve_artifact_flags(control, spec, None)
     response = await control.api.CreateService(api.CreateServiceRequest(spec=spec))
     click.echo(response.service.id)
     _print_warnings(service_warnings.of_spec(spec))
@@ -184,6 +186,7 @@ async def _update_if_changed(control: Control, service: api.Service, flags: dict
     spec = await _apply_flags(control, base, flags)
     if flags["image"] and not (flags["no_resolve_image"] or is_pinning_disabled()):
         await pin_images([(spec, service.spec)])
+    await resolve_artifact_flags(control, spec, base)
     unmatched = ", ".join(await _unmatched_removals(control, base, flags))
     if spec != service.spec:
         check_command(spec)

@@ -15,6 +15,7 @@ from swarmd.api import dependencies, networks, service_warnings
 from swarmd.api.labels import STACK, VERSION_OF
 from swarmd.api.payload_versions import base_name, version_number
 from swarmd.ctl.client import secret_versions
+from swarmd.ctl.client.artifacts import pin_artifacts
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.image_digests import keep_digest, pin_images
 from swarmd.ctl.client.resolve import list_labelled, list_named
@@ -177,6 +178,10 @@ async def _deploy_services(
         login = credentials.get(spec.task.container.image, "")
         desired[name] = desired_spec(spec, existing.get(name), login)
     await _pin_images(desired, existing, resolve_image)
+    current_specs = {name: service.spec for name, service in existing.items()}
+    await pin_artifacts(
+        control, [(spec, current_specs.get(name)) for name, spec in desired.items()]
+    )
     deployed, changed = {}, set[str]()
     for name, spec in desired.items():  # dependencies come first
         current = existing.get(name)

@@ -29,6 +29,7 @@ from workers.agent.executors.supervisor.credentials import TaskCredentials
 from workers.agent.executors.supervisor.health import Health, HealthCheck, HealthState
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.messages import HostInfo, ProgramSettings, ProgramStatus
+from workers.agent.executors.supervisor.task_files import TaskFiles
 from workers.agent.executors.supervisor.task_network import TaskNetwork
 
 log = get_logger(__name__)
@@ -63,12 +64,14 @@ class SupervisorController:
         checks: Checks,
         network: TaskNetwork,
         volumes: Sequence[MountedVolume] = (),
+        files: TaskFiles | None = None,
     ) -> None:
         self._task = task
         self._directory = directory
         self._link = link
         self._clock = clock
-        self._expand = expand
+        self._expand = expand if files is None else files.wrap(expand)
+        self._files = files
         self._credentials = credentials
         self._checks = checks
         self._network = network
@@ -140,7 +143,8 @@ class SupervisorController:
         self._network.release()
 
     async def close(self) -> None:
-        """Do nothing; the controller holds no resources."""
+        if self._files is not None:
+            await self._files.close()
 
     async def container_status(self) -> api.ContainerStatus:
         status = await self._link.status(self._task.id)
@@ -172,8 +176,16 @@ class SupervisorController:
 
     async def _prepare(self) -> None:
         if not await self._link.status(self._task.id):
+            if self._files is not None:
+                await self._install_files(self._files)
             plan = await asyncio.to_thread(self._prepare_files, await self._host())
             await self._add_program(plan)
+
+    async def _install_files(self, files: TaskFiles) -> None:
+        plan = await asyncio.to_thread(self._resolve, await self._host())
+        await asyncio.to_thread(self._make_directory, plan.settings.started_mark)
+        write_credentials = partial(self._credentials.write, plan.container, plan.context.account)
+        await files.prepare(plan.settings, write_credentials)
 
     async def _reload_env_files(self) -> None:
         """Replace the prepared program: its files may have changed while it waited to start."""
@@ -191,13 +203,18 @@ class SupervisorController:
         await self._link.add(plan.settings)
         self._plan = plan
 
-    def _prepare_files(self, host: HostInfo) -> _Plan:
-        """Resolve the spec against this host and create the task's directory. Blocks."""
+    def _resolve(self, host: HostInfo) -> _Plan:
+        """Resolve the spec against this host, except for its command and mounts. Blocks."""
         self._network.allocate_port()
         container = self._expand(self._task, self._network.port)
         program.check(self._task, container)
         context = lookup.for_new_task(container, options.of_task(self._task), host)
-        settings = self._settings(container, context, host.unavailable)
+        return _Plan(container, self._settings(container, context, host.unavailable), context)
+
+    def _prepare_files(self, host: HostInfo) -> _Plan:
+        """Resolve the spec against this host and create the task's directory. Blocks."""
+        plan = self._resolve(host)
+        container, settings, context = plan.container, plan.settings, plan.context
         file = command.find(
             settings.argv,
             settings.environment.get("PATH", program.DEFAULT_PATH),
@@ -306,6 +323,8 @@ class SupervisorController:
         self._directory.mkdir(mode=_PRIVATE_MODE, parents=True, exist_ok=True)
 
     async def _stop(self, request_stop: Callable[[str], Coroutine[Any, Any, None]]) -> None:
+        if self._files is not None:
+            await self._files.stop()
         status = await self._link.status(self._task.id)
         if status is None or status.ended:
             await self._credentials.discard()

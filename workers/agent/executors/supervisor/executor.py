@@ -20,7 +20,7 @@ from swarmd.state.state_dir import (
 )
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import ExecutorError, TemporaryError
-from workers.agent.executors.supervisor import private_supervisord, program
+from workers.agent.executors.supervisor import private_supervisord, program, task_files
 from workers.agent.executors.supervisor.checks import Checks
 from workers.agent.executors.supervisor.controller import SupervisorController
 from workers.agent.executors.supervisor.credentials import CredentialStore, TaskCredentials
@@ -126,6 +126,7 @@ class SupervisorExecutor:
                 update_filter=dependencies.update_filter,
             ),
             volumes=dependencies.volumes,
+            files=task_files.for_task(task, dependencies, self._link),
         )
 
     async def _stop_private_if_idle(self) -> None:
