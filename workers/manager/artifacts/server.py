@@ -1,4 +1,4 @@
-"""The Artifacts service. Every manager serves it from its own disk and its own copy of the store."""
+"""The Artifacts service. Every manager serves it from its own disk and its copy of the store."""
 
 import asyncio
 import hashlib

@@ -34,12 +34,15 @@ _SHELL: Final = "/bin/sh"
 _SETUP_MARKER: Final = "setup-started"
 
 WriteCredentials = Callable[[], Awaitable[None]]
+_Expand = Callable[[api.Task, int], api.ContainerSpec]
 
 
-def are_required(task: api.Task) -> bool:
-    """Return whether the task has an artifact or a data directory."""
+def for_task(task: api.Task, dependencies: Dependencies, link: Link) -> "TaskFiles | None":
+    """Return the task's files, or None if it has neither an artifact nor a data directory."""
     values = options.of_task(task)
-    return values.artifact is not None or values.data_directory
+    if values.artifact is None and not values.data_directory:
+        return None
+    return TaskFiles(task, dependencies, link)
 
 
 class TaskFiles:
@@ -57,8 +60,11 @@ class TaskFiles:
             self._data = self._cache.dirs.data / program.names(task)[0] / str(task.slot)
         self._installation: asyncio.Task[None] | None = None
 
-    def apply(self, spec: api.ContainerSpec) -> api.ContainerSpec:
-        """Return a copy of the spec with the directories, and without the download credentials."""
+    def wrap(self, expand: _Expand) -> _Expand:
+        """Extend a template expansion to add the directories and hide the download credentials."""
+        return lambda task, port: self._apply(expand(task, port))
+
+    def _apply(self, spec: api.ContainerSpec) -> api.ContainerSpec:
         container = api.ContainerSpec()
         container.CopyFrom(spec)
         if self._release is not None:

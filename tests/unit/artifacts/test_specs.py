@@ -1,0 +1,76 @@
+"""The artifact options of a service."""
+
+import pytest
+
+from swarmd import api
+from swarmd.api import artifact_sources, artifacts, options
+from swarmd.errors import InvalidArgumentError
+
+PIN = f"@sha256:{'a' * 64}"
+
+
+def spec_of(image: str = "host", **labels: str) -> api.ServiceSpec:
+    spec = api.ServiceSpec(task={"container": {"image": image}})
+    for name, text in labels.items():
+        options.set_option(spec, options.OPTIONS[name], text)
+    return spec
+
+
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [
+        (f"https://example.com/v1/app%201.tgz?key=a/b#app-1/src{PIN}", "app 1.tgz"),
+        ("http://example.com/%2e%2e", "artifact"),
+        (f"upload:app{PIN}", "app"),
+        ("../app@2", "app@2"),
+    ],
+)
+def test_source_round_trip(text, name):
+    source = artifact_sources.parse(text)
+    assert (text, name) == (str(source), source.name)
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("s3://bucket/app", "http"),
+        ("https://user:pass@example.com/app", "--artifact-secret"),
+        ("https://example.com/app@sha256:abc", "64 hexadecimal"),
+        ("https://example.com/app#sha256=abc", "@sha256:"),
+        ("https://example.com/app#../x", "directory in the archive"),
+        ("https:///app", "host"),
+        ("upload:app", "digest"),
+    ],
+)
+def test_invalid_source(text, message):
+    with pytest.raises(ValueError, match=message):
+        artifact_sources.parse(text)
+
+
+@pytest.mark.parametrize(
+    ("spec", "message"),
+    [
+        (spec_of(artifact=f"./app{PIN}"), "only swarmctl can upload"),
+        (spec_of(artifact="https://example.com/a"), "not pinned"),
+        (spec_of(artifact=f"https://example.com/a{PIN}", artifact_secret="s"), "the secret s"),
+        (spec_of("nginx", artifact=f"upload:a{PIN}"), "only applies to host processes"),
+        (spec_of("nginx", data_directory="true"), "use a volume"),
+    ],
+)
+def test_incomplete_spec_is_rejected(spec, message):
+    with pytest.raises(InvalidArgumentError, match=message):
+        artifacts.check_spec(spec)
+
+
+def test_release_name_is_stable():
+    release = artifacts.of_service(spec_of(artifact=f"upload:app{PIN}", artifact_setup="make"))
+    assert "aaaaaaaaaaaaaaaa-51e897222ca26885" == release.name
+
+
+@pytest.mark.parametrize("labels", [{"artifact": f"upload:a{PIN}"}, {"data_directory": "true"}])
+def test_older_nodes_are_not_eligible(labels):
+    spec = spec_of(**labels)
+    (option,) = options.node_requirements(
+        api.Task(spec=spec.task, service_annotations=spec.annotations)
+    )
+    assert not options.is_supported(option, api.Node())
