@@ -18,7 +18,8 @@ def task(labels: dict[str, str]) -> api.Task:
 @pytest.mark.parametrize("option", options.OPTIONS.values(), ids=lambda option: option.name)
 def test_example_sets_exactly_its_option(option: options.Option):
     values = options.of_service(spec({option.label: option.example}))
-    assert ([option], {}) == (options.in_use(values), values.invalid)
+    implied = [options.OPTIONS["pin"]] if option.name == "data_directory" else []
+    assert ([*implied, option], {}) == (options.in_use(values), values.invalid)
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ import pytest
 from swarmd import api
 from swarmd.api import artifact_sources, artifacts, options
 from swarmd.errors import InvalidArgumentError
+from tests.support.compose import service, service_error
 
 PIN = f"@sha256:{'a' * 64}"
 
@@ -74,3 +75,11 @@ def test_older_nodes_are_not_eligible(labels):
         api.Task(spec=spec.task, service_annotations=spec.annotations)
     )
     assert not options.is_supported(option, api.Node())
+
+
+def test_compose_resolves_the_path_and_the_secret():
+    secrets = "secrets: {token: {external: true, name: download}}"
+    spec = service("x-swarmd: {artifact: ./app, artifact_secret: token}", secrets)
+    assert "/srv/app" == str(options.of_service(spec).artifact)
+    assert "download" == artifacts.secret_reference(spec.task.container).secret_name
+    assert "other is not defined" in service_error("x-swarmd: {artifact_secret: other}", secrets)

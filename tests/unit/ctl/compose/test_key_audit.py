@@ -147,7 +147,10 @@ def test_every_supported_key_changes_the_result():
 
 def test_every_service_option_has_a_key():
     examples = {name: option.example for name, option in OPTIONS.items()}
-    spec = service(f"deploy: {{mode: global-job}}\nx-swarmd: {json.dumps(examples)}")
+    examples["artifact"] = "/srv/app"  # a relative path would be resolved
+    web = {"image": "host", "deploy": {"mode": "global-job"}, "x-swarmd": examples}
+    secrets = {examples["artifact_secret"]: {"external": True}}
+    spec = stack(json.dumps({"services": {"web": web}, "secrets": secrets})).services["st_web"]
     assert examples == {name: spec.annotations.labels[OPTIONS[name].label] for name in OPTIONS}
 
 
