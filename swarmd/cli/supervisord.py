@@ -164,8 +164,13 @@ class Supervisord:
                 raise
 
     def tasks(self) -> list[dict[str, Any]]:
-        """Return the process info of all programs except swarmd."""
-        infos: list[dict[str, Any]] = self.call("supervisor.getAllProcessInfo")
+        """Return the process info of all programs except swarmd, including tasks that ended."""
+        try:
+            infos: list[dict[str, Any]] = self.call("swarmd.getAllProcessInfo")
+        except xmlrpc.client.Fault as fault:
+            if fault.faultCode != Faults.UNKNOWN_METHOD:
+                raise
+            infos = self.call("supervisor.getAllProcessInfo")  # an older plugin hides no tasks
         return [info for info in infos if info["name"] != PROGRAM]
 
     def conf(self) -> Path | None:

@@ -31,6 +31,12 @@ class GoneError(ExecutorError):
     """The engine does not have the task, or no longer has it."""
 
 
+class RestartRequestedError(ExecutorError):
+    """An operator restarted the task through its engine, so the agent must run it again."""
+
+    MESSAGE = "restarted through supervisord"
+
+
 class ExitError(ExecutorError):
     """The task ran and failed. `code` is its exit status, or 128 plus the signal number."""
 

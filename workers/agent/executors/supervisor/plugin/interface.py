@@ -16,6 +16,7 @@ from typing import Any
 
 from supervisor.http import NOT_DONE_YET
 from supervisor.options import VERSION
+from supervisor.rpcinterface import SupervisorNamespaceRPCInterface
 from supervisor.states import SupervisorStates
 from supervisor.xmlrpc import Faults, RPCError
 
@@ -57,6 +58,20 @@ class SwarmdInterface:
         @return string result     JSON
         """
         return PluginInfo.current(swarmd.__version__).to_json()
+
+    def getAllProcessInfo(self) -> list[dict[str, Any]]:
+        """Return the result of `supervisor.getAllProcessInfo`, plus the tasks that have ended.
+
+        @return array result      An array of process status results
+        """
+        main = SupervisorNamespaceRPCInterface(self._supervisord)
+        ended = [
+            main.getProcessInfo(process.status().namespec)
+            for process in self._tasks.processes.values()
+            if process.settled
+        ]
+        infos = [*main.getAllProcessInfo(), *ended]
+        return sorted(infos, key=lambda info: (info["group"], info["name"]))
 
     def addTasks(self, settings: str) -> str:
         """Add a program for each task that does not have one yet.

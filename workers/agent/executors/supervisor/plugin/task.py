@@ -28,8 +28,10 @@ from workers.agent.executors.supervisor.plugin.child import (
     Descriptors,
     reset_signals,
 )
+from workers.agent.executors.supervisor.plugin.manual_restarts import PendingRestart
 from workers.agent.executors.supervisor.plugin.notify import NotifySocket
 from workers.agent.executors.supervisor.plugin.output import TaskOutput
+from workers.agent.executors.supervisor.plugin.process_table import EVENTS, ProcessTable
 from workers.agent.executors.supervisor.plugin.runtime_directories import RuntimeDirectories
 from workers.agent.executors.supervisor.plugin.zygote import NoZygoteError, Zygote
 
@@ -81,6 +83,9 @@ class Owner(Protocol):
 
     def on_exit(self, process: "TaskProcess") -> None:
         """Record that the process was reaped and its process group was sent SIGKILL."""
+
+    def restart(self, process: "TaskProcess") -> PendingRestart:
+        """Ask the agent to run a task again that an operator has stopped."""
 
 
 class TaskConfig(ProcessConfig):  # type: ignore[misc]
@@ -199,6 +204,9 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
     pid: int
     pipes: dict[str, int]
     dispatchers: dict[int, Any]
+    event_map = EVENTS
+    stopped_by_operator = False  # through supervisord's own API instead of by the agent
+    pending_restart: PendingRestart | None = None
 
     def __init__(self, config: TaskConfig) -> None:
         super().__init__(config)
@@ -218,6 +226,9 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
 
     def spawn(self) -> int | None:
         """Fork and exec, at most once. The result of exec arrives in a later loop iteration."""
+        if self.stopped_by_operator and not self.settled:
+            self.pending_restart = self.config.owner.restart(self)
+            return None
         if self.laststart or self.settled:
             self.spawnerr = "a task runs only once"
             return None
@@ -229,6 +240,19 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         if pid is None:
             self.failure = self.spawnerr or "cannot fork"
         return pid
+
+    def stop(self) -> str | None:
+        """Stop the process for a client of supervisord, such as supervisorctl."""
+        self.stopped_by_operator = True
+        message: str | None = super().stop()
+        return message
+
+    def shut_down(self) -> None:
+        """Stop the process for good."""
+        super().stop()
+
+    def get_state(self) -> int:
+        return self.pending_restart.state(self) if self.pending_restart else int(self.state)
 
     def _spawn(self) -> int | None:
         try:
@@ -293,7 +317,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         elif self.notify and not self.notify.is_ready:
             if self.notify.has_timed_out():
                 self._fail_unready(f"within the notify timeout ({self.settings.notify_timeout:g}s)")
-                self.stop()
+                self.shut_down()
         elif self.exec_finished:
             super().transition()
 
@@ -381,13 +405,18 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
 class TaskGroup(ProcessGroup):  # type: ignore[misc]
     """The tasks of one service."""
 
+    def __init__(self, config: "TaskGroupConfig") -> None:
+        super().__init__(config)
+        self.processes = ProcessTable(config.name)
+
     def transition(self) -> None:
-        for process in self.processes.values():
-            if process.state in _TRANSITIONAL_STATES:  # Skips most tasks in each iteration.
-                process.transition()
+        # Most tasks are skipped in each iteration. A transition can remove a task from the table.
+        changing = [task for task in self.processes.values() if task.state in _TRANSITIONAL_STATES]
+        for process in changing:
+            process.transition()
 
     def before_remove(self) -> None:
-        for process in list(self.processes.values()):
+        for process in self.processes.all():
             self.config.on_remove(process.settings.id)
 
 

@@ -12,12 +12,14 @@ import signal
 import time
 from collections import deque
 from collections.abc import Iterable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
 from supervisor import events
-from supervisor.states import RUNNING_STATES, ProcessStates
+from supervisor.states import RUNNING_STATES, ProcessStates, SupervisorStates
 
+from workers.agent.executors.errors import RestartRequestedError
 from workers.agent.executors.supervisor.cgroup import CgroupTree
 from workers.agent.executors.supervisor.leftovers import (
     find_processes,
@@ -27,6 +29,7 @@ from workers.agent.executors.supervisor.leftovers import (
     sweep,
 )
 from workers.agent.executors.supervisor.messages import Changes, HostInfo, ProgramSettings
+from workers.agent.executors.supervisor.plugin import manual_restarts
 from workers.agent.executors.supervisor.plugin.notifier import ChangeNotifier
 from workers.agent.executors.supervisor.plugin.runtime_directories import RuntimeDirectories
 from workers.agent.executors.supervisor.plugin.shutdown import stop_node_first
@@ -70,6 +73,7 @@ class Tasks:
         self._background: dict[str, float] = {}  # Task ID -> time of the next check.
         self._settling: dict[str, float] = {}  # Task ID -> deadline for its processes to die.
         self._to_remove: set[str] = set()
+        self._held = manual_restarts.HeldTasks(supervisord)
         self._sweep()
         self._wakeup = Wakeup(self._run_pending, self._log)
         self._exclude_from_updates()
@@ -121,14 +125,16 @@ class Tasks:
 
     def stop(self, task_id: str) -> None:
         process = self._process(task_id)
+        self._release(process)
         if process.state in RUNNING_STATES:
-            process.stop()
+            process.shut_down()
             self._wakeup.within(process.settings.grace_seconds + _RECHECK_SECONDS)
         elif not process.laststart:
             self._cancel_start(process)
 
     def kill(self, task_id: str) -> None:
         process = self._process(task_id)
+        self._release(process)
         if process.state in (*RUNNING_STATES, ProcessStates.STOPPING):
             process.kill(signal.SIGKILL)
         elif not process.laststart:
@@ -152,6 +158,7 @@ class Tasks:
         self._stopping.pop(task_id, None)
         self._background.pop(task_id, None)
         self._settling.pop(task_id, None)
+        self._held.discard(task_id)
         self.runtime_directories.release(task_id)
         self._to_remove.discard(task_id)
 
@@ -185,6 +192,17 @@ class Tasks:
             self._settle({process.settings.id})
         self._wakeup.now()  # Always needed: supervisord reaps at most 100 children per iteration.
 
+    def restart(self, process: TaskProcess) -> manual_restarts.PendingRestart:
+        process.failure = RestartRequestedError.MESSAGE
+        self._release(process)
+        return manual_restarts.PendingRestart(partial(self.processes.get, process.settings.id))
+
+    def _release(self, process: TaskProcess) -> None:
+        """Stop waiting for an operator to start the task again."""
+        process.stopped_by_operator = False
+        if self._held.discard(process.settings.id):
+            self._mark_ended(process)
+
     def _run_pending(self) -> None:
         deadline = time.monotonic() + _FORK_BUDGET_SECONDS
         while self._to_start and time.monotonic() < deadline:
@@ -192,6 +210,10 @@ class Tasks:
         self._check_background()
         self._stop_descendants()
         self._settle(set(self._settling))
+        if self._held:
+            for task_id in self._held.expired():
+                self._release(self.processes[task_id])
+            self._wakeup.within(manual_restarts.POLL_SECONDS)
         for task_id in [task_id for task_id in self._to_remove if self._is_removable(task_id)]:
             self._drop(self.processes[task_id])
         if self._to_start:
@@ -284,7 +306,13 @@ class Tasks:
         return group.remove()
 
     def _mark_ended(self, process: TaskProcess) -> None:
+        is_running = self._supervisord.options.mood >= SupervisorStates.RUNNING
+        if process.stopped_by_operator and is_running:
+            self._held.add(process.settings.id)
+            self._wakeup.now()
+            return
         process.settled = True
+        process.group.processes.hide(process.settings.name)
         self.runtime_directories.release(process.settings.id)
         if process.settings.credentials:
             remove_tree(Path(process.settings.credentials))  # On a tmpfs, so it does not block.
@@ -302,10 +330,10 @@ class Tasks:
 
     def _drop(self, process: TaskProcess) -> None:
         group = process.group
-        group.processes.pop(process.settings.name, None)
+        group.processes.discard(process.settings.name)
         group.config.process_configs.remove(process.config)
         self.discard(process.settings.id)
-        if not group.processes:
+        if not group.processes and not group.processes.ended:
             self._supervisord.remove_process_group(group.config.name)
 
     def _on_stopping(self, _event: Any) -> None:
