@@ -11,7 +11,7 @@ import re
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, options, services, times
+from swarmd.api import labels, options, services, stopping, times
 from swarmd.api.schedules import Missed, Overlap, Schedule
 
 LATE_SECONDS: Final = 60.0
@@ -25,6 +25,8 @@ BY_COMMAND: Final = "by command"
 RUN: Final = "run "
 """The prefix of a run's status message, followed by the run number."""
 WAITS: Final = "no run yet: it waits for its schedule"
+STOPPED: Final = "the job was stopped"
+"""The failure of a run that `service stop` has cancelled."""
 _TIMING_LABELS: Final = (labels.CRON, labels.CRON_TIMEZONE, labels.CRON_PAUSED)
 _State = api.UpdateStatus.UpdateState
 _SKIPS: Final = "; what is due meanwhile is skipped"
@@ -185,6 +187,8 @@ def apply_spec_change(service: api.Service, old: api.Service, now: float) -> Non
             service.update_status.state = _State.COMPLETED  # else clients report a failed update
         if _timing(service) != _timing(old):
             reset_schedule(service, now)
+        if is_running(old) and stopping.is_stopped(service.spec):
+            end(service, now, STOPPED)
 
 
 def _add_schedule(service: api.Service, old: api.Service, now: float) -> None:

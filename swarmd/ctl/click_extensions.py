@@ -19,8 +19,8 @@ from swarmd.system.stdio import guard_stdio
 _DEFAULT_SECTION: Final = "Commands"
 _ALIASES: Final = {"rm": "remove", "svc": "service", "list": "ls", "log": "logs"}
 PROCESS_MANAGER_COMMANDS: Final = {
-    "start": "swarmctl service scale NAME=1",
-    "stop": "swarmctl service scale NAME=0",
+    "start": "swarmctl service start",
+    "stop": "swarmctl service stop",
     "delete": "swarmctl service rm",
 }
 """The swarmctl equivalents of commands that users know from other process managers."""

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import networks, services
+from swarmd.api import networks, services, stopping
 from swarmd.api.enums import enum_name
 from swarmd.ctl.client.resolve import display_name
 from swarmd.ctl.output.render import color_state, format_age
@@ -86,6 +86,8 @@ def format_replicas(service: api.Service, status: Any | None) -> str:
     if status is None:
         return ""
     counts = f"{status.running_tasks}/{status.desired_tasks}"
+    if stopping.is_stopped(service.spec):
+        return f"{counts} (stopped)"
     if services.is_job(service):
         total = service.spec.replicated_job.total_completions
         if services.is_global_job(service):  # the desired count excludes completed tasks

@@ -86,7 +86,7 @@ def test_zsh_completion_runs_compinit():
         (["sevrice"], "Did you mean 'service'?"),
         (["service", "create", "--relpicas", "3"], "Did you mean '--replicas'?"),
         (["restart", "web"], "Use `swarmctl service restart` instead."),
-        (["service", "stop", "web"], "Use `swarmctl service scale NAME=0` instead."),
+        (["stop", "web"], "Use `swarmctl service stop` instead."),
         (["node", "stop", "vm"], "See `main node --help`."),
     ],
 )

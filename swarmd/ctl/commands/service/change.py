@@ -1,4 +1,4 @@
-"""The `swarmctl service create`, `update`, `scale`, `restart` and `rollback` commands."""
+"""The `swarmctl service create`, `update`, `scale` and `rollback` commands."""
 
 import asyncio
 from collections.abc import Iterable
@@ -8,7 +8,7 @@ import click
 from click.core import ParameterSource
 
 from swarmd import api
-from swarmd.api import images, labels, networks, routing_mesh, service_warnings
+from swarmd.api import images, labels, networks, routing_mesh, runs, service_warnings, stopping
 from swarmd.api.placement_keys import find_mistakes
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.artifacts import resolve_artifact_flags
@@ -161,6 +161,10 @@ async def update(
     else:
         await _update_if_changed(control, service, flags)
     click.echo(service.id)
+    if stopping.is_stopped(service.spec) and flags["replicas"] is None:
+        name = service.spec.annotations.name
+        click.echo(f"{name} is stopped: the update applies when you start it", err=True)
+        return 0
     if detach:
         return 0
     is_rollback = bool(flags["rollback"])
@@ -183,6 +187,8 @@ async def _update_if_changed(control: Control, service: api.Service, flags: dict
     """
     name = service.spec.annotations.name
     base = _require_previous_spec(service) if flags["rollback"] else service.spec
+    if stopping.is_stopped(service.spec):
+        base = stopping.stopped(base)
     spec = await _apply_flags(control, base, flags)
     if flags["image"] and not (flags["no_resolve_image"] or is_pinning_disabled()):
         await pin_images([(spec, service.spec)])
@@ -204,11 +210,12 @@ async def _update_if_changed(control: Control, service: api.Service, flags: dict
 async def _apply_flags(
     control: Control, base: api.ServiceSpec, flags: dict[str, Any]
 ) -> api.ServiceSpec:
-    spec = api.ServiceSpec()
-    spec.CopyFrom(base)
+    """Return the changed spec. A stopped service stays stopped, unless --replicas is given."""
+    spec = stopping.started(base)
     merge(spec, flags)
     await _resolve_references(control, spec, flags)
-    return spec
+    stays_stopped = stopping.is_stopped(base) and flags["replicas"] is None
+    return stopping.stopped(spec) if stays_stopped else spec
 
 
 async def _unmatched_removals(
@@ -249,34 +256,6 @@ async def _roll_back(control: Control, service: api.Service) -> None:
     await update_service(
         control, service, api.UpdateServiceRequest(spec=service.spec, rollback=previous)
     )
-
-
-@click.command(cls=SwarmCommand, examples="swarmctl service restart web worker")
-@click.argument("names", metavar="SERVICE...", **name_arguments("service"))
-@wait_options
-@with_control
-async def restart(
-    control: Control,
-    names: tuple[str, ...],
-    *,
-    detach: bool,
-    quiet: bool,
-    timeout_seconds: float | None,
-) -> int:
-    """Perform a rolling restart of services
-
-    Tasks are replaced according to each service's update settings.
-    """
-    restarted = []
-    for name in names:
-        service = await resolve(control, "service", name)
-        spec = api.ServiceSpec()
-        spec.CopyFrom(service.spec)
-        spec.task.force_update += 1
-        await _update(control, service, spec)
-        restarted.append(service.id)
-        click.echo(service.id)
-    return 0 if detach else await converge(control, restarted, timeout_seconds, quiet=quiet)
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl service rollback web")
@@ -340,8 +319,9 @@ async def _scale(control: Control, name: str, count: int) -> str:
         raise FailedPreconditionError(
             "scale can only be used with replicated or replicated-job mode"
         )
-    spec = api.ServiceSpec()
-    spec.CopyFrom(service.spec)
+    spec = stopping.started(service.spec)
     set_replicas(spec, count)
+    if stopping.is_stopped(service.spec) and runs.has_schedule(service):
+        spec = stopping.stopped(spec)  # the count applies to its runs, and does not start any
     await _update(control, service, spec)
     return str(service.id)

@@ -10,6 +10,7 @@ from swarmd.api.schedules import Overlap, Schedule
 from swarmd.clock import time_limit
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.client.replicas import require_started
 from swarmd.ctl.client.resolve import resolve
 from swarmd.ctl.client.updating import update_service
 from swarmd.ctl.commands.service.flags.definitions import wait_options
@@ -60,6 +61,7 @@ def _check_runnable(service: api.Service, schedule: Schedule | None) -> None:
             f"{name} is not a job and has no schedule: use `swarmctl service restart {name}` to"
             " restart its tasks"
         )
+    require_started(service)
     replaces = schedule is not None and schedule.overlap is Overlap.REPLACE
     if runs.has_schedule(service) and runs.is_running(service) and not replaces:
         raise FailedPreconditionError(
