@@ -114,6 +114,17 @@ class PublishesPorts(Controller, Protocol):
         """Return the task's published ports, or None if none were allocated."""
 
 
+@runtime_checkable
+class Reloadable(Controller, Protocol):
+    """A controller that can signal a running task and change its files."""
+
+    async def signal(self, signum: int) -> None:
+        """Send a signal to the main process. Raise ExecutorError if it is not running."""
+
+    async def replace_files(self) -> None:
+        """Write the secrets and configs that the controller was created with."""
+
+
 class Executor(Protocol):
     """An engine that runs tasks on this host."""
 

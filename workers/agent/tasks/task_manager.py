@@ -11,11 +11,11 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import equality, restarts, tasks, times
+from swarmd.api import equality, memory_restarts, options, reloads, restarts, tasks, times
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
-from workers.agent.executors import Controller, PublishesPorts
+from workers.agent.executors import Controller, PublishesPorts, Reloadable
 from workers.agent.executors.errors import (
     AlreadyStartedError,
     ExecutorError,
@@ -24,9 +24,11 @@ from workers.agent.executors.errors import (
     InProgressError,
     NotReadyError,
     RejectedError,
+    RestartRequestedError,
     TemporaryError,
 )
-from workers.agent.tasks import task_steps
+from workers.agent.tasks import memory_watch, task_steps
+from workers.agent.tasks.reloads import reload_task
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.statuses import Statuses
 from workers.agent.tasks.task_steps import Call, Step
@@ -106,6 +108,7 @@ class TaskManager:
         self._restart_requested = False
         self._restart_is_attempt = False
         self._is_frozen = False
+        self._prepared_as: api.Task | None = None  # the version whose files were written
         is_started = task.status.state in _STARTED
         # The previous agent may have died after it sent the stop signal.
         self.is_stopping_for_shutdown = is_started and tasks.is_unreachable(task)
@@ -195,6 +198,13 @@ class TaskManager:
             self._step.call is Call.WAIT or self._next_step() != self._step
         ):
             self._interrupt()
+
+    async def signal(self, signum: int) -> None:
+        """Send a signal to the task's main process, or raise ExecutorError."""
+        if self._status.state not in _STARTED or not isinstance(self._controller, Reloadable):
+            raise GoneError("the task is not running")
+        await self._controller.signal(signum)
+        log.info("task signalled", extra=self._fields(signal=signum))
 
     def retry(self) -> None:
         """Retry a failed step immediately, because one of its dependencies has changed."""
@@ -287,14 +297,25 @@ class TaskManager:
                 await self._back_off(error)  # The cancellation came from inside the executor.
             except Exception as error:  # noqa: BLE001 - fail the task, not the agent
                 self._raise_if_interrupted()
-                await self._fail(error)
+                if isinstance(error, RestartRequestedError) and self.should_run:
+                    log.info("task restarted by an operator", extra=self._fields())
+                    self.restart(is_attempt=False)
+                else:
+                    await self._fail(error)
                 return
             else:
                 container, ports = await self._container_status(), await self._port_status()
                 if step.call is Call.START and container is not None:
                     await self._wait_listening(container, ports)
-                self._set_status(step.state, step.message, container, ports)
+                self._set_status(step.state, self._message(step), container, ports)
                 return
+
+    def _message(self, step: Step) -> str:
+        """Return a step's status message. A task that restarts locally needs no reload."""
+        prepared = self._prepared_as
+        if step.call is Call.START and prepared and reloads.requested_at(prepared):
+            return reloads.acknowledgement(prepared)
+        return step.message
 
     async def _wait_listening(
         self, container: api.ContainerStatus, ports: api.PortStatus | None
@@ -359,7 +380,7 @@ class TaskManager:
                         "task was already started: waiting for it to exit", extra=self._fields()
                     )
             case Call.WAIT:
-                await controller.wait()
+                await self._wait(controller)
             case Call.SHUTDOWN:
                 if self._status.state == api.TaskState.RUNNING:
                     await self._router.drain(self._task)
@@ -368,10 +389,47 @@ class TaskManager:
                 except GoneError:
                     log.debug("nothing to shut down", extra=self._fields())
 
+    async def _wait(self, controller: Controller) -> None:
+        """Wait for the task to exit. Meanwhile, reload it and watch its memory if required."""
+        threshold = options.of_task(self._task).restart_memory
+        if not threshold and not reloads.is_pending(self._task, self._status):
+            await controller.wait()
+            return
+        upkeep = asyncio.create_task(self._maintain(threshold))
+        try:
+            await controller.wait()
+        finally:
+            upkeep.cancel()
+            (result,) = await asyncio.gather(upkeep, return_exceptions=True)
+            if isinstance(result, Exception):
+                log.error("cannot reload or measure a task", extra=self._fields(), exc_info=result)
+
+    async def _maintain(self, threshold: int | None) -> None:
+        task = self._task
+        if reloads.is_pending(task, self._status):
+            error = await reload_task(task, lambda: self._resolve(task, Call.PREPARE), self._clock)
+            self._annotate(reloads.acknowledgement(task), error)
+        if threshold and not tasks.belongs_to_job(task):
+            await memory_watch.watch(
+                threshold,
+                lambda: memory_watch.resident_bytes(task, self._status),
+                self._report_memory,
+                self._clock,
+            )
+
+    def _report_memory(self, request: str) -> None:
+        if request or memory_restarts.is_requested(self._status):
+            self._annotate(self._status.message, request)
+
+    def _annotate(self, message: str, err: str) -> None:
+        """Change the status of a running task, but not the time since which it has been running."""
+        self._set_status(self._status.state, message, err=err, keep_time=True)
+
     async def _current_controller(self, call: Call) -> Controller:
         """Return the controller, creating it or passing it the latest task as needed."""
         if self._controller is None:
             self._controller = self._resolve(self._task, call)
+            self._prepared_as = self._task if call is Call.PREPARE else None
         elif self._controller_is_stale:
             try:
                 await self._controller.update(self._task)
@@ -444,6 +502,7 @@ class TaskManager:
         ports: api.PortStatus | None = None,
         *,
         err: str = "",
+        keep_time: bool = False,
     ) -> None:
         """Update the status and queue it to be saved and reported. All transitions use this."""
         assert state >= self._status.state, "states only move forward"
@@ -468,7 +527,8 @@ class TaskManager:
         if task_steps.is_terminal(state):
             elapsed = self._clock.now() - times.seconds(self._status.timestamp)
             self.uptime = max(0.0, elapsed) if self._status.state in _STARTED else 0.0
-        status.timestamp.CopyFrom(times.timestamp(self._clock.now()))
+        if not keep_time:
+            status.timestamp.CopyFrom(times.timestamp(self._clock.now()))
         log.debug("task state", extra=self._fields(now=tasks.state_name(state)))
         self._status = status
         self._update_prepared()

@@ -4,11 +4,12 @@ The files are `<tmpfs>/swarmd-<owner>/<task>/<index>`, in private directories. E
 bind-mounted separately, with the mode and owner that its reference specifies.
 """
 
+import errno
 import os
 import shutil
 import stat
 import threading
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from typing import Any, Final
@@ -55,6 +56,26 @@ class TaskFiles:
         except BaseException:
             shutil.rmtree(directory, ignore_errors=True)
             raise
+
+    def replace(
+        self, task_id: str, spec: api.ContainerSpec, payloads: Payloads, sources: Mapping[str, str]
+    ) -> None:
+        """Change the contents of a running container's files, or raise RejectedError.
+
+        `sources` maps the targets of the container's mounts to their host paths. A bind mount is
+        attached to a file's inode, so the files cannot be replaced by renaming.
+        """
+        contents = {}
+        for file in (*_secrets(spec, payloads), *_configs(spec, payloads)):
+            source = Path(sources.get(str(file.target), ""))
+            if source != self.find(task_id, source.name):
+                raise RejectedError(f"{file.label}: the task's file no longer exists")
+            contents[source] = file.data
+        try:
+            with self._lock:
+                _overwrite(contents)
+        except OSError as error:
+            raise RejectedError(f"cannot write the task's files: {error.strerror}") from error
 
     def ensure_directory(self, task_id: str) -> Path:
         """Return the task's directory, for additional files. Call this after `write`."""
@@ -132,6 +153,32 @@ def _write(path: Path, spec: _FileSpec, root: tuple[int, int]) -> dict[str, Any]
     except OSError as error:
         raise RejectedError(f"{label}: cannot chown to {uid}:{gid}: {error.strerror}") from error
     return mounts.read_only_file(str(path), str(spec.target))
+
+
+def _overwrite(contents: Mapping[Path, bytes]) -> None:
+    """Overwrite each changed file with one write, so that it is never empty in between."""
+    for path, data in contents.items():
+        mode = stat.S_IMODE(path.stat().st_mode)
+        path.chmod(mode | stat.S_IRUSR | stat.S_IWUSR)  # for an agent that is not root
+        try:
+            with path.open("r+b", buffering=0) as file:
+                old = file.read()
+                if old != data:
+                    _write_or_restore(file.fileno(), data, old)
+        finally:
+            path.chmod(mode)
+
+
+def _write_or_restore(descriptor: int, data: bytes, old: bytes) -> None:
+    is_complete = False
+    try:
+        is_complete = os.pwrite(descriptor, data, 0) == len(data)
+    finally:
+        if not is_complete:
+            os.pwrite(descriptor, old, 0)
+        os.ftruncate(descriptor, len(data if is_complete else old))
+    if not is_complete:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
 def _parse_id(label: str, field: str, text: str) -> int:

@@ -1,6 +1,7 @@
 """The controller that runs a task as a supervisord program."""
 
 import asyncio
+import os
 import shutil
 import signal
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Sequence
@@ -21,6 +22,7 @@ from workers.agent.executors.errors import (
     ExitError,
     GoneError,
     RejectedError,
+    RestartRequestedError,
     TemporaryError,
 )
 from workers.agent.executors.supervisor import command, health, lookup, output, program
@@ -127,6 +129,20 @@ class SupervisorController:
     async def terminate(self) -> None:
         client = await self._link.wait_connected()
         await self._stop(client.kill)
+
+    async def signal(self, signum: int) -> None:
+        status = await self._link.status(self._task.id)
+        if status is None or not status.pid:
+            raise GoneError("the task is not running")
+        try:
+            os.kill(status.pid, signum)  # supervisord cannot send real-time signals
+        except OSError as error:
+            raise ExecutorError(f"cannot signal process {status.pid}: {error.strerror}") from error
+
+    async def replace_files(self) -> None:
+        status, host = await self._require_status(), await self._host()
+        plan = await asyncio.to_thread(self._adopt, host, status.pid)
+        await self._credentials.replace(plan.container, plan.context.account)
 
     async def reset(self) -> None:
         """Discard the last run so that the task can run again, with the same logs and port."""
@@ -253,6 +269,8 @@ class SupervisorController:
 
     async def _raise_for_exit(self, status: ProgramStatus) -> None:
         """Raise unless the process finished successfully. An interrupted process never has."""
+        if status.failure == RestartRequestedError.MESSAGE:
+            raise RestartRequestedError(f"task: {status.failure}")
         was_interrupted = status.state == "STOPPED" and not self._stop_requested
         if was_interrupted and await self._link.is_shutting_down():
             raise _gone_error(self._task.id)

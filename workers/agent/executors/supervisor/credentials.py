@@ -152,6 +152,18 @@ class CredentialStore:
             finally:
                 self._reserved.discard(task_id)
 
+    def replace(self, task_id: str, files: Sequence[Credential]) -> None:
+        """Replace each file of a running task atomically. Raise RejectedError on failure."""
+        with self._lock:
+            for base in self._memory.existing():
+                if (base / task_id).exists():
+                    try:
+                        return _replace_files(base / task_id, files)
+                    except OSError as error:
+                        reason = error.strerror or type(error).__name__
+                        raise RejectedError(f"cannot write to {base}: {reason}") from None
+        raise RejectedError("the task's credentials directory no longer exists")
+
     def discard(self, task_id: str) -> None:
         """Remove a task's files, if there are any."""
         with self._lock:
@@ -196,6 +208,11 @@ class TaskCredentials:
             files = plan(container, self._payloads(container), account)
             await asyncio.to_thread(self._store.write, self._task_id, files, account)
 
+    async def replace(self, container: api.ContainerSpec, account: Account) -> None:
+        """Replace the files of a running task. Raise RejectedError on failure."""
+        files = plan(container, self._payloads(container), account)
+        await asyncio.to_thread(self._store.replace, self._task_id, files)
+
     async def discard(self) -> None:
         """Remove the files of a task that has exited or will never start."""
         if self._required:
@@ -209,6 +226,37 @@ def _populate(directory: Path, files: Iterable[Credential], account: Account) ->
     for file in files:
         _write(directory, file)
     _transfer_ownership(directory, account)
+
+
+def _replace_files(directory: Path, files: Sequence[Credential]) -> None:
+    """Write all files before the first is renamed, so that a full tmpfs changes none."""
+    staging = directory.with_suffix(".new")
+    remove_tree(staging)
+    staging.mkdir(mode=_WRITABLE_DIR_MODE)
+    try:
+        for file in files:
+            _write(staging, file)
+        for file in files:
+            target = Path(file.target)
+            with _writable(directory, target.parent) as parent:
+                os.rename(staging / target, target.name, dst_dir_fd=parent)
+    finally:
+        remove_tree(staging)
+
+
+@contextlib.contextmanager
+def _writable(directory: Path, relative: Path) -> Iterator[int]:
+    """Open a subdirectory for changes, without following links that the task may have created."""
+    flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+    with contextlib.ExitStack() as stack:
+        descriptor = os.open(directory, flags)
+        stack.callback(os.close, descriptor)
+        for name in relative.parts:
+            descriptor = os.open(name, flags, dir_fd=descriptor)
+            stack.callback(os.close, descriptor)
+        os.fchmod(descriptor, _WRITABLE_DIR_MODE)
+        stack.callback(os.fchmod, descriptor, _READ_ONLY_DIR_MODE)
+        yield descriptor
 
 
 def _write(directory: Path, file: Credential) -> None:

@@ -1,0 +1,47 @@
+"""Update a running task in place if only the contents of its secrets and configs change."""
+
+from typing import Final
+
+from swarmd import api
+from swarmd.api import options, reloads, tasks
+from swarmd.store import WriteTx
+from workers.manager.orchestrators import new_task
+from workers.manager.placement.dirty import is_dirty
+
+_OPTION: Final = options.OPTIONS["reload_signal"]
+
+
+def reload(tx: WriteTx, service: api.Service, task: api.Task, now: float) -> api.Task | None:
+    """Ask the task's agent to reload it. Return None if the task must be replaced instead."""
+    if options.of_service(service.spec).reload_signal is None:
+        return None
+    node = tx.nodes.get(task.node_id)
+    is_running = tasks.is_running(task) and tasks.is_wanted(task) and not tasks.is_unreachable(task)
+    if not is_running or node is None or not options.is_supported(_OPTION, node):
+        return None
+    desired = service.spec.task.container
+    if _targets(desired) != _targets(task.spec.container):
+        return None
+    updated = tx.tasks.copy(task.id)
+    container = updated.spec.container
+    del container.secrets[:], container.configs[:]
+    container.secrets.extend(desired.secrets)
+    container.configs.extend(desired.configs)
+    if is_dirty(service, updated, node):
+        return None
+    updated.spec_version.CopyFrom(service.spec_version)
+    signal = service.spec.annotations.labels[_OPTION.label]
+    updated.service_annotations.labels[_OPTION.label] = signal
+    new_task.mark_update(updated, service)
+    reloads.mark_requested(updated, now)
+    return tx.tasks.update(updated)
+
+
+def _targets(container: api.ContainerSpec) -> list[tuple[str, bytes]]:
+    """Return the path, owner and mode of each file. A reload can change none of them."""
+    secrets = [("secret", secret.file.SerializeToString()) for secret in container.secrets]
+    configs = [
+        ("config", (config.file if config.HasField("file") else config).SerializeToString())
+        for config in container.configs
+    ]
+    return sorted(secrets + configs)
