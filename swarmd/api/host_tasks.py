@@ -7,13 +7,12 @@ Invalid input raises InvalidArgumentError with the field and the reason.
 
 import re
 import resource
-import signal
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import capabilities, images, labels, options, sizes
+from swarmd.api import capabilities, images, labels, options, signals, sizes
 from swarmd.errors import InvalidArgumentError
 
 _HOST: Final = api.PortConfig.PublishMode.HOST
@@ -26,7 +25,6 @@ _RESOURCES: Final = {
     for name in dir(resource)
     if name.startswith("RLIMIT_")
 }
-_SIGNALS: Final = frozenset(signal.valid_signals())  # cached, because the call is slow
 _OOM_SCORES: Final = range(-1000, 1001)
 
 
@@ -182,16 +180,10 @@ def taken_ports(task: api.Task) -> Iterator[tuple[int, int]]:
 
 def stop_signal(name: str) -> int:
     """Parse a signal number or name, with or without the SIG prefix. The default is SIGTERM."""
-    short_name = name.upper().removeprefix("SIG") or "TERM"
-    number = int(short_name) if re.fullmatch("[0-9]{1,3}", short_name) else 0
-    if real_time := re.fullmatch(r"RT(MIN|MAX)([+-][0-9]{1,2})?", short_name):
-        base = signal.SIGRTMIN if real_time[1] == "MIN" else signal.SIGRTMAX
-        number = base + int(real_time[2] or 0)
-    elif not number:
-        number = getattr(signal, f"SIG{short_name}", 0)
-    if number not in _SIGNALS:
-        raise InvalidArgumentError(f"stop_signal: there is no signal {name}")
-    return int(number)
+    try:
+        return signals.parse(name if name.upper().removeprefix("SIG") else "TERM")
+    except ValueError as error:
+        raise InvalidArgumentError(f"stop_signal: there is no signal {name}") from error
 
 
 def rlimits(container: api.ContainerSpec) -> list[tuple[int, int, int]]:

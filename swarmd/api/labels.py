@@ -10,6 +10,12 @@ STACK: Final = "com.docker.stack.namespace"
 UPDATE: Final = "swarmd.update"
 """On a task: the spec version of the update that created it."""
 
+RELOAD: Final = "swarmd.reload"
+"""On a task: the time at which an update last gave it new secrets or configs."""
+
+STOPPED: Final = "swarmd.stopped"
+"""On a stopped service: the values that starting it restores."""
+
 RESTART_ATTEMPT: Final = "swarmd.restart.attempt"
 RESTART_FAILURES: Final = "swarmd.restart.failures"
 RESTART_DELAY: Final = "swarmd.restart.delay"

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, Generic, TypeVar
 
-from swarmd.api import artifact_sources, calendars, listening, sizes, times
+from swarmd.api import artifact_sources, calendars, listening, signals, sizes, times
 
 _T_co = TypeVar("_T_co", covariant=True)
 _Choice = TypeVar("_Choice", bound=StrEnum)
@@ -126,6 +126,13 @@ def _timeout(text: str) -> float:
     return seconds
 
 
+def _memory(text: str) -> int:
+    size = sizes.read_size(text)
+    if size < 1 << 20:
+        raise ValueError("must be at least 1 MiB, with a unit, such as 512m")
+    return size
+
+
 def _schedule(text: str) -> str:
     calendars.read(text)
     return text
@@ -176,6 +183,8 @@ ARTIFACT: Final = OptionType("URL|PATH", artifact_sources.parse)
 DURATION: Final = OptionType("DURATION", _duration)
 LEASE: Final = OptionType("DURATION", _lease)
 TIMEOUT: Final = OptionType("DURATION", _timeout)
+MEMORY: Final = OptionType("SIZE", _memory)
+SIGNAL: Final = OptionType("SIGNAL", signals.parse)
 SCHEDULE: Final = OptionType("CRON", _schedule)
 BYTES: Final = OptionType("SIZE", sizes.read_size)
 TIME_ZONE: Final = OptionType("ZONE", calendars.read_zone)

@@ -25,7 +25,7 @@ PREFIX: Final = "swarmd."
 _SINCE_0_3: Final = "service.option"
 _ARTIFACTS: Final = "service.artifact"
 _MAX_QUOTED_CHARS: Final = 200
-_FIXED_AT_START: Final = ("docker_socket", "node_loss", "node_loss_lease")
+_FIXED_AT_START: Final = ("restart_memory", "docker_socket", "node_loss", "node_loss_lease")
 
 
 class Scope(Enum):
@@ -198,6 +198,23 @@ class ServiceOptions:
         default="100m",
         example="500m",
         feature="task.logs",
+    )
+    reload_signal: int | None = _option(
+        "swarmd.reload-signal",
+        option_types.SIGNAL,
+        Scope.SERVICE,
+        "If only the contents of secrets or configs change, replace the files and send this signal"
+        " instead of restarting the tasks",
+        example="HUP",
+        feature=_SINCE_0_3,
+    )
+    restart_memory: int | None = _option(
+        "swarmd.restart-memory",
+        option_types.MEMORY,
+        Scope.SERVICE,
+        "Gracefully restart a replica whose memory use stays above this size",
+        example="512m",
+        feature=_SINCE_0_3,
     )
     listen: Mapping[str, str] = _option(
         labels.LISTEN,
@@ -582,6 +599,8 @@ def node_requirements(task: api.Task) -> list[Option]:
     """Return the options of a task that the agent of an older release would ignore."""
     values = of_task(task)
     required = [OPTIONS["node_loss"]] if values.node_loss is NodeLoss.AT_MOST_ONE else []
+    if values.restart_memory:
+        required.append(OPTIONS["restart_memory"])
     used = in_use(values) if images.is_host(task.spec.container.image) else []
     return required + [
         option for option in used if option.feature and option.scope is Scope.PROCESS
@@ -598,6 +617,8 @@ def task_settings(spec: api.ServiceSpec) -> dict[str, object]:
     values, settings = of_service(spec), _engine_settings(spec)
     if values.node_loss is NodeLoss.AT_MOST_ONE:
         settings["node_loss_lease"] = values.node_loss_lease
+    if values.restart_memory:
+        settings["restart_memory"] = values.restart_memory
     return settings
 
 

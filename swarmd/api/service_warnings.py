@@ -48,7 +48,7 @@ def of_network(network: api.Network) -> Iterator[str]:
 
 def _labels(spec: api.ServiceSpec) -> Iterator[str]:
     service, container = spec.annotations.labels, spec.task.container.labels
-    for label in sorted({*service, *container}):
+    for label in sorted({*service, *container} - {labels.STOPPED}):
         option = options.BY_LABEL.get(label)
         if option is None:
             if (

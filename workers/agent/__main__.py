@@ -43,6 +43,7 @@ from workers.agent.agent import Agent
 from workers.agent.artifacts.cache import ArtifactCache
 from workers.agent.artifacts.managers import Managers as ArtifactManagers
 from workers.agent.calls.server import CallServer
+from workers.agent.calls.signals import signal_tasks
 from workers.agent.calls.stats import send_stats
 from workers.agent.certificates.enrollment import enroll
 from workers.agent.certificates.renewal import Renewal
@@ -204,6 +205,7 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
         )
         calls = CallServer(
             {
+                "signal": partial(signal_tasks, tasks),
                 task_stats.OPERATION: partial(send_stats, tasks, clock),
             },
             clock,

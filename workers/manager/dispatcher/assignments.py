@@ -70,10 +70,18 @@ class AssignmentSet:
         elif previous is None:
             self._acquire(tx, task)
         if previous is None or not equal_ignoring_status(previous, task):
+            if previous is not None and labels.RELOAD in task.annotations.labels:
+                self._exchange(tx, previous, task)
             is_restart = labels.RESTART_ATTEMPT in task.annotations.labels
             node = tx.nodes.get(self._node_id) if is_restart else None
             sent = prepare_task(task, restarts_locally=node is not None and not is_foreign(node))
             self._changes[_TASK, task.id] = _change(api.Assignment(task=sent), _UPDATE)
+
+    def _exchange(self, tx: ReadTx, previous: api.Task, task: api.Task) -> None:
+        """Send the secrets and configs of a reloaded task, and remove those it no longer needs."""
+        needed = list(dependencies(task)) if task.status.state <= _RUNNING else []
+        self._acquire_all(tx, task.id, needed)
+        self._release_all(task.id, [key for key in dependencies(previous) if key not in needed])
 
     def _remove(self, task_id: str) -> None:
         previous = self._tasks.pop(task_id, None)

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from swarmd import api
-from swarmd.api import breakers, labels, services, tasks, times
+from swarmd.api import breakers, labels, reloads, services, tasks, times
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.orchestrators import slots, start_order
 from workers.manager.placement import affinity
@@ -130,11 +130,11 @@ def mark_update(task: api.Task, service: api.Service) -> None:
 
 
 def belongs_to_update(task: api.Task, service: api.Service) -> bool:
-    """Return whether the service's current update created the task."""
+    """Return whether the service's current update created or reloaded the task."""
     if task.annotations.labels.get(UPDATE_LABEL) != str(service.spec_version.index):
         return False
     started_at = service.update_status.started_at
-    return times.seconds(task.meta.created_at) >= times.seconds(started_at)
+    return max(tasks.created(task), reloads.requested_at(task)) >= times.seconds(started_at)
 
 
 def _log_driver(spec: api.TaskSpec, cluster: api.Cluster | None) -> api.Driver | None:

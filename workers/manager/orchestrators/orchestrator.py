@@ -11,6 +11,7 @@ from workers.manager.orchestrators.global_services import GlobalServices
 from workers.manager.orchestrators.jobs import Jobs
 from workers.manager.orchestrators.loop import Loop
 from workers.manager.orchestrators.lost_tasks import LostTasks
+from workers.manager.orchestrators.memory_restarts import MemoryRestarts
 from workers.manager.orchestrators.mover import Mover
 from workers.manager.orchestrators.pins import Pins
 from workers.manager.orchestrators.removals import Removals
@@ -34,6 +35,7 @@ class Orchestrator:
             LostTasks(store, clock, rng),
             DependencyLabels(store, clock, rng),
             updater,
+            MemoryRestarts(store, clock, rng),
             Mover(store, clock, rng),
             Replicated(store, clock, rng, updater),
             GlobalServices(store, clock, rng, updater),

@@ -18,7 +18,7 @@ from enum import Enum, auto
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, labels, moves, node_loss, services, tasks, times
+from swarmd.api import defaults, labels, moves, node_loss, reloads, services, tasks, times
 from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.new_task import belongs_to_update
 from workers.manager.orchestrators.slots import Slot
@@ -175,6 +175,8 @@ class Rollout:
     def _observe_new_task(self, key: Key, task: api.Task, slot: Sequence[api.Task]) -> None:
         if tasks.is_running(task):
             self.last_running[task.id] = task
+            if reloads.has_failed(task):
+                self._failed[task.id] = None
         elif not tasks.is_terminal(task):
             self.last_running[task.id] = None
         elif self._has_failed(key, task, slot) and self._exited_early(task):
@@ -192,6 +194,9 @@ class Rollout:
         return task.status.state in _FAILURES and not tasks.is_excused(task)
 
     def _exited_early(self, task: api.Task) -> bool:
+        if reloaded_at := reloads.requested_at(task):
+            is_recent = tasks.since(task) - reloaded_at <= self._failure_window
+            return is_recent or reloads.is_pending(task, task.status)
         if task.id not in self.last_running:
             # The task ran under a previous leader, so measure from its creation time.
             return tasks.since(task) - tasks.created(task) <= self._failure_window
@@ -199,7 +204,10 @@ class Rollout:
         return running is None or _seconds_between(running, task) <= self._failure_window
 
     def _track_progress(self, key: Key, task: api.Task) -> None:
-        if task.status.state >= api.TaskState.RUNNING and not tasks.was_skipped(task):
+        is_up = tasks.is_running(task) and tasks.is_wanted(task) and not tasks.is_unreachable(task)
+        if is_up and reloads.is_pending(task, task.status):
+            self._in_progress.add(key)
+        elif task.status.state >= api.TaskState.RUNNING and not tasks.was_skipped(task):
             self._settled[key] = tasks.since(self.last_running.get(task.id) or task)
         elif tasks.is_wanted(task):
             self._in_progress.add(key)

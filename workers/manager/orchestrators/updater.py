@@ -15,7 +15,14 @@ from swarmd.api import labels, services, tasks, times
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.logs import fields, get_logger
 from swarmd.store import Event, ReadTx, Select, Store, WriteTx, by
-from workers.manager.orchestrators import new_task, restart_policy, slots, start_order, update_plan
+from workers.manager.orchestrators import (
+    new_task,
+    reloads,
+    restart_policy,
+    slots,
+    start_order,
+    update_plan,
+)
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.restarts import build_replacement, slot_tasks
 from workers.manager.orchestrators.slots import Slot
@@ -193,6 +200,8 @@ def replace(
     old = tx.tasks.get(_task_to_keep(slot)) or slot[0]
     if start_order.keeps_version(tx, service, old):
         return None  # a dependency changed meanwhile
+    if len(desired) == 1 and (reloaded := reloads.reload(tx, service, old, now)):
+        return reloaded
     replacement = build_replacement(tx, old, service, now, rng)
     replacement.desired_state = api.TaskState.READY
     new_task.mark_update(replacement, service)

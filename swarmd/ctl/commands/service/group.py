@@ -9,13 +9,21 @@ from swarmd.ctl.click_extensions import PROCESS_MANAGER_COMMANDS, AliasedGroup, 
 _PACKAGE: Final = "swarmd.ctl.commands.service"
 _CHANGE: Final = f"{_PACKAGE}.change"
 _LISTING: Final = f"{_PACKAGE}.listing"
+_STOPPING: Final = f"{_PACKAGE}.stopping"
 _LIFECYCLE: Final = "Lifecycle"
 _MONITORING: Final = "Monitoring"
 _COMMANDS: Final = {
     "create": LazyCommand(_CHANGE, "Create a service and wait for its tasks to start", _LIFECYCLE),
     "update": LazyCommand(_CHANGE, "Update a service", _LIFECYCLE),
     "scale": LazyCommand(_CHANGE, "Set the number of replicas of services", _LIFECYCLE),
-    "restart": LazyCommand(_CHANGE, "Perform a rolling restart of services", _LIFECYCLE),
+    "stop": LazyCommand(_STOPPING, "Stop services without removing them", _LIFECYCLE),
+    "start": LazyCommand(_STOPPING, "Start stopped services", _LIFECYCLE),
+    "restart": LazyCommand(
+        f"{_PACKAGE}.restart", "Perform a rolling restart of services or replicas", _LIFECYCLE
+    ),
+    "signal": LazyCommand(
+        f"{_PACKAGE}.signals", "Send a signal to services or replicas", _LIFECYCLE
+    ),
     "run": LazyCommand(f"{_PACKAGE}.run", "Run a job now and wait for it to finish", _LIFECYCLE),
     "rollback": LazyCommand(
         _CHANGE, "Roll back a service to its previous configuration", _LIFECYCLE

@@ -10,16 +10,13 @@ from typing import Any, Final
 
 import click
 
-from swarmd import api
-from swarmd.api import images, nodes
+from swarmd.api import images
 from swarmd.api.labels import STACK
-from swarmd.api.words import counted
-from swarmd.clock import time_limit
 from swarmd.ctl.click_extensions import AliasedGroup, LazyCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.image_digests import RESOLVE_IMAGE_ENV
 from swarmd.ctl.client.references import find_registry_auth
-from swarmd.ctl.client.resolve import display_name, list_all, list_labelled, list_tasks
+from swarmd.ctl.client.resolve import list_all, list_labelled, list_tasks
 from swarmd.ctl.commands.service.listing import FILTERS, show_services
 from swarmd.ctl.commands.stack.deploy import (
     KINDS,
@@ -43,13 +40,13 @@ from swarmd.ctl.output.rows import natural_sort_key
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.output.task_table import ps_options, show_ps
 from swarmd.ctl.rollout.advice import check_constraints, check_listen_addresses
-from swarmd.ctl.rollout.converge import converge, watch_changes
+from swarmd.ctl.rollout.converge import converge
+from swarmd.ctl.rollout.stopped_tasks import wait_for_tasks_to_stop
 from swarmd.ctl.values import Strings, flatten
 from swarmd.errors import SwarmError
 
 Command = Callable[..., Any]
 _STDIN: Final = "-"
-_POLL_SECONDS: Final = 5.0
 _ALIASES: Final = {"up": "deploy", "down": "remove"}
 _TITLES: Final = {"Name": "NAME", "Services": "SERVICES"}
 _files_option: Final = click.option(
@@ -82,7 +79,10 @@ class _StackGroup(AliasedGroup):
         return super().get_command(ctx, _ALIASES.get(cmd_name, cmd_name))
 
 
-_IMPORTERS: Final = {
+_STOPPING: Final = "swarmd.ctl.commands.stack.stopping"
+_LAZY_COMMANDS: Final = {
+    "stop": LazyCommand(_STOPPING, "Stop the services of a stack without removing them"),
+    "start": LazyCommand(_STOPPING, "Start the stopped services of a stack"),
     "from-supervisor": LazyCommand(
         "swarmd.ctl.importers.commands",
         "Convert a supervisord.conf to a Compose file",
@@ -104,7 +104,7 @@ _IMPORTERS: Final = {
 }
 
 
-@click.group(cls=_StackGroup, lazy_commands=_IMPORTERS)
+@click.group(cls=_StackGroup, lazy_commands=_LAZY_COMMANDS)
 def stack() -> None:
     """Manage stacks defined in Compose files"""
 
@@ -302,7 +302,7 @@ async def remove_command(
             for service in batch:
                 status |= await _try_remove(control, "service", service)
             if not detach:
-                status |= await _wait_for_tasks_to_stop(
+                status |= await wait_for_tasks_to_stop(
                     control, [service.id for service in batch], timeout_seconds
                 )
         for kind, by_name in objects.items():
@@ -319,50 +319,3 @@ async def _try_remove(control: Control, kind: str, obj: Any) -> int:
         click.echo(str(error), err=True)
         return 1
     return 0
-
-
-async def _wait_for_tasks_to_stop(
-    control: Control, service_ids: list[str], timeout_seconds: float | None
-) -> int:
-    """Wait until the services have no running tasks on any reachable node."""
-    remaining: list[api.Task] = []
-    announced = False
-    try:
-        async with time_limit(timeout_seconds), watch_changes(control, service_ids) as changed:
-            while True:
-                changed.clear()
-                tasks = await list_tasks(control, service_ids=service_ids)
-                remaining = [task for task in tasks if task.status.state <= api.TaskState.RUNNING]
-                down = {
-                    node.id: display_name(node) for node in await _down_nodes(control, remaining)
-                }
-                if all(task.node_id in down for task in remaining):
-                    _warn_unreachable(remaining, sorted(set(down.values())))
-                    return 0
-                try:
-                    await asyncio.wait_for(changed.wait(), _POLL_SECONDS)
-                except TimeoutError:  # no task changed, but a node may have gone down
-                    if not announced:
-                        click.echo(
-                            f"Waiting for {counted(len(remaining), 'task')} to stop", err=True
-                        )
-                        announced = True
-    except TimeoutError:
-        click.echo(
-            f"{counted(len(remaining), 'task')} did not stop within {timeout_seconds:g} s", err=True
-        )
-        return 1
-
-
-async def _down_nodes(control: Control, tasks: list[api.Task]) -> list[api.Node]:
-    node_ids = {task.node_id for task in tasks}
-    members = await list_all(control, "node") if node_ids else []
-    return [node for node in members if node.id in node_ids and nodes.is_down(node)]
-
-
-def _warn_unreachable(remaining: list[api.Task], names: list[str]) -> None:
-    if remaining:
-        node_names, count = ", ".join(names), counted(len(remaining), "task")
-        click.echo(
-            f"Warning: {node_names} cannot be reached; {count} may still be running", err=True
-        )

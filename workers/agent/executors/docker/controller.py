@@ -136,6 +136,20 @@ class DockerController:
             log.debug("nothing to terminate", extra=fields(task=self._name))
         await self._mark_exited()
 
+    async def signal(self, signum: int) -> None:
+        try:
+            await self._engine.call(lambda client: client.kill(self._name, signum))
+        except ConflictError as error:
+            raise GoneError("the task is not running") from error
+
+    async def replace_files(self) -> None:
+        node = self._context.node()
+        spec = expand_spec(self._task, node)
+        mounted = (await self._engine.inspect(self._name))["HostConfig"].get("Mounts") or ()
+        sources = {mount["Target"]: mount.get("Source", "") for mount in mounted}
+        payloads = Payloads(self._task, spec, node, self._dependencies)
+        await asyncio.to_thread(self._context.files.replace, self._task.id, spec, payloads, sources)
+
     async def reset(self) -> None:
         """Allow the same container to start again, which preserves its logs."""
         try:

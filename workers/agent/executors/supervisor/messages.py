@@ -63,6 +63,7 @@ class ProgramSettings:
     mounts: list[tuple[str, str, bool]] = field(default_factory=list)  # source, target, read-only
     limits: Limits = field(default_factory=Limits)
     umask: int = 0o022
+    exit_codes: list[int] = field(default_factory=lambda: [0])  # for event listeners
     nice: int | None = None
     capability_add: int = 0  # bit mask of ambient capabilities
     capability_drop: int = 0  # bit mask to remove from the bounding set
@@ -153,6 +154,7 @@ class PluginInfo:
 
 _ADDED_SETTINGS: Final = frozenset(  # Settings introduced after 0.1.0.
     {
+        "exit_codes",
         *("stop_as_group", "umask", "nice", "capability_add", "capability_drop", "notify"),
         *("notify_timeout", "runtime_directories", "runtime_directory_mode", "wait_for_children"),
     }

@@ -208,6 +208,7 @@ def settings(
         stop_signal=stop_signal(container.stop_signal),
         grace_seconds=min(max(0.0, defaults.stop_grace(task.spec)), _MAX_GRACE_SECONDS),
         stop_as_group=service.stop_as_group,
+        exit_codes=sorted(service.exit_codes),
         credentials=credentials,
         stdin_open=container.open_stdin,
         no_new_privileges=container.privileges.no_new_privileges,
