@@ -10,6 +10,8 @@ from collections.abc import Awaitable, Callable
 from random import Random
 from typing import Final
 
+from google.protobuf.timestamp_pb2 import Timestamp
+
 from swarmd import api
 from swarmd.api import equality, memory_restarts, options, reloads, restarts, tasks, times
 from swarmd.backoff import Backoff
@@ -423,7 +425,7 @@ class TaskManager:
 
     def _annotate(self, message: str, err: str) -> None:
         """Change the status of a running task, but not the time since which it has been running."""
-        self._set_status(self._status.state, message, err=err, keep_time=True)
+        self._set_status(self._status.state, message, err=err, timestamp=self._status.timestamp)
 
     async def _current_controller(self, call: Call) -> Controller:
         """Return the controller, creating it or passing it the latest task as needed."""
@@ -502,7 +504,7 @@ class TaskManager:
         ports: api.PortStatus | None = None,
         *,
         err: str = "",
-        keep_time: bool = False,
+        timestamp: Timestamp | None = None,
     ) -> None:
         """Update the status and queue it to be saved and reported. All transitions use this."""
         assert state >= self._status.state, "states only move forward"
@@ -527,8 +529,7 @@ class TaskManager:
         if task_steps.is_terminal(state):
             elapsed = self._clock.now() - times.seconds(self._status.timestamp)
             self.uptime = max(0.0, elapsed) if self._status.state in _STARTED else 0.0
-        if not keep_time:
-            status.timestamp.CopyFrom(times.timestamp(self._clock.now()))
+        status.timestamp.CopyFrom(timestamp or times.timestamp(self._clock.now()))
         log.debug("task state", extra=self._fields(now=tasks.state_name(state)))
         self._status = status
         self._update_prepared()

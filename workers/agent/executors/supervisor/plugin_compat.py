@@ -18,6 +18,8 @@ def adapt_settings(settings: ProgramSettings, plugin: PluginInfo) -> ProgramSett
     """Return settings that the plugin supports, or raise RejectedError."""
     if "stop_as_group" not in plugin.settings:
         settings = replace(settings, stop_as_group=False)  # That plugin always signals the group.
+    if "exit_codes" not in plugin.settings:
+        settings = replace(settings, exit_codes=[0])  # The agent evaluates the exit code itself.
     if missing := settings.unsupported_fields(plugin.settings):
         raise _outdated_plugin_error(f"{', '.join(missing)}: not supported by", plugin)
     if plugin == FIRST_PLUGIN:  # This version follows symlinks unsafely.

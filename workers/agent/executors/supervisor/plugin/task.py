@@ -120,7 +120,7 @@ class TaskConfig(ProcessConfig):  # type: ignore[misc]
             stopwaitsecs=settings.grace_seconds,
             stopasgroup=settings.stop_as_group,
             killasgroup=True,
-            exitcodes=[0],
+            exitcodes=settings.exit_codes,
             redirect_stderr=False,
             **streams,
         )
