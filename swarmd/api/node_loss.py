@@ -1,12 +1,10 @@
 """The rules for tasks on lost nodes that managers, agents and clients share."""
 
-from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from swarmd import api
-from swarmd.api import kinds, nodes, options, services, tasks, times
+from swarmd.api import options, services, tasks, times
 from swarmd.api.option_types import NodeLoss
-from swarmd.errors import FailedPreconditionError
 
 if TYPE_CHECKING:
     from swarmd.api.protos.node_loss_pb2 import Pause
@@ -21,31 +19,6 @@ RESUME_COMMAND: Final = "swarmctl cluster resume"
 
 _OPTION: Final = options.OPTIONS["node_loss"]
 _LABEL: Final = _OPTION.label
-
-
-def has_policy(spec: api.ServiceSpec) -> bool:
-    """Return whether the service's tasks are not simply replaced when their node is down."""
-    values = options.of_service(spec)
-    return values.node_loss is not NodeLoss.REPLACE or values.node_loss_delay > 0
-
-
-def managers_request() -> api.ListNodesRequest:
-    """Return the request whose result `check_managers` needs."""
-    return api.ListNodesRequest(filters=api.ListNodesRequest.Filters(roles=[api.NodeRole.MANAGER]))
-
-
-def check_managers(managers: Iterable[api.Node]) -> None:
-    """Raise FailedPreconditionError if one of the managers would ignore a policy."""
-    outdated = sorted(
-        node.description.hostname or node.id
-        for node in managers
-        if nodes.is_described(node) and not options.is_supported(_OPTION, node)
-    )
-    if outdated:
-        raise FailedPreconditionError(
-            f"{_OPTION.label} needs swarmd {kinds.SINCE[_OPTION.feature]} on every manager:"
-            f" upgrade {', '.join(outdated)}"
-        )
 
 
 def is_at_most_one(spec: api.ServiceSpec) -> bool:

@@ -22,7 +22,11 @@ _FOR_JOBS: Final[Sequence[dict[str, str]]] = (
     {_POLICY: NodeLoss.AT_MOST_ONE},
     {_POLICY: NodeLoss.AT_MOST_ONE, _LEASE: "10s"},
 )
-_FOR_SERVICES: Final = (*_FOR_JOBS, {_POLICY: NodeLoss.NEVER}, {_DELAY: "10s"})
+_FOR_SERVICES: Final[Sequence[dict[str, str]]] = (
+    *_FOR_JOBS,
+    {_POLICY: NodeLoss.NEVER},
+    {_DELAY: "10s"},
+)
 _POLICY_PROBABILITY: Final = 0.35
 
 

@@ -32,9 +32,9 @@ from workers.manager.dispatcher import heartbeats
 from workers.manager.dispatcher.sessions import Feeds, Sessions
 
 ROUND_SECONDS: Final = 0.5
-_MIN_MISSED: Final = 6
+_MIN_MISSED: Final = 5
 _SILENT_AFTER: Final = 2
-_CONFIRMATION_ROUNDS: Final = 4  # a witness needs about a second
+_CONFIRMATION_ROUNDS: Final = 3  # a witness needs about a second
 _WITNESSES: Final = 3
 _HOSTS_PER_ROUND: Final = 200  # in addition to those that have missed a probe
 _MAX_ADDRESSES: Final = 200  # per request to a witness

@@ -13,7 +13,7 @@ from swarmd.api import nodes, services, tasks, times
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.clock import Clock
 from swarmd.store import Committed, Deleted, Event, Select, Store, Updated, WriteTx, by
-from workers.manager.orchestrators import event_filters, recovery, restarts
+from workers.manager.orchestrators import event_filters, moves, recovery, restarts
 from workers.manager.orchestrators.loop import TimedLoop
 from workers.manager.placement import affinity, loss_policy
 
@@ -121,5 +121,7 @@ def _release(tx: WriteTx, task_id: str, delay_passed: bool, now: float, rng: Ran
     task = tx.tasks.get(task_id)
     if task is None or not recovery.needs_restart(tx, task):
         return
-    if not affinity.keep_for_node(tx, task, delay_passed=delay_passed):
+    if affinity.keep_for_node(tx, task, delay_passed=delay_passed):
+        return
+    if not moves.handle_exit(tx, task, now, rng):
         restarts.restart(tx, task_id, now, rng)
