@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.api import option_support
 from swarmd.ctl.client.connection import Control
 from swarmd.errors import OutOfSequenceError
 
@@ -18,6 +19,7 @@ async def update_service(
     control: Control, service: api.Service, request: api.UpdateServiceRequest
 ) -> api.UpdateServiceResponse:
     """Send an update for `service`, which is the version that the caller last read."""
+    await option_support.check_managers(control.api.ListNodes, request.spec, service.spec)
 
     async def send(version: api.Version) -> Any:
         request.service_id = service.id

@@ -4,7 +4,18 @@ from collections import Counter
 from typing import Final
 
 from swarmd import api, ids
-from swarmd.api import defaults, images, networks, nodes, options, runs, services, tasks, times
+from swarmd.api import (
+    defaults,
+    images,
+    networks,
+    nodes,
+    option_support,
+    options,
+    runs,
+    services,
+    tasks,
+    times,
+)
 from swarmd.errors import (
     AlreadyExistsError,
     FailedPreconditionError,
@@ -213,13 +224,11 @@ def _check_change(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> No
 
 def _check_managers(tx: WriteTx, service: api.Service, old: api.Service | None = None) -> None:
     """Reject a newly used option that an older manager would ignore if it became the leader."""
-    stored = [] if old is None else options.in_use(options.of_service(old.spec))
-    for option in options.in_use(options.of_service(service.spec)):
-        if option.feature and option not in stored:
-            try:
-                tx.check_readable(option.feature)
-            except FailedPreconditionError as error:
-                raise FailedPreconditionError(f"{option.label}: {error}") from error
+    for option in option_support.required(service.spec, None if old is None else old.spec):
+        try:
+            tx.check_readable(option.feature)
+        except FailedPreconditionError as error:
+            raise FailedPreconditionError(f"{option.label}: {error}") from error
 
 
 def _force_update_for_options(service: api.Service, old: api.Service) -> None:

@@ -8,7 +8,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, moves, nodes, services, tasks
+from swarmd.api import labels, moves, node_loss, nodes, services, tasks
 from swarmd.api.moves import Reason
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import ReadTx, WriteTx
@@ -63,7 +63,8 @@ def begin(
         return
     replacement = _build(tx, old, service, now, rng)
     keeps_old = not stop and _can_keep_running(old, service)
-    if keeps_old and not update_plan.starts_first(service):
+    can_overlap = update_plan.starts_first(service) and not node_loss.lease_seconds(replacement)
+    if keeps_old and not can_overlap:
         replacement.annotations.labels[labels.REPLACES] = old.id
     for other_id in wanted:
         if other_id != old.id or not keeps_old:

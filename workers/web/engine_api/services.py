@@ -5,7 +5,7 @@ from random import SystemRandom
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults, routing_mesh, service_warnings
+from swarmd.api import defaults, option_support, routing_mesh, service_warnings
 from swarmd.docker_json.services import SERVICE, STATUS, read_service
 from swarmd.docker_json.tables import JsonObject, to_json
 from workers.web.cluster import Cluster
@@ -101,6 +101,7 @@ async def create(call: Call) -> Response:
     spec.annotations.name = spec.annotations.name or generate_name(SystemRandom())
     if credentials := call.request.headers.get(_AUTHORIZATION, ""):
         spec.task.container.pull_options.registry_auth = credentials
+    await option_support.check_managers(functools.partial(cluster.call, "ListNodes"), spec)
     reply = await cluster.call("CreateService", api.CreateServiceRequest(spec=spec))
     result = {"ID": reply.service.id} | ({"Warnings": call.warnings} if call.warnings else {})
     return json_response(result, 201)
@@ -133,6 +134,8 @@ async def update(call: Call) -> Response:
     )
     if rollback == "previous":
         request.rollback = api.UpdateServiceRequest.Rollback.PREVIOUS
+    list_nodes = functools.partial(cluster.call, "ListNodes")
+    await option_support.check_managers(list_nodes, spec, service.spec)
     await cluster.call("UpdateService", request)
     return json_response({"Warnings": call.warnings or None})
 

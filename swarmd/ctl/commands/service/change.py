@@ -8,7 +8,16 @@ import click
 from click.core import ParameterSource
 
 from swarmd import api
-from swarmd.api import images, labels, networks, routing_mesh, runs, service_warnings, stopping
+from swarmd.api import (
+    images,
+    labels,
+    networks,
+    option_support,
+    routing_mesh,
+    runs,
+    service_warnings,
+    stopping,
+)
 from swarmd.api.placement_keys import find_mistakes
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.artifacts import resolve_artifact_flags
@@ -64,6 +73,7 @@ async def create(
     await _resolve_references(control, spec, flags)
     if not (flags["no_resolve_image"] or is_pinning_disabled()):
         await pin_images([(spec, None)])
+    await option_support.check_managers(control.api.ListNodes, spec)
     await resolve_artifact_flags(control, spec, None)
     response = await control.api.CreateService(api.CreateServiceRequest(spec=spec))
     click.echo(response.service.id)

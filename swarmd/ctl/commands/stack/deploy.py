@@ -11,7 +11,7 @@ from typing import Any, Final
 from grpc import aio
 
 from swarmd import api
-from swarmd.api import dependencies, networks, service_warnings
+from swarmd.api import dependencies, networks, option_support, service_warnings
 from swarmd.api.labels import STACK, VERSION_OF
 from swarmd.api.payload_versions import base_name, version_number
 from swarmd.ctl.client import secret_versions
@@ -234,6 +234,7 @@ async def _deploy_service(
     if current is None:
         report(f"Creating service {name}")
         with wrap_rpc_error("create", "service", name):
+            await option_support.check_managers(control.api.ListNodes, spec)
             response = await control.api.CreateService(api.CreateServiceRequest(spec=spec))
         return str(response.service.id)
     if current.spec == spec:
