@@ -1,0 +1,344 @@
+"""Node-loss policies, leases and the rescheduling pause, with the real manager components."""
+
+from random import Random
+
+import pytest
+
+from swarmd import api
+from swarmd.api import nodes, option_support, tasks
+from swarmd.api.protos.node_loss_pb2 import RenewLeasesRequest, ResumeReschedulingRequest
+from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.store import by
+from tests.unit.manager.control_plane import Condition, ControlPlane, State, job, service
+from workers.manager.control.server import ControlServicer
+from workers.manager.dispatcher.mass_failure import is_mass_failure
+from workers.simulation.leader import NoMembers
+
+AT_MOST_ONE = {"swarmd.node-loss": "at-most-one"}
+
+
+@pytest.fixture
+async def plane():
+    async with ControlPlane() as plane:
+        await plane.start_leader()
+        await plane.connect("a")
+        yield plane
+
+
+def control(plane):
+    return ControlServicer(plane.store, plane.clock, Random(0), NoMembers())
+
+
+async def deploy_on_a(plane, labels, **settings):
+    """Run a service on node a, then add nodes b and c."""
+    db = await plane.deploy(service(labels=labels, **settings))
+    await plane.connect("b", "c")
+    return db
+
+
+async def change_leader(plane):
+    names = list(plane.agents)
+    await plane.start_leader()
+    await plane.connect(*names)
+
+
+async def renew(plane, task, *, released=()):
+    """Request a task's lease, and return the reason for a refusal or "" if it is granted."""
+    agent = plane.agents[task.node_id]
+    request = RenewLeasesRequest(
+        session_id=agent.session_id, task_ids=[task.id], released_task_ids=released
+    )
+    response = await plane.dispatcher.node_loss.RenewLeases(request, agent.context)
+    await plane.settle()
+    return "" if task.id in response.granted_task_ids else response.refusals[task.id]
+
+
+def is_paused(plane):
+    return bool(len(plane.store.view().pauses))
+
+
+# Policies
+
+
+@pytest.mark.parametrize("new_leader", [False, True])
+async def test_task_is_replaced_after_the_delay(plane, new_leader):
+    db = await deploy_on_a(plane, {"swarmd.node-loss.delay": "1m"})
+    await plane.disconnect("a")
+    await plane.wait(45)
+    if new_leader:
+        await change_leader(plane)
+    assert ["a"] == plane.nodes_of(db)
+    assert "kept on a (down) for 1m" == plane.desired(db)[0].status.err
+    await plane.wait(15)
+    assert ["b"] == plane.nodes_of(db)
+
+
+async def test_delay_starts_over_after_the_node_returns(plane):
+    db = await deploy_on_a(plane, {"swarmd.node-loss.delay": "1m"})
+    (task,) = plane.running(db)
+    for _ in range(3):
+        await plane.disconnect("a")
+        await plane.wait(40)
+        await plane.connect("a")
+    assert [task.id] == [task.id for task in plane.tasks(db)]
+
+
+@pytest.mark.parametrize("release", ["drain", "remove", "update"])
+async def test_task_is_never_replaced_until_the_operator_acts(plane, release):
+    db = await deploy_on_a(plane, {"swarmd.node-loss": "never"})
+    await plane.disconnect("a")
+    await change_leader(plane)
+    await plane.wait(600)
+    assert ["a"] == plane.nodes_of(db)
+    if release == "drain":
+        drain = api.NodeSpec.Availability.DRAIN
+        await plane.change(plane.node("a"), lambda node: setattr(node.spec, "availability", drain))
+    elif release == "remove":
+        await control(plane).RemoveNode(api.RemoveNodeRequest(node_id="a"), None)
+    else:
+        await plane.update(db, lambda spec: spec.annotations.labels.clear())
+    await plane.wait(5)
+    assert ["b"] == plane.nodes_of(db)
+
+
+# Leases
+
+
+async def test_task_continues_if_its_node_returns_within_the_lease(plane):
+    db = await deploy_on_a(plane, AT_MOST_ONE)
+    (task,) = plane.running(db)
+    assert "" == await renew(plane, task)
+    await plane.disconnect("a")
+    assert nodes.is_down(plane.node("a"))
+    await plane.connect("a")
+    assert "" == await renew(plane, task)
+    await plane.wait(25)
+    assert [task.id] == [task.id for task in plane.running(db)]
+
+
+@pytest.mark.parametrize("new_leader", [False, True])
+async def test_task_is_replaced_a_full_lease_after_the_last_possible_renewal(plane, new_leader):
+    db = await deploy_on_a(plane, AT_MOST_ONE, restart={"condition": Condition.NONE})
+    (old,) = plane.running(db)
+    await renew(plane, old)
+    del plane.agents["a"]
+    if new_leader:
+        await plane.wait(25)
+        await change_leader(plane)
+    await plane.wait(30)
+    assert ["a"] == plane.nodes_of(db)
+    await plane.wait(5)
+    assert ["b"] == plane.nodes_of(db)
+    assert "" == await renew(plane, plane.running(db)[0])
+    await plane.connect("a")
+    assert await renew(plane, old)
+
+
+@pytest.mark.parametrize("action", ["remove node", "remove task", "recreate service"])
+async def test_lease_outlives_the_objects_of_its_task(plane, action):
+    db = await deploy_on_a(plane, AT_MOST_ONE)
+    (old,) = plane.running(db)
+    await renew(plane, old)
+    del plane.agents["a"]
+    pause = api.NodeSpec.Availability.PAUSE
+    await plane.change(plane.node("a"), lambda node: setattr(node.spec, "availability", pause))
+    if action == "remove node":
+        await control(plane).RemoveNode(api.RemoveNodeRequest(node_id="a", force=True), None)
+    elif action == "remove task":
+        await plane.delete(old)
+    else:
+        await plane.delete(db)
+        db = await plane.deploy(service(labels=AT_MOST_ONE))
+    await plane.wait(30)
+    (new,) = plane.desired(db)
+    assert "its lease to expire" in await renew(plane, new)
+    await plane.wait(5)
+    assert "" == await renew(plane, new)
+
+
+async def test_start_first_update_stops_first_and_hands_over_the_lease(plane):
+    db = service(labels=AT_MOST_ONE)
+    db.spec.update.order = api.UpdateConfig.UpdateOrder.START_FIRST
+    await plane.deploy(db)
+    (old,) = plane.running(db)
+    await renew(plane, old)
+    await plane.update(db, lambda spec: setattr(spec.task, "force_update", 1))
+    (new,) = plane.running(db)
+    assert {1} == set(plane.max_running.values())
+    assert await renew(plane, new)
+    assert "" == await renew(plane, new, released=[old.id])
+
+
+async def test_node_cannot_use_or_release_the_lease_of_another(plane):
+    db = await deploy_on_a(plane, AT_MOST_ONE)
+    (task,) = plane.running(db)
+    await renew(plane, task)
+    assert await renew(plane, api.Task(id=task.id, node_id="b"), released=[task.id])
+    assert [task.id] == [lease.task_id for lease in plane.store.view().leases.find()]
+
+
+async def enable_at_most_one(plane, svc):
+    stored = plane.get(svc)
+    request = api.UpdateServiceRequest(
+        service_id=svc.id, service_version=stored.meta.version, spec=stored.spec
+    )
+    request.spec.annotations.labels.update(AT_MOST_ONE)
+    await control(plane).UpdateService(request, None)
+
+
+async def test_new_option_waits_for_a_task_that_has_no_lease(plane):
+    db = await deploy_on_a(plane, {})
+    del plane.agents["a"]
+    await enable_at_most_one(plane, db)
+    await plane.wait(300)
+    (new,) = plane.desired(db)
+    assert "it has no lease" in await renew(plane, new)
+    await plane.connect("a")
+    assert "" == await renew(plane, new)
+
+
+async def test_option_is_rejected_while_a_task_may_run_on_a_down_node(plane):
+    db = await deploy_on_a(plane, {})
+    await plane.disconnect("a")
+    with pytest.raises(FailedPreconditionError, match="may still be running on a"):
+        await enable_at_most_one(plane, db)
+
+
+@pytest.mark.parametrize("image", ["host", "nginx"])
+async def test_task_is_not_assigned_to_an_older_agent(plane, image):
+    def downgrade(node):
+        plugins = node.description.engine.plugins
+        plugins.remove(api.PluginDescription(type="Store", name="service.node-loss"))
+
+    await plane.change(plane.node("a"), downgrade)
+    db = service(labels=AT_MOST_ONE)
+    db.spec.task.container.image = image
+    await plane.deploy(db)
+    assert "too old for swarmd.node-loss" in plane.desired(db)[0].status.err
+
+
+async def test_older_manager_is_refused_by_clients_and_for_promotion(plane):
+    db, old = service(labels=AT_MOST_ONE), api.Node(id="old")
+    old.description.engine.plugins.add(type="Engine", name="supervisor")
+
+    async def list_nodes(_):
+        return api.ListNodesResponse(nodes=[plane.node("a"), old])
+
+    with pytest.raises(FailedPreconditionError, match=r"on every manager: upgrade old$"):
+        await option_support.check_managers(list_nodes, db.spec)
+    await option_support.check_managers(list_nodes, db.spec, db.spec)
+    assert "service db uses swarmd.node-loss" in option_support.why_cannot_manage(old, [db])
+    assert "" == option_support.why_cannot_manage(plane.node("a"), [db])
+
+
+@pytest.mark.parametrize(
+    ("build", "labels", "message"),
+    [
+        (service, {**AT_MOST_ONE, "swarmd.node-loss.delay": "1m"}, "cannot be combined"),
+        (service, {**AT_MOST_ONE, "swarmd.node-loss.lease": "1s"}, "from 5s to 24h"),
+        (job, {"swarmd.node-loss": "never"}, "not supported for jobs"),
+    ],
+)
+async def test_invalid_options_are_rejected(plane, build, labels, message):
+    spec = build().spec
+    spec.annotations.labels.update(labels)
+    with pytest.raises(InvalidArgumentError, match=message):
+        await control(plane).CreateService(api.CreateServiceRequest(spec=spec), None)
+
+
+# Mass failure
+
+
+@pytest.mark.parametrize(
+    ("lost", "total", "percent", "expected"),
+    [(1, 1, 50, False), (1, 3, 10, False), (2, 4, 50, False), (2, 3, 50, True), (9, 9, 0, False)],
+)
+def test_threshold(lost, total, percent, expected):
+    assert expected == is_mass_failure(lost, total, percent)
+
+
+async def lose_most_nodes(plane):
+    """Disconnect four of six nodes, whose deadlines are five seconds apart."""
+    await plane.connect("b", "c", "d")
+    web = await plane.deploy(service("web", replicas=4))
+    await plane.connect("e", "f")
+    del plane.agents["a"]
+    await plane.wait(5)
+    for name in "bcd":
+        del plane.agents[name]
+    await plane.wait(20)
+    assert is_paused(plane)
+    assert 4 == len(plane.tasks(web))
+    return web
+
+
+async def test_pause_ends_when_the_nodes_return_one_by_one(plane):
+    web = await lose_most_nodes(plane)
+    await change_leader(plane)
+    for name in "abcd":
+        assert is_paused(plane)
+        await plane.connect(name)
+        await plane.wait(5)
+    assert not is_paused(plane)
+    assert 4 == len(plane.tasks(web))
+    assert not any(map(tasks.is_unreachable, plane.tasks(web)))
+
+
+async def test_node_that_stays_down_loses_its_tasks_after_the_others_return(plane):
+    web = await lose_most_nodes(plane)
+    await plane.connect("a", "b", "c")
+    await plane.wait(35)
+    assert 5 == len(plane.tasks(web))
+    assert "d" not in plane.nodes_of(web)
+
+
+async def test_timeout_includes_the_time_under_the_previous_leader(plane):
+    web = await lose_most_nodes(plane)
+    timeout = int(plane.store.view().pauses.find()[0].timeout_seconds)
+    await plane.wait(timeout - 30)
+    await change_leader(plane)
+    assert is_paused(plane)
+    await plane.wait(30)
+    assert {"e", "f"} == set(plane.nodes_of(web))
+
+
+async def test_operator_resumes_services_and_jobs(plane):
+    migrate = job()
+    migrate.spec.task.restart.condition = Condition.ON_FAILURE
+    await plane.deploy(migrate)
+    web = await lose_most_nodes(plane)
+    assert ["a"] == plane.nodes_of(migrate)
+    api_server = plane.dispatcher.node_loss
+    assert (await api_server.ResumeRescheduling(ResumeReschedulingRequest(), None)).was_paused
+    await plane.wait(5)
+    assert {"e", "f"} == {*plane.nodes_of(web), *plane.nodes_of(migrate)}
+    await plane.disconnect("e")
+    assert not is_paused(plane)
+
+
+async def test_clean_shutdowns_and_one_loss_do_not_pause(plane):
+    db = await deploy_on_a(plane, {})
+    await plane.shut_down("b")
+    await plane.disconnect("a")
+    assert not is_paused(plane)
+    assert ["c"] == plane.nodes_of(db)
+
+
+async def test_kept_tasks_are_not_revisited_for_each_lost_node(plane, monkeypatch):
+    names = [f"n{number}" for number in range(30)]
+    await plane.connect(*names)
+    await plane.deploy(service(labels={"swarmd.node-loss": "never"}, replicas=31))
+    batch, sizes = plane.store.batch, []
+
+    async def count_changes(changes):
+        sizes.append(len(changes))
+        return await batch(changes)
+
+    monkeypatch.setattr(plane.store, "batch", count_changes)
+    down = api.NodeStatus.State.DOWN
+    for name in names:
+        del plane.agents[name]
+        await plane.change(plane.node(name), lambda node: setattr(node.status, "state", down))
+    kept = filter(tasks.is_unreachable, plane.store.view().tasks.find(by.task_state(State.RUNNING)))
+    assert len(names) == len(list(kept))
+    assert sum(sizes) <= 5 * len(names)
