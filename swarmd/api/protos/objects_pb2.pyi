@@ -482,6 +482,74 @@ class Service(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class Origin(_message.Message):
+        """The client that requested a change, as it describes itself."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        AUTHOR_FIELD_NUMBER: _builtins.int
+        CLIENT_FIELD_NUMBER: _builtins.int
+        DEPLOYS_STACK_FIELD_NUMBER: _builtins.int
+        author: _builtins.str
+        """Such as "alice" or "user alice (Docker API)". The manager adds the hostname."""
+        client: _builtins.str
+        """Identifies the client's process, so that its changes to a stack form one revision."""
+        deploys_stack: _builtins.bool
+        """Set if the client's only purpose is to deploy one stack."""
+        def __init__(
+            self,
+            *,
+            author: _builtins.str = ...,
+            client: _builtins.str = ...,
+            deploys_stack: _builtins.bool = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "client", b"client", "deploys_stack", b"deploys_stack"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class Canary(_message.Message):
+        """An update that is limited to some replicas until it is promoted. Meanwhile `update_status` is
+        PAUSED, so a manager that does not know this field updates no other replica.
+        """
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        SPEC_VERSION_FIELD_NUMBER: _builtins.int
+        SLOTS_FIELD_NUMBER: _builtins.int
+        NODE_IDS_FIELD_NUMBER: _builtins.int
+        STATUS_FIELD_NUMBER: _builtins.int
+        @_builtins.property
+        def spec_version(self) -> _types_pb2.Version:
+            """The field is obsolete if this differs from the service's spec version."""
+
+        @_builtins.property
+        def slots(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+            """The replicas to update: slots of a replicated service, or nodes of a global service."""
+
+        @_builtins.property
+        def node_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+        @_builtins.property
+        def status(self) -> _types_pb2.UpdateStatus:
+            """The status of the update of those replicas: UPDATING, COMPLETED or PAUSED."""
+
+        def __init__(
+            self,
+            *,
+            spec_version: _types_pb2.Version | None = ...,
+            slots: _abc.Iterable[_builtins.int] | None = ...,
+            node_ids: _abc.Iterable[_builtins.str] | None = ...,
+            status: _types_pb2.UpdateStatus | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["spec_version", b"spec_version", "status", b"status"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["node_ids", b"node_ids", "slots", b"slots", "spec_version", b"spec_version", "status", b"status"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ID_FIELD_NUMBER: _builtins.int
     META_FIELD_NUMBER: _builtins.int
     SPEC_FIELD_NUMBER: _builtins.int
@@ -492,6 +560,8 @@ class Service(_message.Message):
     SPEC_VERSION_FIELD_NUMBER: _builtins.int
     PREVIOUS_SPEC_VERSION_FIELD_NUMBER: _builtins.int
     JOB_STATUS_FIELD_NUMBER: _builtins.int
+    ORIGIN_FIELD_NUMBER: _builtins.int
+    CANARY_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     pending_delete: _builtins.bool
     @_builtins.property
@@ -510,6 +580,12 @@ class Service(_message.Message):
     def previous_spec_version(self) -> _types_pb2.Version: ...
     @_builtins.property
     def job_status(self) -> _types_pb2.JobStatus: ...
+    @_builtins.property
+    def origin(self) -> Global___Service.Origin:
+        """The creator. Cleared once the service has a revision history."""
+
+    @_builtins.property
+    def canary(self) -> Global___Service.Canary: ...
     def __init__(
         self,
         *,
@@ -523,10 +599,12 @@ class Service(_message.Message):
         spec_version: _types_pb2.Version | None = ...,
         previous_spec_version: _types_pb2.Version | None = ...,
         job_status: _types_pb2.JobStatus | None = ...,
+        origin: Global___Service.Origin | None = ...,
+        canary: Global___Service.Canary | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["endpoint", b"endpoint", "job_status", b"job_status", "meta", b"meta", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["canary", b"canary", "endpoint", b"endpoint", "job_status", b"job_status", "meta", b"meta", "origin", b"origin", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["endpoint", b"endpoint", "id", b"id", "job_status", b"job_status", "meta", b"meta", "pending_delete", b"pending_delete", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["canary", b"canary", "endpoint", b"endpoint", "id", b"id", "job_status", b"job_status", "meta", b"meta", "origin", b"origin", "pending_delete", b"pending_delete", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
