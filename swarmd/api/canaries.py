@@ -29,11 +29,15 @@ def is_ready(service: api.Service) -> bool:
     return is_active(service) and service.canary.status.state == _State.COMPLETED
 
 
+def includes(service: api.Service, replica: int | str) -> bool:
+    """Return whether a slot number, or the node ID of a global service, is a canary."""
+    canary = service.canary
+    return replica in (canary.node_ids if isinstance(replica, str) else canary.slots)
+
+
 def excludes(service: api.Service, task: api.Task) -> bool:
     """Return whether the task belongs to a replica that must keep the previous spec."""
-    if not is_active(service):
-        return False
-    return task.slot not in service.canary.slots and task.node_id not in service.canary.node_ids
+    return is_active(service) and not includes(service, task.slot or task.node_id)
 
 
 def as_update(service: api.Service) -> api.Service:

@@ -58,7 +58,7 @@ def restored_spec(spec: api.ServiceSpec, service: api.Service) -> api.ServiceSpe
 
 def _registry(spec: api.ServiceSpec) -> str:
     name = images.image_name(spec.task.container.image)
-    return "" if name is None else name.registry
+    return "" if name is None else name.domain
 
 
 def rollback_warnings(service: api.Service) -> list[str]:

@@ -49,7 +49,9 @@ def _compare_messages(path: str, old: Message, new: Message) -> Iterator[Differe
             continue
         setting = path if field.name in _UNNAMED else f"{path}.{field.name}".lstrip(".")
         if field.name == "labels":
-            yield from _compare_labels(before, after, of_container=isinstance(old, api.ContainerSpec))
+            yield from _compare_labels(
+                before, after, of_container=isinstance(old, api.ContainerSpec)
+            )
         elif field.name == "env":
             yield from _compare_maps("env", _variables(before), _variables(after), lambda _: HIDDEN)
         elif field.name in ("secrets", "configs"):

@@ -10,7 +10,7 @@ from swarmd.errors import (
 from swarmd.store import WriteTx, by
 from workers.manager.control import filters, names, payloads
 from workers.manager.control.handlers import Context, Handlers, MissingError, invalid_argument
-from workers.manager.control.references import check_unused
+from workers.manager.control.references import check_unused, find_users
 
 
 class Configs(Handlers):
@@ -80,7 +80,7 @@ class Configs(Handlers):
             config = tx.configs.get(request.config_id)
             if config is None:
                 raise MissingError(f"could not find config {request.config_id}")
-            users = tx.services.find(by.referenced_config(config.id))
+            users = find_users(tx, "config", config.id)
             check_unused("config", config.spec.annotations.name, users)
             tx.configs.delete(config.id)
 

@@ -3,9 +3,10 @@
 from collections.abc import Iterable, Sized
 
 from swarmd import api
+from swarmd.api import canaries
 from swarmd.api.networks import is_ingress
 from swarmd.errors import InvalidArgumentError
-from swarmd.store import ReadTable, ReadTx
+from swarmd.store import ReadTable, ReadTx, by
 
 
 def check_secrets_exist(tx: ReadTx, container: api.ContainerSpec) -> None:
@@ -28,6 +29,21 @@ def check_no_ingress_attachment(tx: ReadTx, spec: api.TaskSpec) -> None:
             raise InvalidArgumentError(
                 f'Service cannot be explicitly attached to the ingress network "{name}"'
             )
+
+
+def find_users(tx: ReadTx, kind: str, object_id: str) -> list[api.Service]:
+    """Return the services that start tasks with a secret or config.
+
+    During a canary update, that includes the previous spec. It never includes older revisions:
+    users must be able to remove a secret that has leaked.
+    """
+    query = by.referenced_secret if kind == "secret" else by.referenced_config
+    users = {service.id: service for service in tx.services.find(query(object_id))}
+    for service in filter(canaries.is_active, tx.services.find()):
+        references = getattr(service.previous_spec.task.container, f"{kind}s")
+        if any(getattr(reference, f"{kind}_id") == object_id for reference in references):
+            users[service.id] = service
+    return list(users.values())
 
 
 def check_unused(

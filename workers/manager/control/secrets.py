@@ -11,7 +11,7 @@ from swarmd.errors import (
 from swarmd.store import WriteTx, by
 from workers.manager.control import filters, names, payloads
 from workers.manager.control.handlers import Context, Handlers, MissingError, invalid_argument
-from workers.manager.control.references import check_unused
+from workers.manager.control.references import check_unused, find_users
 
 
 class Secrets(Handlers):
@@ -82,7 +82,7 @@ class Secrets(Handlers):
             secret = tx.secrets.get(request.secret_id)
             if secret is None:
                 raise MissingError(f"could not find secret {request.secret_id}")
-            users = tx.services.find(by.referenced_secret(secret.id))
+            users = find_users(tx, "secret", secret.id)
             check_unused("secret", secret.spec.annotations.name, users)
             volumes = [volume for volume in tx.volumes.find() if _uses_secret(volume, secret.id)]
             check_unused("secret", secret.spec.annotations.name, volumes, "volume")

@@ -1,7 +1,8 @@
 """Removal of unused secret and config versions.
 
 The first version, whose name users refer to, and the latest version are always kept. So is any
-version that a service could roll back to.
+version that a service or stack could roll back to. History that belongs to no service or stack is
+deleted first, so that it retains nothing.
 """
 
 from collections.abc import Iterator
@@ -16,6 +17,7 @@ from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Store, WriteTx, by
+from workers.manager.history import retention
 
 log = get_logger(__name__)
 POLL_SECONDS: Final = 600.0
@@ -36,8 +38,17 @@ class VersionCollector:
         """Collect unused versions until cancelled."""
         while True:
             await self._clock.sleep(POLL_SECONDS * self._rng.uniform(0.9, 1.1))
+            await self._collect_history()
             for kind in _KINDS:
                 await self._collect(kind)
+
+    async def _collect_history(self) -> None:
+        tx, before = self._store.view(), self._clock.now() - MIN_AGE_SECONDS
+        try:
+            if len(tx.revisions) or len(tx.stack_histories):
+                await self._store.update(partial(retention.delete_orphans, before=before))
+        except SwarmError as error:
+            log.warning("failed to remove unused revisions", extra=fields(reason=error))
 
     async def _collect(self, kind: str) -> None:
         now = self._clock.now()
@@ -81,11 +92,10 @@ def find_unused(tx: ReadTx, kind: str, now: float) -> list[Any]:
 
 
 def _service_references(tx: ReadTx, kind: str) -> Iterator[str]:
-    """Yield the IDs used by the current and previous spec of every service."""
-    for service in tx.services.find():
-        for spec in (service.spec, service.previous_spec):
-            for reference in getattr(spec.task.container, f"{kind}s"):
-                yield getattr(reference, f"{kind}_id")
+    """Yield the IDs used by every spec that a service has or can be rolled back to."""
+    for spec in retention.retained_specs(tx):
+        for reference in getattr(spec.task.container, f"{kind}s"):
+            yield getattr(reference, f"{kind}_id")
 
 
 def _delete_unused(tx: WriteTx, kind: str, ids: set[str], now: float) -> list[str]:

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from swarmd import api
-from swarmd.api import dependencies, labels, services, tasks
+from swarmd.api import canaries, dependencies, labels, services, tasks
 from swarmd.api.dependencies import Condition
 from swarmd.store import ReadTx, by
 from workers.manager.placement import dirty
@@ -64,6 +64,8 @@ def may_update(tx: ReadTx, service: api.Service, replaced: Iterable[api.Task]) -
 
 def keeps_version(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
     """Return whether the task restarts with its own spec because the newer one waits or failed."""
+    if canaries.excludes(service, task):
+        return dirty.is_dirty(service, task, tx.nodes.get(task.node_id))
     if outlasts_failed_update(tx, service, task):
         return True
     if (
@@ -83,6 +85,7 @@ def outlasts_failed_update(tx: ReadTx, service: api.Service, task: api.Task) -> 
     """
     return (
         services.update_paused(service)
+        and not canaries.is_healthy(service)
         and not services.is_job(service)
         and tasks.is_host_process(task)
         and (task.status.state != api.TaskState.REJECTED or tasks.was_skipped(task))

@@ -11,10 +11,12 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, services, tasks, times
+from swarmd.api import canaries, labels, services, stopping, tasks, times
+from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.logs import fields, get_logger
 from swarmd.store import Event, ReadTx, Select, Store, WriteTx, by
+from workers.manager.history import record_update
 from workers.manager.orchestrators import (
     new_task,
     reloads,
@@ -96,7 +98,7 @@ class Updater(TimedLoop):
         old = self._rollouts.pop(service_id, None)
         if service is None or services.is_job(service):
             return
-        rollout = Rollout(service, old, self._observing_since)
+        rollout = Rollout(canaries.as_update(service), old, self._observing_since)
         self._rollouts[service_id] = rollout
         by_slot = _group_by_slot(tx, service)
         # Changes that arrive during this scan are queued as events.
@@ -159,7 +161,8 @@ def set_update_status(
     if not _is_unchanged(tx, service):
         return None
     updated = tx.services.copy(service.id)
-    status = updated.update_status
+    stays_canary = canaries.is_active(updated) and not verdict.rolls_back
+    status = updated.canary.status if stays_canary else updated.update_status
     is_transition = status.state != verdict.state
     status.state = verdict.state
     status.message = verdict.message
@@ -167,9 +170,14 @@ def set_update_status(
         status.started_at.CopyFrom(times.timestamp(now))
     if verdict.state in (UpdateState.COMPLETED, UpdateState.ROLLBACK_COMPLETED):
         status.completed_at.CopyFrom(times.timestamp(now))
+    if stays_canary:
+        canaries.publish_status(updated)
     if verdict.rolls_back:
+        failed = tx.services.copy(service.id)
         _delete_pending_restarts(tx, updated)
         _restore_previous_spec(updated)
+        note = RevisionNote(cause=RevisionNote.AUTOMATIC_ROLLBACK, time=times.timestamp(now))
+        record_update(tx, failed, updated, note)
     return tx.services.update(updated)
 
 
@@ -248,7 +256,8 @@ def shut_down(tx: WriteTx, task_id: str) -> api.Task | None:
 
 
 def _restore_previous_spec(service: api.Service) -> None:
-    service.spec.CopyFrom(service.previous_spec)
+    service.spec.CopyFrom(stopping.started(service.previous_spec))
+    service.ClearField("canary")
     service.ClearField("spec_version")
     if service.HasField("previous_spec_version"):
         service.spec_version.CopyFrom(service.previous_spec_version)
@@ -257,10 +266,12 @@ def _restore_previous_spec(service: api.Service) -> None:
 
 
 def _is_unchanged(tx: ReadTx, service: api.Service) -> bool:
-    current = tx.services.get(service.id)
+    stored = tx.services.get(service.id)
+    if stored is None or canaries.is_active(stored) != canaries.is_active(service):
+        return False
+    current = canaries.as_update(stored)
     return (
-        current is not None
-        and current.spec_version == service.spec_version
+        current.spec_version == service.spec_version
         and current.HasField("update_status") == service.HasField("update_status")
         and current.update_status.state == service.update_status.state
     )
@@ -290,4 +301,6 @@ def _observe_slot(tx: ReadTx, rollout: Rollout, key: Key, slot: Slot) -> None:
         spec, tx.nodes.get(str(key))
     ):
         slot = []  # a paused node keeps its task; the orchestrator clears other nodes
+    if canaries.is_active(rollout.service) and not canaries.includes(rollout.service, key):
+        slot = []
     rollout.observe(key, slot, tx.nodes.get)

@@ -37,7 +37,8 @@ class Call:
         """Return a client for the local manager. Raises UnavailableError."""
         from workers.web.cluster import Cluster  # noqa: PLC0415  gRPC is loaded lazily
 
-        return Cluster(await self.host.channel())
+        author = f"{self.request.caller.removeprefix('user ')} (Docker API)"
+        return Cluster(await self.host.channel(), author, self.request.client)
 
 
 Handler = Callable[[Call], Awaitable[HandlerResult]]

@@ -1,0 +1,133 @@
+"""Start and promote canary updates, and restrict other updates while one is active."""
+
+from swarmd import api
+from swarmd.api import canaries, revisions, services, tasks, times
+from swarmd.api.words import counted
+from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.store import WriteTx, by
+from workers.manager.placement.dirty import is_dirty
+
+_State = api.UpdateStatus.UpdateState
+
+
+def only_scales(service: api.Service, spec: api.ServiceSpec) -> bool:
+    """Return whether an update leaves the active canary as it is.
+
+    Raises FailedPreconditionError if the update would bring the canary's changes to all replicas.
+    Returning to the spec of the other replicas ends the canary.
+    """
+    if not canaries.is_active(service):
+        return False
+    restarts = spec.task.force_update != service.spec.task.force_update
+    if revisions.is_same(spec, service.spec) and not restarts:
+        return True
+    if revisions.is_same(spec, service.previous_spec):
+        return False
+    name = service.spec.annotations.name
+    raise FailedPreconditionError(
+        f"service {name} has a canary update: run `swarmctl service promote {name}` or"
+        f" `swarmctl service rollback {name}` first"
+    )
+
+
+def scale(service: api.Service, spec: api.ServiceSpec) -> None:
+    """Change the replica count of both specs, so that a rollback does not undo the change."""
+    service.spec.CopyFrom(revisions.with_scale_of(service.spec, spec))
+    service.previous_spec.CopyFrom(revisions.with_scale_of(service.previous_spec, spec))
+
+
+def start(tx: WriteTx, service: api.Service, old: api.Service, count: int, now: float) -> None:
+    """Limit the update from `old` to `service` to `count` replicas."""
+    tx.check_readable(canaries.FEATURE)
+    if canaries.is_active(old):  # the other replicas still have the spec from before that canary
+        service.previous_spec.CopyFrom(revisions.with_scale_of(old.previous_spec, service.spec))
+        service.previous_spec_version.CopyFrom(old.previous_spec_version)
+    _check_specs(service)
+    current = [task for task in tx.tasks.find(by.service(service.id)) if tasks.is_wanted(task)]
+    name, before = service.spec.annotations.name, canaries.as_before(service)
+    earlier = [
+        task for task in current if canaries.is_active(old) and not canaries.excludes(old, task)
+    ]
+    if any(
+        is_dirty(before, task, tx.nodes.get(task.node_id))
+        for task in current
+        if task not in earlier
+    ):
+        raise FailedPreconditionError(
+            f"the last update of service {name} has not reached all replicas: wait for it, or run"
+            f" `swarmctl service rollback {name}`"
+        )
+    service.canary.Clear()
+    _choose_replicas(service, current, earlier, count)
+    service.canary.spec_version.CopyFrom(service.spec_version)
+    service.canary.status.state = _State.UPDATING
+    service.canary.status.started_at.CopyFrom(times.timestamp(now))
+    canaries.publish_status(service)
+
+
+def _check_specs(service: api.Service) -> None:
+    new, old = service.spec, service.previous_spec
+    if services.is_job(service):
+        raise InvalidArgumentError("a job cannot have a canary update, because each run is new")
+    if not service.HasField("previous_spec"):
+        raise InvalidArgumentError("the spec is too large to keep two versions for a canary update")
+    shared = {
+        "published ports": new.endpoint != old.endpoint,
+        "networks": list(new.task.networks) != list(old.task.networks),
+        "placement": new.task.placement != old.task.placement,
+        "replica count": new.replicated.replicas != old.replicated.replicas,
+    }
+    if changed := " and ".join(setting for setting, differs in shared.items() if differs):
+        raise InvalidArgumentError(
+            f"a canary update cannot change the {changed} of a service, which all replicas share:"
+            " change that in a separate update"
+        )
+    if new.task == old.task:
+        raise InvalidArgumentError(
+            "this update replaces no tasks, so it cannot be tested on a canary: omit --canary"
+        )
+
+
+def _choose_replicas(
+    service: api.Service, current: list[api.Task], earlier: list[api.Task], count: int
+) -> None:
+    """Choose the replicas of an earlier canary, then running ones with the lowest slots."""
+    others = sorted(current, key=lambda task: (not tasks.is_running(task), task.slot, task.node_id))
+    per_node = services.is_global(service)
+    replicas: dict[tuple[int, str], None] = {}
+    for task in earlier:
+        replicas[task.slot, task.node_id if per_node else ""] = None
+    minimum = max(1, len(replicas))
+    for task in others:
+        replicas[task.slot, task.node_id if per_node else ""] = None
+    name = service.spec.annotations.name
+    if count >= len(replicas):
+        raise InvalidArgumentError(
+            f"invalid canary count {count}: service {name} has"
+            f" {counted(len(replicas), 'replica')}, and at least one must keep the current version"
+        )
+    if count < minimum:
+        raise InvalidArgumentError(f"invalid canary count {count}: must be at least {minimum}")
+    for slot, node_id in list(replicas)[:count]:
+        if per_node:
+            service.canary.node_ids.append(node_id)
+        else:
+            service.canary.slots.append(slot)
+
+
+def promote(service: api.Service, now: float, *, force: bool) -> None:
+    """Turn the service's canary update into an ordinary rolling update."""
+    name = service.spec.annotations.name
+    if not canaries.is_active(service):
+        raise FailedPreconditionError(
+            f"service {name} has no canary update: start one with `swarmctl service update --canary`"
+        )
+    if not (force or canaries.is_ready(service)):
+        raise FailedPreconditionError(
+            f"service {name} is not ready for promotion ({service.update_status.message}):"
+            " use --force to promote it anyway"
+        )
+    service.ClearField("canary")
+    service.update_status.state = _State.UPDATING
+    service.update_status.message = "update in progress"
+    service.update_status.started_at.CopyFrom(times.timestamp(now))

@@ -1,0 +1,76 @@
+"""Preview a deployment by making its changes in a transaction that is then abandoned.
+
+The preview therefore passes or fails exactly the checks that the deployment does.
+"""
+
+from random import Random
+from typing import NoReturn
+
+from swarmd import api
+from swarmd.api import services, tasks
+from swarmd.api.protos.revisions_pb2 import GetPreviewRequest, RevisionNote
+from swarmd.errors import InvalidArgumentError, SwarmError
+from swarmd.store import Store, WriteTx, by
+from workers.manager.control import service_writes
+from workers.manager.control.service_checks import check_service_spec
+from workers.manager.history.stack_history import stack_of
+from workers.manager.placement.dirty import is_dirty
+
+
+class _Abandon(Exception):  # noqa: N818 - not an error
+    """Raised to roll back the transaction."""
+
+
+async def find_outdated_tasks(
+    store: Store, request: GetPreviewRequest, note: RevisionNote, rng: Random
+) -> list[str]:
+    """Return the IDs of the tasks that the changes would replace."""
+    outdated: list[str] = []
+
+    def try_changes(tx: WriteTx) -> NoReturn:
+        for service_id in request.removed_service_ids:
+            tx.services.delete(service_id)
+        for spec in request.specs:
+            try:
+                outdated.extend(_try_spec(tx, spec, note, rng))
+            except SwarmError as error:
+                raise InvalidArgumentError(f"service {spec.annotations.name}: {error}") from error
+        raise _Abandon
+
+    try:
+        await store.update(try_changes)
+    except _Abandon:
+        return outdated
+
+
+def _try_spec(tx: WriteTx, spec: api.ServiceSpec, note: RevisionNote, rng: Random) -> list[str]:
+    _assume_payloads(tx, spec.task.container)
+    name = spec.annotations.name
+    old = next(iter(tx.services.find(by.name(name))), None)
+    if old is None or stack_of(old.spec) != stack_of(spec):
+        service_writes.recreate(tx, spec, note, rng)
+        return []
+    check_service_spec(spec)
+    request = api.UpdateServiceRequest(
+        service_id=old.id, service_version=old.meta.version, spec=spec
+    )
+    service = service_writes.update(tx, request, note)
+    if services.is_job(service) or services.update_paused(service):
+        return []
+    return [
+        task.id
+        for task in tx.tasks.find(by.service(service.id))
+        if tasks.is_wanted(task) and is_dirty(service, task, tx.nodes.get(task.node_id))
+    ]
+
+
+def _assume_payloads(tx: WriteTx, container: api.ContainerSpec) -> None:
+    """Create empty stand-ins for the secrets and configs that the deployment would create."""
+    for secret in container.secrets:
+        if secret.secret_id and tx.secrets.get(secret.secret_id) is None:
+            name = api.Annotations(name=secret.secret_name)
+            tx.secrets.create(api.Secret(id=secret.secret_id, spec={"annotations": name}))
+    for config in container.configs:
+        if config.config_id and tx.configs.get(config.config_id) is None:
+            name = api.Annotations(name=config.config_name)
+            tx.configs.create(api.Config(id=config.config_id, spec={"annotations": name}))

@@ -1,0 +1,129 @@
+"""The Releases gRPC service: revision history, rollbacks, previews and canary updates."""
+
+import hashlib
+import hmac
+from random import Random
+
+from swarmd import api, ids
+from swarmd.api import kinds, revisions
+from swarmd.api.protos import revisions_pb2 as messages
+from swarmd.api.protos.revisions_pb2 import RevisionNote
+from swarmd.api.protos.revisions_pb2_grpc import ReleasesServicer
+from swarmd.clock import Clock
+from swarmd.errors import NotFoundError
+from swarmd.store import ReadTx, Store, WriteTx
+from workers.manager.control import canary_rules, preview, restore, service_writes
+from workers.manager.control.handlers import Context, MissingError, invalid_argument
+from workers.manager.control.service_checks import check_service_spec
+from workers.manager.control.service_writes import get_service
+from workers.manager.history import recording, service_history, stack_history
+
+
+class ReleasesApi(ReleasesServicer):
+    """Handlers that read and update the store. The orchestrators react to their changes."""
+
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
+        self._store = store
+        self._clock = clock
+        self._rng = rng
+
+    async def ListRevisions(
+        self, request: messages.ListRevisionsRequest, context: Context
+    ) -> messages.ListRevisionsResponse:
+        tx = self._store.view()
+        service = get_service(tx, request.service_id)
+        history = service_history.read(tx, service)[-revisions.RETAINED :]
+        problems = {revision.number: restore.find_problem(tx, revision) for revision in history}
+        return messages.ListRevisionsResponse(
+            revisions=history, problems=_non_empty(problems), warning=_recording_warning(tx)
+        )
+
+    async def ListStackRevisions(
+        self, request: messages.ListStackRevisionsRequest, context: Context
+    ) -> messages.ListStackRevisionsResponse:
+        tx = self._store.view()
+        history = stack_history.read(tx, request.name).revisions if request.name else ()
+        if not history:
+            raise MissingError(f"nothing found in stack: {request.name}")
+        problems = {item.number: restore.find_stack_problem(tx, item) for item in history}
+        return messages.ListStackRevisionsResponse(
+            revisions=history, problems=_non_empty(problems), warning=_recording_warning(tx)
+        )
+
+    async def RestoreService(
+        self, request: messages.RestoreServiceRequest, context: Context
+    ) -> messages.RestoreServiceResponse:
+        note = self._note(RevisionNote.ROLLBACK, context)
+        note.restored = request.number
+        changed = await self._store.update(
+            lambda tx: restore.restore_service(tx, get_service(tx, request.service_id), note)
+        )
+        return messages.RestoreServiceResponse(changed=changed)
+
+    async def RestoreStack(
+        self, request: messages.RestoreStackRequest, context: Context
+    ) -> messages.RestoreStackResponse:
+        note = self._note(RevisionNote.STACK_ROLLBACK, context)
+        note.restored = request.number
+        note.origin.client, note.origin.deploys_stack = ids.new_id(self._rng), True
+
+        def change(tx: WriteTx) -> messages.RestoreStackResponse:
+            tx.check_readable("revision")  # otherwise the history may be out of date
+            return restore.restore_stack(tx, request.name, request.replicas, note, self._rng)
+
+        return await self._store.update(change)
+
+    async def GetPreview(
+        self, request: messages.GetPreviewRequest, context: Context
+    ) -> messages.GetPreviewResponse:
+        note = self._note(RevisionNote.UPDATE, context)
+        task_ids = await preview.find_outdated_tasks(self._store, request, note, self._rng)
+        return messages.GetPreviewResponse(outdated_task_ids=task_ids)
+
+    async def GetSecretMatch(
+        self, request: messages.GetSecretMatchRequest, context: Context
+    ) -> messages.GetSecretMatchResponse:
+        secret = self._store.view().secrets.get(request.secret_id)
+        if secret is None:
+            raise NotFoundError("secret", request.secret_id)
+        digest = hashlib.sha256(secret.spec.data).digest()
+        return messages.GetSecretMatchResponse(matches=hmac.compare_digest(digest, request.sha256))
+
+    async def StartCanary(
+        self, request: messages.StartCanaryRequest, context: Context
+    ) -> messages.CanaryResponse:
+        if not (request.HasField("service_version") and request.HasField("spec")):
+            raise invalid_argument()
+        check_service_spec(request.spec)
+        note = self._note(RevisionNote.CANARY, context)
+        service = await self._store.update(
+            lambda tx: service_writes.start_canary(tx, request, note)
+        )
+        return messages.CanaryResponse(service=service)
+
+    async def PromoteCanary(
+        self, request: messages.PromoteCanaryRequest, context: Context
+    ) -> messages.CanaryResponse:
+        def promote(tx: WriteTx) -> api.Service:
+            service = tx.services.copy(request.service_id)
+            canary_rules.promote(service, self._clock.now(), force=request.force)
+            return tx.services.update(service)
+
+        return messages.CanaryResponse(service=await self._store.update(promote))
+
+    def _note(self, cause: RevisionNote.Cause.ValueType, context: Context) -> RevisionNote:
+        return service_writes.new_note(self._store.view(), cause, context, self._clock.now())
+
+
+def _non_empty(problems: dict[int, str]) -> dict[int, str]:
+    return {number: problem for number, problem in problems.items() if problem}
+
+
+def _recording_warning(tx: ReadTx) -> str:
+    hosts = sorted(node.description.hostname or node.id for node in recording.outdated_managers(tx))
+    if not hosts:
+        return ""
+    return (
+        f"changes are not recorded until every manager runs swarmd {kinds.SINCE['revision']}:"
+        f" upgrade {', '.join(hosts)}"
+    )

@@ -1,0 +1,287 @@
+"""The transactions that create and update services, with the checks that need the store."""
+
+from random import Random
+from typing import Final
+
+from swarmd import api, ids
+from swarmd.api import (
+    images,
+    networks,
+    option_support,
+    options,
+    runs,
+    services,
+    stopping,
+    times,
+)
+from swarmd.api.protos.revisions_pb2 import RevisionNote, StartCanaryRequest
+from swarmd.errors import (
+    AlreadyExistsError,
+    FailedPreconditionError,
+    NameConflictError,
+    NotFoundError,
+    OutOfSequenceError,
+    UnimplementedError,
+)
+from swarmd.rpc import origin
+from swarmd.store import ReadTx, WriteTx
+from swarmd.store.transaction import MAX_BYTES
+from workers.manager.control import canary_rules, port_checks, references
+from workers.manager.control.dependency_checks import check_dependencies
+from workers.manager.control.handlers import Context
+from workers.manager.control.node_loss_checks import check_node_loss
+from workers.manager.control.service_checks import (
+    check_host_process,
+    check_schedule,
+    check_service_spec,
+    check_size,
+)
+from workers.manager.history import record_creation, record_update
+from workers.manager.ipam import drivers
+
+_SERVICE_OVERHEAD_BYTES: Final = 1_024  # reserved for fields other than the specs
+
+
+def get_origin(tx: ReadTx, context: Context) -> api.Service.Origin:
+    """Describe the client of a call, including the node that it connected to."""
+    if context is None:  # a call from within this process
+        return api.Service.Origin()
+    result = origin.decode(context.invocation_metadata())
+    node = tx.nodes.get(context.caller.node_id)
+    hostname = "" if node is None else node.description.hostname
+    result.author = f"{result.author or 'API client'} on {hostname or context.caller.node_id}"
+    return result
+
+
+def new_note(
+    tx: ReadTx, cause: RevisionNote.Cause.ValueType, context: Context, now: float
+) -> RevisionNote:
+    """Describe a call for the revision history."""
+    return RevisionNote(cause=cause, time=times.timestamp(now), origin=get_origin(tx, context))
+
+
+def check_new_spec(spec: api.ServiceSpec, now: float) -> None:
+    """Run the checks of a new service that do not need the store."""
+    check_service_spec(spec)
+    check_size(spec)
+    options.check_spec(spec)
+    check_schedule(spec, now)
+
+
+def new_service(spec: api.ServiceSpec, now: float, rng: Random) -> api.Service:
+    service = api.Service(id=ids.new_id(rng), spec=spec, spec_version=api.Version())
+    if services.is_job(service):
+        service.job_status.last_execution.CopyFrom(times.timestamp(now))
+    if runs.has_schedule(service):
+        runs.wait_for_first(service)
+    return service
+
+
+def create(tx: WriteTx, service: api.Service) -> api.Service:
+    """Check a new service against the other objects, and store it."""
+    check_host_process(service.spec, networked=_has_networks(tx, service.spec))
+    references.check_no_ingress_attachment(tx, service.spec.task)
+    port_checks.check_conflicts(tx, service.spec.endpoint)
+    _check_ingress(tx, service.spec)
+    references.check_secrets_exist(tx, service.spec.task.container)
+    references.check_configs_exist(tx, service.spec.task.container)
+    _check_managers(tx, service)
+    check_node_loss(tx, service, None)
+    check_dependencies(tx, service.spec, None)
+    return _create(tx, service)
+
+
+def recreate(tx: WriteTx, spec: api.ServiceSpec, note: RevisionNote, rng: Random) -> api.Service:
+    """Create a service as part of a larger change to its stack."""
+    now = times.seconds(note.time)
+    check_new_spec(spec, now)
+    service = new_service(spec, now, rng)
+    service.origin.CopyFrom(note.origin)
+    create(tx, service)
+    record_creation(tx, service, note)
+    return service
+
+
+def update(tx: WriteTx, request: api.UpdateServiceRequest, note: RevisionNote) -> api.Service:
+    """Replace a service's spec, or roll it back to the previous one."""
+    old, service = _begin_update(tx, request.service_id, request.spec, note)
+    service.meta.version.CopyFrom(request.service_version)
+    if request.rollback == api.UpdateServiceRequest.Rollback.PREVIOUS:
+        _roll_back(service)
+        _start_rollback(service, note)
+    elif canary_rules.only_scales(old, request.spec):
+        canary_rules.scale(service, request.spec)
+    else:
+        _replace_spec(service, request.spec)
+        _force_update_for_options(service, old)
+    return _finish_update(tx, service, old, note)
+
+
+def start_canary(tx: WriteTx, request: StartCanaryRequest, note: RevisionNote) -> api.Service:
+    """Replace a service's spec, but limit the update to some of its replicas."""
+    old, service = _begin_update(tx, request.service_id, request.spec, note)
+    if request.service_version != old.meta.version:
+        raise OutOfSequenceError
+    _replace_spec(service, request.spec)
+    _force_update_for_options(service, old)
+    canary_rules.start(tx, service, old, request.replicas, times.seconds(note.time))
+    return _finish_update(tx, service, old, note)
+
+
+def restore(
+    tx: WriteTx, service_id: str, spec: api.ServiceSpec, version: api.Version, note: RevisionNote
+) -> api.Service:
+    """Roll a service back to an earlier spec, which had the given spec version."""
+    old, service = _begin_update(tx, service_id, spec, note)
+    _replace_spec(service, spec)
+    _force_update_for_options(service, old)
+    # As in any rollback, the lower version shows that dependencies need not be waited for.
+    service.spec_version.CopyFrom(version)
+    if not services.is_job(service):  # a job starts a new run instead
+        _start_rollback(service, note)
+    return _finish_update(tx, service, old, note)
+
+
+def _begin_update(
+    tx: WriteTx, service_id: str, spec: api.ServiceSpec, note: RevisionNote
+) -> tuple[api.Service, api.Service]:
+    """Validate a new spec, and return the stored service and a copy to modify."""
+    references.check_no_ingress_attachment(tx, spec.task)
+    old = get_service(tx, service_id)
+    _check_change(tx, old, spec)
+    check_schedule(spec, times.seconds(note.time), old.spec)
+    return old, tx.services.copy(service_id)
+
+
+def _finish_update(
+    tx: WriteTx, service: api.Service, old: api.Service, note: RevisionNote
+) -> api.Service:
+    _check_managers(tx, service, old)
+    check_node_loss(tx, service, old)
+    if runs.has_schedule(service):
+        runs.take_spec(service, old, times.seconds(note.time))
+    elif service.HasField("job_status"):
+        service.job_status.job_iteration.index += 1
+        service.job_status.last_execution.CopyFrom(note.time)
+    _check_ingress(tx, service.spec)
+    record_update(tx, old, service, note)
+    return tx.services.update(service)
+
+
+def get_service(tx: ReadTx, service_id: str) -> api.Service:
+    service = tx.services.get(service_id)
+    if service is None:
+        raise NotFoundError("service", service_id)
+    return service
+
+
+def _create(tx: WriteTx, service: api.Service) -> api.Service:
+    try:
+        return tx.services.create(service)
+    except NameConflictError as error:
+        name = service.spec.annotations.name
+        # Clients match on SwarmKit's prefix. The rest is for users.
+        message = f"name conflicts with an existing object: service {name} already exists"
+        raise AlreadyExistsError(message) from error
+
+
+def _has_networks(tx: ReadTx, spec: api.ServiceSpec) -> bool:
+    """Return whether overlay networks are available. This only matters for host processes."""
+    return not images.is_host(
+        spec.task.container.image
+    ) or networks.NODES in drivers.available_drivers(tx)
+
+
+def _check_change(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> None:
+    """Validate the change from the service's current spec to `spec`."""
+    old = service.spec
+    check_size(spec, old)
+    options.check_spec(spec, old)
+    check_host_process(spec, old, networked=_has_networks(tx, spec))
+    check_dependencies(tx, spec, old)
+    if spec.HasField("endpoint") and spec.endpoint != old.endpoint:
+        port_checks.check_conflicts(tx, spec.endpoint, service.id)
+    networks_changed = list(spec.networks) != list(old.networks)
+    if networks_changed and list(spec.task.networks) == list(old.task.networks):
+        # The deprecated ServiceSpec.networks field may only change during a migration.
+        raise UnimplementedError("networks must be migrated to TaskSpec before being changed")
+    references.check_secrets_exist(tx, spec.task.container)
+    references.check_configs_exist(tx, spec.task.container)
+    if spec.WhichOneof("mode") != old.WhichOneof("mode"):
+        raise UnimplementedError("service mode change is not allowed")
+    if spec.annotations.name != old.annotations.name:
+        raise UnimplementedError("renaming services is not supported")
+
+
+def _check_managers(tx: WriteTx, service: api.Service, old: api.Service | None = None) -> None:
+    """Reject a newly used option that an older manager would ignore if it became the leader."""
+    for option in option_support.required(service.spec, None if old is None else old.spec):
+        try:
+            tx.check_readable(option.feature)
+        except FailedPreconditionError as error:
+            raise FailedPreconditionError(f"{option.label}: {error}") from error
+
+
+def _force_update_for_options(service: api.Service, old: api.Service) -> None:
+    """Replace the tasks if the update changes an option that is applied when a task starts.
+
+    The orchestrators could compare labels instead, but older releases left tasks running with
+    outdated labels, and an upgrade must not restart those. Managers of all releases honor the
+    counter. Jobs do not need it, because each run has new tasks.
+    """
+    task, settings = service.spec.task, options.task_settings(service.spec)
+    if services.is_job(service) or settings == options.task_settings(old.spec):
+        return
+    current, previous = old.spec.task.force_update, old.previous_spec.task.force_update
+    if task.force_update == previous != current and settings == options.task_settings(
+        old.previous_spec
+    ):
+        return  # a client-side rollback keeps the tasks that were never updated
+    task.force_update = max(task.force_update, (max(current, previous) + 1) % (1 << 64))
+
+
+def _check_ingress(tx: ReadTx, spec: api.ServiceSpec) -> None:
+    if port_checks.needs_ingress(spec) and not any(map(networks.is_ingress, tx.networks.find())):
+        raise FailedPreconditionError(
+            "service needs ingress network, but no ingress network is present"
+        )
+
+
+def _replace_spec(service: api.Service, spec: api.ServiceSpec) -> None:
+    if not _only_stops_or_starts(service.spec, spec):
+        service.previous_spec.CopyFrom(service.spec)
+        service.previous_spec_version.CopyFrom(service.spec_version)
+    service.spec.CopyFrom(spec)
+    service.ClearField("canary")
+    if service.ByteSize() > MAX_BYTES - _SERVICE_OVERHEAD_BYTES:
+        service.ClearField("previous_spec")  # give up the rollback rather than fail the update
+        service.ClearField("previous_spec_version")
+    # Tasks record this version of the spec. It is never compared with the service's own version,
+    # which increases with this update.
+    service.spec_version.CopyFrom(service.meta.version)
+    service.ClearField("update_status")
+
+
+def _only_stops_or_starts(old: api.ServiceSpec, new: api.ServiceSpec) -> bool:
+    switches = stopping.is_stopped(old) != stopping.is_stopped(new)
+    return switches and stopping.started(old) == stopping.started(new)
+
+
+def _roll_back(service: api.Service) -> None:
+    """Swap the current and previous specs, so that a second rollback undoes the first."""
+    if not service.HasField("previous_spec"):
+        raise FailedPreconditionError(f"service {service.id} does not have a previous spec")
+    current = api.Service(spec=service.spec, spec_version=service.spec_version)
+    keep_state = stopping.stopped if stopping.is_stopped(service.spec) else stopping.started
+    service.spec.CopyFrom(keep_state(service.previous_spec))
+    service.spec_version.CopyFrom(service.previous_spec_version)
+    service.previous_spec.CopyFrom(current.spec)
+    service.previous_spec_version.CopyFrom(current.spec_version)
+    service.ClearField("canary")
+
+
+def _start_rollback(service: api.Service, note: RevisionNote) -> None:
+    service.update_status.Clear()
+    service.update_status.state = api.UpdateStatus.UpdateState.ROLLBACK_STARTED
+    service.update_status.message = "manually requested rollback"
+    service.update_status.started_at.CopyFrom(note.time)

@@ -1,0 +1,96 @@
+"""Record changes of services in the transaction that makes them."""
+
+from typing import Final
+
+from swarmd import api
+from swarmd.api import kinds, revisions
+from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory, StackRevision
+from swarmd.store import ReadTx, WriteTx, by
+from swarmd.store.transaction import MAX_BYTES
+from workers.manager.history import retention, service_history, stack_history
+
+_MAX_STACK_BYTES: Final = 256 << 10
+_MAX_SERVICE_BYTES: Final = MAX_BYTES - 2 * _MAX_STACK_BYTES
+_MAX_SUMMARY_CHARS: Final = 200
+_REMOVED: Final = (None, "removed")
+_ROLLBACKS: Final = frozenset(
+    {RevisionNote.ROLLBACK, RevisionNote.AUTOMATIC_ROLLBACK, RevisionNote.STACK_ROLLBACK}
+)
+
+
+def outdated_managers(tx: ReadTx) -> list[api.Node]:
+    """Return the managers that cannot read the history. Nothing is recorded while there are any."""
+    return kinds.unaware("revision", tx.nodes.find(by.role(api.NodeRole.MANAGER)))
+
+
+def record_creation(tx: WriteTx, service: api.Service, note: RevisionNote) -> None:
+    """Add a stored service to its stack's history. Only needed if `note` is not a deployment."""
+    name = stack_history.stack_of(service.spec)
+    if name and not outdated_managers(tx):
+        stack = stack_history.read(tx, name, ignored_id=service.id)
+        member = StackRevision.Member(service_id=service.id, revision=1)
+        stack_history.add_change(stack, service.spec.annotations.name, member, "added", note)
+        _store_stack(tx, stack)
+
+
+def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: RevisionNote) -> None:
+    """Record a revision if `new` is one. Call this before storing `new`, which it modifies."""
+    if revisions.is_same(old.spec, new.spec):
+        return
+    new.ClearField("origin")
+    # An update must not fail because its history does not fit into the transaction.
+    size = new.ByteSize() + old.spec.ByteSize() + new.spec.ByteSize()
+    if size > _MAX_SERVICE_BYTES or outdated_managers(tx):
+        return
+    names = {stack_history.stack_of(old.spec), stack_history.stack_of(new.spec)} - {""}
+    stacks = [stack_history.read(tx, name) for name in sorted(names)]
+    history = _store_current(tx, old)
+    revision = service_history.following(history[-1], new, note)
+    if note.cause in _ROLLBACKS and not (note.cause == RevisionNote.ROLLBACK and note.restored):
+        same = (item.number for item in reversed(history) if revisions.is_same(item.spec, new.spec))
+        revision.note.restored = next(same, 0)
+    tx.revisions.create(revision)
+    member = StackRevision.Member(service_id=new.id, revision=revision.number)
+    summary = ", ".join(revision.changes)[:_MAX_SUMMARY_CHARS]
+    for stack in stacks:
+        change = (member, summary) if stack.name == stack_history.stack_of(new.spec) else _REMOVED
+        stack_history.add_change(stack, new.spec.annotations.name, *change, note)
+        _store_stack(tx, stack)
+    retention.prune(tx, new.id)
+
+
+def record_removal(tx: WriteTx, service: api.Service, note: RevisionNote) -> None:
+    """Delete a service, keeping the revisions that its stack can return to."""
+    name = stack_history.stack_of(service.spec)
+    stack = None
+    if name and not note.origin.deploys_stack and len(stack_history.list_services(tx, name)) == 1:
+        retention.delete_stack(tx, stack_history.history_id(name))
+    elif name and not outdated_managers(tx):
+        stack = stack_history.read(tx, name)
+        _store_current(tx, service)
+    tx.services.delete(service.id)
+    if stack is not None:
+        stack_history.add_change(stack, service.spec.annotations.name, *_REMOVED, note)
+        _store_stack(tx, stack)
+    retention.prune(tx, service.id)
+
+
+def _store_current(tx: WriteTx, service: api.Service) -> list[Revision]:
+    """Store the service's current revision if it is only derived, and return all revisions."""
+    history = service_history.read(tx, service)
+    if tx.revisions.get(history[-1].id) is None:
+        tx.revisions.create(history[-1])
+    return history
+
+
+def _store_stack(tx: WriteTx, stack: StackHistory) -> None:
+    while stack.ByteSize() > _MAX_STACK_BYTES and stack.revisions:
+        del stack.revisions[0]
+    old = tx.stack_histories.get(stack.id)
+    if old is None:
+        tx.stack_histories.create(stack)
+        return
+    tx.stack_histories.update(stack)
+    released = retention.references(old) - retention.references(stack)
+    for service_id in sorted({service_id for service_id, _ in released}):
+        retention.prune(tx, service_id)

@@ -1,0 +1,70 @@
+"""Delete old revisions.
+
+A service keeps its latest revisions, and also those that a revision of its stack refers to. The
+latter outlive the service.
+"""
+
+from collections.abc import Iterator
+
+from swarmd import api
+from swarmd.api import revisions
+from swarmd.api.protos.revisions_pb2 import StackHistory
+from swarmd.store import ReadTx, WriteTx
+from workers.manager.history import service_history, stack_history
+
+
+def retained_specs(tx: ReadTx) -> Iterator[api.ServiceSpec]:
+    """Yield every spec that a service has or can be rolled back to. Specs may repeat."""
+    for service in tx.services.find():
+        yield service.spec
+        if service.HasField("previous_spec"):
+            yield service.previous_spec
+    for revision in tx.revisions.find():
+        yield revision.spec
+
+
+def references(stack: StackHistory) -> set[tuple[str, int]]:
+    """Return the service ID and number of each service revision in a stack's history."""
+    return {
+        (member.service_id, member.revision)
+        for revision in stack.revisions
+        for member in revision.members.values()
+    }
+
+
+def prune(tx: WriteTx, service_id: str) -> None:
+    """Delete the revisions of a service that are no longer retained."""
+    candidates = service_history.stored(tx, service_id)
+    if tx.services.get(service_id) is not None:
+        del candidates[-revisions.RETAINED :]
+    kept: set[tuple[str, int]] = set()
+    for name in {stack_history.stack_of(revision.spec) for revision in candidates} - {""}:
+        if (stack := tx.stack_histories.get(stack_history.history_id(name))) is not None:
+            kept |= references(stack)
+    for revision in candidates:
+        if (service_id, revision.number) not in kept:
+            tx.revisions.delete(revision.id)
+
+
+def delete_stack(tx: WriteTx, history_id: str) -> None:
+    """Delete a stack's history, if it has one, and the revisions that only it retained."""
+    stack = tx.stack_histories.get(history_id)
+    if stack is not None:
+        tx.stack_histories.delete(history_id)
+        for service_id in sorted({service_id for service_id, _ in references(stack)}):
+            prune(tx, service_id)
+
+
+def delete_orphans(tx: WriteTx, before: float) -> None:
+    """Delete the history that an interrupted deployment or an older manager left behind.
+
+    A stack without services is kept if it changed after `before`, because a deployment may have
+    removed all its services before creating others.
+    """
+    in_use = {stack_history.stack_of(service.spec) for service in tx.services.find()}
+    for stack in tx.stack_histories.find():
+        if stack.name not in in_use and stack.meta.updated_at.seconds < before:
+            delete_stack(tx, stack.id)
+    for service_id in sorted({revision.service_id for revision in tx.revisions.find()}):
+        if tx.services.get(service_id) is None:
+            prune(tx, service_id)

@@ -1,0 +1,112 @@
+"""Read and extend the revisions of a stack.
+
+A stack is not an API object: clients deploy it one service at a time. Consecutive changes by one
+client therefore form one revision. Services that were created since the history was last stored
+are added to it when it is read.
+"""
+
+import hashlib
+from collections.abc import Sequence
+from typing import Final
+
+from swarmd import api
+from swarmd.api import labels, revisions, times
+from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
+from swarmd.store import ReadTx
+from workers.manager.history import service_history
+
+MAX_GAP_SECONDS: Final = 60.0
+"""The longest pause within one revision, for clients that may be making unrelated changes."""
+_ID_LENGTH: Final = 25
+_DEPLOYMENTS: Final = frozenset({RevisionNote.CREATE, RevisionNote.UPDATE})
+_SERVICE_ROLLBACKS: Final = frozenset({RevisionNote.ROLLBACK, RevisionNote.AUTOMATIC_ROLLBACK})
+
+
+def stack_of(spec: api.ServiceSpec) -> str:
+    """Return the name of the service's stack, or "" if it has none."""
+    return spec.annotations.labels.get(labels.STACK, "")
+
+
+def history_id(name: str) -> str:
+    """Return the ID of a stack's history. The name is a label value, so it can be any text."""
+    return hashlib.sha256(name.encode()).hexdigest()[:_ID_LENGTH]
+
+
+def list_services(tx: ReadTx, name: str) -> list[api.Service]:
+    return [service for service in tx.services.find() if stack_of(service.spec) == name]
+
+
+def read(tx: ReadTx, name: str, *, ignored_id: str = "") -> StackHistory:
+    """Return a mutable history whose last revision has the stack's current services."""
+    history = StackHistory(id=history_id(name), name=name)
+    if (stored := tx.stack_histories.get(history.id)) is not None:
+        history.CopyFrom(stored)
+    known = history.revisions[-1].members if history.revisions else {}
+    known_ids = {member.service_id: key for key, member in known.items()}
+    current = {service.id: service for service in list_services(tx, name)}
+    for service_id in sorted(known_ids.keys() - current.keys()):
+        note = RevisionNote(time=history.meta.updated_at)
+        add_change(history, known_ids[service_id], None, "removed", note)
+    added = [
+        (service, service_history.read(tx, service)[-1])
+        for service in current.values()
+        if service.id not in known_ids and service.id != ignored_id
+    ]
+    added.sort(key=lambda pair: (bool(pair[1].note.cause), times.seconds(pair[1].note.time)))
+    for service, revision in added:
+        member = StackRevision.Member(service_id=service.id, revision=revision.number)
+        add_change(history, service.spec.annotations.name, member, "added", revision.note)
+    return history
+
+
+def add_change(
+    history: StackHistory,
+    service_name: str,
+    member: StackRevision.Member | None,
+    summary: str,
+    note: RevisionNote,
+) -> None:
+    """Add the change of one service to the history. `member` is None if it was removed."""
+    last = history.revisions[-1] if history.revisions else StackRevision()
+    if last.number and _continues(last, service_name, note):
+        last.note.time.CopyFrom(note.time)
+    else:
+        last = history.revisions.add(number=last.number + 1, members=last.members, note=note)
+        if note.cause != RevisionNote.STACK_ROLLBACK:
+            last.note.ClearField("restored")  # it is the number of a service's revision
+    last.changes[service_name] = summary
+    if member is not None:
+        last.members[service_name].CopyFrom(member)
+    elif service_name in last.members:
+        del last.members[service_name]
+    del history.revisions[: -revisions.RETAINED]
+
+
+def _continues(last: StackRevision, service_name: str, note: RevisionNote) -> bool:
+    """Return whether a change is part of the operation that made the last revision."""
+    causes = {last.note.cause, note.cause}
+    if last.note.origin != note.origin or (len(causes) > 1 and not causes <= _DEPLOYMENTS):
+        return False
+    if note.origin.deploys_stack or note.cause == RevisionNote.UNKNOWN:
+        return True
+    gap = times.seconds(note.time) - times.seconds(last.note.time)
+    return service_name not in last.changes and gap <= MAX_GAP_SECONDS
+
+
+def before_last_deployment(history: Sequence[StackRevision]) -> StackRevision | None:
+    """Return the revision that `stack rollback` restores by default.
+
+    Rollbacks of single services are skipped, because the revision before one is the failed release.
+    They can also split a deployment into several revisions.
+    """
+    candidates = list(history)
+    deployment = None
+    for index, revision in reversed(list(enumerate(history))):
+        note = revision.note
+        if note.cause in _SERVICE_ROLLBACKS:
+            continue
+        if deployment is not None and not (deployment.deploys_stack and note.origin == deployment):
+            break
+        deployment = note.origin
+        del candidates[index:]
+    return candidates[-1] if candidates and deployment is not None else None
