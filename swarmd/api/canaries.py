@@ -8,7 +8,9 @@ task. The progress of the canary replicas has a separate status in `Service.cana
 from typing import Final
 
 from swarmd import api
+from swarmd.api import revisions
 from swarmd.api.words import counted
+from swarmd.errors import FailedPreconditionError
 
 FEATURE: Final = "service.canary"
 _State = api.UpdateStatus.UpdateState
@@ -38,6 +40,26 @@ def includes(service: api.Service, replica: int | str) -> bool:
 def excludes(service: api.Service, task: api.Task) -> bool:
     """Return whether the task belongs to a replica that must keep the previous spec."""
     return is_active(service) and not includes(service, task.slot or task.node_id)
+
+
+def only_scales(service: api.Service, spec: api.ServiceSpec) -> bool:
+    """Return whether an update leaves the active canary as it is.
+
+    Raises FailedPreconditionError if the update would bring the canary's changes to all replicas.
+    Returning to the spec of the other replicas ends the canary.
+    """
+    if not is_active(service):
+        return False
+    restarts = spec.task.force_update != service.spec.task.force_update
+    if revisions.is_same(spec, service.spec) and not restarts:
+        return True
+    if revisions.is_same(spec, service.previous_spec):
+        return False
+    name = service.spec.annotations.name
+    raise FailedPreconditionError(
+        f"service {name} has a canary update: run `swarmctl service promote {name}` or"
+        f" `swarmctl service rollback {name}` first"
+    )
 
 
 def as_update(service: api.Service) -> api.Service:

@@ -68,8 +68,9 @@ def rollback_warnings(service: api.Service) -> list[str]:
     if not (service.HasField("previous_spec") and restarted and is_same(spec, previous)):
         return []
     name = spec.annotations.name
-    return [
+    message = (
         f"this rollback only undoes a restart, so {name} keeps its current settings; to return to"
         f" an earlier release, see `swarmctl service history {name}` and run"
         f" `swarmctl service rollback --to REVISION {name}`"
-    ]
+    )
+    return [message]

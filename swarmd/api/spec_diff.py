@@ -18,6 +18,7 @@ HIDDEN: Final = "(hidden)"
 _UNNAMED: Final = frozenset({"task", "container", "annotations", "replicated", "pull_options"})
 """Fields that add nothing to the name of a setting."""
 _ORDERED: Final = frozenset({"command", "args", "test", "preferences", "nameservers", "search"})
+_IMAGE_LABEL: Final = "com.docker.stack.image"  # repeats the image
 _WELL_KNOWN: Final = "google.protobuf."
 
 
@@ -39,7 +40,11 @@ def compare(old: api.ServiceSpec, new: api.ServiceSpec) -> list[Difference]:
     """Return the differences between two specs."""
     if old == new:
         return []
-    return list(_compare_messages("", defaults.interpolate(old), defaults.interpolate(new)))
+    before, after = defaults.interpolate(old), defaults.interpolate(new)
+    if not any(spec.task.restart.HasField("delay") for spec in (old, new)):
+        after.task.restart.ClearField("delay")  # its default depends on the image
+        before.task.restart.ClearField("delay")
+    return list(_compare_messages("", before, after))
 
 
 def _compare_messages(path: str, old: Message, new: Message) -> Iterator[Difference]:
@@ -99,8 +104,10 @@ def _compare_labels(
     old: Mapping[str, str], new: Mapping[str, str], *, of_container: bool
 ) -> Iterator[Difference]:
     for change in _compare_maps("container label" if of_container else "label", old, new):
-        option = options.BY_LABEL.get(change.key)
-        yield change if option is None else change._replace(setting=option.name, key="")
+        if option := options.BY_LABEL.get(change.key):
+            yield change._replace(setting=option.name, key="")
+        elif change.key != _IMAGE_LABEL:
+            yield change
 
 
 def _compare_references(kind: str, old: Any, new: Any) -> Iterator[Difference]:

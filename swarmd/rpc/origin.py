@@ -3,6 +3,8 @@
 The description is not verified. Every client that may change a service is an administrator.
 """
 
+import os
+import pwd
 from collections.abc import Iterable
 from typing import Any, Final
 
@@ -11,6 +13,7 @@ from google.protobuf.message import DecodeError
 from swarmd import api
 
 _KEY: Final = "swarmd-origin-bin"
+_PROCESS_TOKEN: Final = os.urandom(8).hex()
 _MAX_BYTES: Final = 512
 _MAX_CHARS: Final = 60  # fits two fields into _MAX_BYTES in any script
 
@@ -22,6 +25,16 @@ def encode(author: str, client: str = "", *, deploys_stack: bool = False) -> tup
     )
     origin = api.Service.Origin(author=author, client=client, deploys_stack=deploys_stack)
     return _KEY, origin.SerializeToString()
+
+
+def of_this_process(*, deploys_stack: bool) -> tuple[str, bytes]:
+    """Return the metadata entry of a command, whose author is the user who ran it or sudo."""
+    try:
+        user = pwd.getpwuid(os.getuid()).pw_name
+    except KeyError:
+        user = str(os.getuid())
+    author = os.environ.get("SUDO_USER", user) if os.getuid() == 0 else user
+    return encode(author, _PROCESS_TOKEN, deploys_stack=deploys_stack)
 
 
 def decode(metadata: Iterable[tuple[str, Any]]) -> api.Service.Origin:

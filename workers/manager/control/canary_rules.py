@@ -1,4 +1,4 @@
-"""Start and promote canary updates, and restrict other updates while one is active."""
+"""Start, scale and promote canary updates."""
 
 from swarmd import api
 from swarmd.api import canaries, revisions, services, tasks, times
@@ -8,26 +8,6 @@ from swarmd.store import WriteTx, by
 from workers.manager.placement.dirty import is_dirty
 
 _State = api.UpdateStatus.UpdateState
-
-
-def only_scales(service: api.Service, spec: api.ServiceSpec) -> bool:
-    """Return whether an update leaves the active canary as it is.
-
-    Raises FailedPreconditionError if the update would bring the canary's changes to all replicas.
-    Returning to the spec of the other replicas ends the canary.
-    """
-    if not canaries.is_active(service):
-        return False
-    restarts = spec.task.force_update != service.spec.task.force_update
-    if revisions.is_same(spec, service.spec) and not restarts:
-        return True
-    if revisions.is_same(spec, service.previous_spec):
-        return False
-    name = service.spec.annotations.name
-    raise FailedPreconditionError(
-        f"service {name} has a canary update: run `swarmctl service promote {name}` or"
-        f" `swarmctl service rollback {name}` first"
-    )
 
 
 def scale(service: api.Service, spec: api.ServiceSpec) -> None:
@@ -120,7 +100,7 @@ def promote(service: api.Service, now: float, *, force: bool) -> None:
     name = service.spec.annotations.name
     if not canaries.is_active(service):
         raise FailedPreconditionError(
-            f"service {name} has no canary update: start one with `swarmctl service update --canary`"
+            f"service {name} has no canary update: start one with `service update --canary N`"
         )
     if not (force or canaries.is_ready(service)):
         raise FailedPreconditionError(

@@ -5,6 +5,7 @@ from typing import Final
 
 from swarmd import api, ids
 from swarmd.api import (
+    canaries,
     images,
     networks,
     option_support,
@@ -109,7 +110,7 @@ def update(tx: WriteTx, request: api.UpdateServiceRequest, note: RevisionNote) -
     if request.rollback == api.UpdateServiceRequest.Rollback.PREVIOUS:
         _roll_back(service)
         _start_rollback(service, note)
-    elif canary_rules.only_scales(old, request.spec):
+    elif canaries.only_scales(old, request.spec):
         canary_rules.scale(service, request.spec)
     else:
         _replace_spec(service, request.spec)

@@ -20,12 +20,14 @@ from swarmd.ctl.client.resolve import list_all, list_labelled, list_tasks
 from swarmd.ctl.commands.service.listing import FILTERS, show_services
 from swarmd.ctl.commands.stack.deploy import (
     KINDS,
+    DeploySettings,
     dependents_first,
     deploy,
     list_stack_objects,
     network_warnings,
     remove,
 )
+from swarmd.ctl.commands.stack.waiting import wait_for_deployment
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.compose import host_services
 from swarmd.ctl.compose.network_support import excluded_node_warnings, with_cluster_networks
@@ -40,7 +42,6 @@ from swarmd.ctl.output.rows import natural_sort_key
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.output.task_table import ps_options, show_ps
 from swarmd.ctl.rollout.advice import check_constraints, check_listen_addresses
-from swarmd.ctl.rollout.converge import converge
 from swarmd.ctl.rollout.stopped_tasks import wait_for_tasks_to_stop
 from swarmd.ctl.values import Strings, flatten
 from swarmd.errors import SwarmError
@@ -79,8 +80,11 @@ class _StackGroup(AliasedGroup):
         return super().get_command(ctx, _ALIASES.get(cmd_name, cmd_name))
 
 
+_RELEASES: Final = "swarmd.ctl.commands.stack.releases"
 _STOPPING: Final = "swarmd.ctl.commands.stack.stopping"
 _LAZY_COMMANDS: Final = {
+    "history": LazyCommand(_RELEASES, "List the revisions of a stack"),
+    "rollback": LazyCommand(_RELEASES, "Roll back all services of a stack"),
     "stop": LazyCommand(_STOPPING, "Stop the services of a stack without removing them"),
     "start": LazyCommand(_STOPPING, "Start the stopped services of a stack"),
     "from-supervisor": LazyCommand(
@@ -114,6 +118,7 @@ def stack() -> None:
     examples="""
     swarmctl stack deploy -c compose.yml shop
     swarmctl stack deploy -c compose.yml -c compose.production.yml --prune shop
+    swarmctl stack deploy -c compose.yml --dry-run shop
     """,
 )
 @click.argument("name", metavar="STACK")
@@ -135,6 +140,16 @@ def stack() -> None:
     show_envvar=True,
     help="When to pin image tags to digests",
 )
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Show what would change and which tasks would be replaced, and change nothing",
+)
+@click.option(
+    "--rollback-on-failure",
+    is_flag=True,
+    help="Roll back the whole stack if a service fails or --timeout expires",
+)
 @click.option("-q", "--quiet", is_flag=True, help="Only print errors and warnings")
 @_wait_options(detached=False, detach_help="Do not wait for the services to converge")
 @with_control
@@ -146,39 +161,66 @@ async def deploy_command(
     prune: bool,
     with_registry_auth: bool,
     resolve_image: str,
+    dry_run: bool,
+    rollback_on_failure: bool,
     quiet: bool,
     detach: bool,
     timeout_seconds: float | None,
 ) -> int:
     """Create or update a stack and wait for it to converge"""
+    if rollback_on_failure and detach:
+        raise click.UsageError("--rollback-on-failure must wait for the services: omit --detach")
     members = await list_all(control, "node")
     context = with_cluster_networks(_load_context(flatten(files)), members)
     desired = await asyncio.to_thread(_read_stack, name, flatten(files), context)
     for notice in (*desired.notices, *excluded_node_warnings(desired, members)):
         click.echo(f"warning: {printable(notice)}", err=True)
-    credentials: dict[str, str] = {}
-    if with_registry_auth:
-        used = {spec.task.container.image for spec in desired.services.values()}
-        for image in filter(lambda image: not images.is_host(image), used):
-            credentials[image] = await asyncio.to_thread(find_registry_auth, image)
-            if not credentials[image]:
-                click.echo(f"warning: --with-registry-auth: no login for {image}", err=True)
-    report = (lambda _: None) if quiet else click.echo
-    services = await deploy(
-        control,
-        desired,
-        prune=prune,
-        credentials=credentials,
-        resolve_image=resolve_image,
-        report=report,
-    )
-    for warning in network_warnings(desired, await list_stack_objects(control, "network", name)):
+    credentials = await _find_credentials(desired) if with_registry_auth else {}
+    settings = DeploySettings(prune, credentials, resolve_image)
+    if dry_run:
+        from swarmd.ctl.commands.stack.dry_run import describe_deployment  # noqa: PLC0415
+
+        for line in await describe_deployment(control, desired, settings):
+            click.echo(printable(line))
+        await _print_deploy_warnings(control, desired)
+        return 0
+
+    async def deploy_and_wait() -> int:
+        deployment = await deploy(
+            control, desired, settings, (lambda _: None) if quiet else click.echo
+        )
+        await _print_deploy_warnings(control, desired)
+        if detach:
+            return 0
+        return await wait_for_deployment(
+            control, deployment, timeout_seconds, quiet=quiet, stop_on_failure=rollback_on_failure
+        )
+
+    if not rollback_on_failure:
+        return await deploy_and_wait()
+    from swarmd.ctl.commands.stack.releases import roll_back_on_failure  # noqa: PLC0415
+
+    return await roll_back_on_failure(control, name, deploy_and_wait, timeout_seconds, quiet=quiet)
+
+
+async def _find_credentials(desired: Stack) -> dict[str, str]:
+    credentials = {}
+    used = {spec.task.container.image for spec in desired.services.values()}
+    for image in filter(lambda image: not images.is_host(image), used):
+        credentials[image] = await asyncio.to_thread(find_registry_auth, image)
+        if not credentials[image]:
+            click.echo(f"warning: --with-registry-auth: no login for {image}", err=True)
+    return credentials
+
+
+async def _print_deploy_warnings(control: Control, desired: Stack) -> None:
+    deployed = await list_stack_objects(control, "network", desired.name)
+    for warning in network_warnings(desired, deployed):
         click.echo(f"warning: {printable(warning)}", err=True)
     for service_name, spec in desired.services.items():
         missing = await check_constraints(control, spec.task.placement)
         for warning in (*missing, *await check_listen_addresses(control, spec)):
             click.echo(f"warning: {service_name}: {warning}", err=True)
-    return 0 if detach else await converge(control, services, timeout_seconds, quiet=quiet)
 
 
 def _read_stack(name: str, files: list[str], context: LoadContext) -> Stack:

@@ -1,17 +1,17 @@
 """Deploy a stack's networks, secrets, configs and services, in that order.
 
 Objects are identified by their full name and the stack label, and unchanged objects are left alone.
-A failed deployment is not rolled back; deploying again completes it.
+If a deployment is interrupted, deploying again completes it.
 """
 
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from grpc import aio
 
 from swarmd import api
-from swarmd.api import dependencies, networks, option_support, service_warnings
+from swarmd.api import canaries, dependencies, networks, option_support, service_warnings
 from swarmd.api.labels import STACK, VERSION_OF
 from swarmd.api.payload_versions import base_name, version_number
 from swarmd.ctl.client import secret_versions
@@ -25,10 +25,28 @@ from swarmd.ctl.compose.stack import Stack
 from swarmd.errors import InvalidArgumentError, NotFoundError, Status, SwarmError
 from swarmd.rpc.errors import from_rpc_error
 
-_PAYLOAD_KINDS: Final = ("secret", "config")
+PAYLOAD_KINDS: Final = ("secret", "config")
 Reporter = Callable[[str], object]
 KINDS: Final = ("service", "secret", "config", "network")
 """The kinds of objects in a stack, in removal order."""
+
+
+class DeploySettings(NamedTuple):
+    """The flags that affect what is deployed."""
+
+    prune: bool
+    credentials: Mapping[str, str]
+    """Encoded registry credentials, by image. Other images keep their current credentials."""
+    resolve_image: str
+    """When to pin image tags to digests: always, changed or never."""
+
+
+class Deployment(NamedTuple):
+    """The services of a deployed stack."""
+
+    stack: str
+    service_ids: list[str]
+    updated_ids: set[str]
 
 
 async def list_stack_objects(control: Control, kind: str, stack: str) -> dict[str, Any]:
@@ -38,35 +56,40 @@ async def list_stack_objects(control: Control, kind: str, stack: str) -> dict[st
 
 
 async def deploy(
-    control: Control,
-    stack: Stack,
-    *,
-    prune: bool,
-    credentials: Mapping[str, str],
-    resolve_image: str = "never",
-    report: Reporter,
-) -> dict[str, str]:
-    """Deploy the stack and return its service names by ID.
-
-    `credentials` maps images to encoded registry credentials. Services whose image has no entry
-    keep their current credentials. `resolve_image` controls digest pinning: always, changed or
-    never. A failure raises SwarmError with the name of the affected object.
-    """
-    await _check_external(control, stack)
-    if prune:
+    control: Control, stack: Stack, settings: DeploySettings, report: Reporter
+) -> Deployment:
+    """Deploy the stack. A failure raises SwarmError with the name of the affected object."""
+    control.deploys_stack = True
+    await check_external(control, stack)
+    if settings.prune:
         existing = await list_stack_objects(control, "service", stack.name)
-        obsolete = [
-            service for name, service in sorted(existing.items()) if name not in stack.services
-        ]
-        for service in obsolete:
+        for service in obsolete_services(stack, existing):
             await remove(control, "service", service, report)
     await _create_networks(control, stack, report)
-    for kind in _PAYLOAD_KINDS:
+    for kind in PAYLOAD_KINDS:
         await _deploy_payloads(control, kind, stack, report)
-    return await _deploy_services(control, stack, credentials, resolve_image, report)
+    objects = await fetch_references(control, stack)
+    existing = await list_stack_objects(control, "service", stack.name)
+    desired = await resolve_specs(control, stack, objects, existing, settings, upload=True)
+    service_ids = [
+        await _deploy_service(control, existing.get(name), spec, report)
+        for name, spec in desired.items()
+    ]
+    updated_ids = {
+        current.id
+        for name, current in existing.items()
+        if desired.get(name, current.spec) != current.spec
+    }
+    return Deployment(stack.name, service_ids, updated_ids)
 
 
-async def _check_external(control: Control, stack: Stack) -> None:
+def obsolete_services(stack: Stack, existing: Mapping[str, api.Service]) -> list[api.Service]:
+    """Return the deployed services that are no longer in the Compose files."""
+    return [service for name, service in sorted(existing.items()) if name not in stack.services]
+
+
+async def check_external(control: Control, stack: Stack) -> None:
+    """Raise InvalidArgumentError if an external object does not exist."""
     for kind, names in stack.external.items():
         missing = set(names) - set(await list_named(control, kind, names))
         if missing:
@@ -114,7 +137,7 @@ async def _deploy_payloads(control: Control, kind: str, stack: Stack, report: Re
     The API never returns secret data, so a change can only be detected by attempting an update.
     """
     specs: Mapping[str, Any] = getattr(stack, f"{kind}s")
-    existing = await _latest_versions(control, kind, specs)
+    existing = await latest_versions(control, kind, specs)
     for name, spec in specs.items():
         if name not in existing:
             report(f"Creating {kind} {name}")
@@ -124,7 +147,7 @@ async def _deploy_payloads(control: Control, kind: str, stack: Stack, report: Re
             await _update_payload(control, kind, existing[name], spec, report)
 
 
-async def _latest_versions(control: Control, kind: str, names: Iterable[str]) -> dict[str, Any]:
+async def latest_versions(control: Control, kind: str, names: Iterable[str]) -> dict[str, Any]:
     """Fetch the latest version of each existing secret or config, by its name in the stack."""
     objects = await list_named(control, kind, names)
     versions = await list_labelled(control, kind, {VERSION_OF: ""}) if objects else []
@@ -155,42 +178,47 @@ async def _update_payload(
         report(f"Creating {kind} {created.spec.annotations.name}: its data has changed")
 
 
-async def _deploy_services(
-    control: Control,
-    stack: Stack,
-    credentials: Mapping[str, str],
-    resolve_image: str,
-    report: Reporter,
-) -> dict[str, str]:
-    payloads = {
-        kind: await _latest_versions(control, kind, _referenced_names(stack, kind))
-        for kind in _PAYLOAD_KINDS
+async def fetch_references(control: Control, stack: Stack) -> dict[str, dict[str, Any]]:
+    """Fetch the secrets, configs and networks that the services use, by kind and name."""
+    objects = {
+        kind: await latest_versions(control, kind, _referenced_names(stack, kind))
+        for kind in PAYLOAD_KINDS
     }
     network_names = {
         attachment.target for spec in stack.services.values() for attachment in spec.task.networks
     }
-    networks_by_name = await list_named(control, "network", network_names)
-    existing = await list_stack_objects(control, "service", stack.name)
+    return objects | {"network": await list_named(control, "network", network_names)}
+
+
+async def resolve_specs(
+    control: Control,
+    stack: Stack,
+    objects: Mapping[str, Mapping[str, Any]],
+    existing: Mapping[str, api.Service],
+    settings: DeploySettings,
+    *,
+    upload: bool,
+) -> dict[str, api.ServiceSpec]:
+    """Return the specs to send, by name, with dependencies first."""
     desired = {}
     for name, spec in stack.services.items():
-        _resolve_payload_ids(spec, payloads)
-        _resolve_network_ids(spec, networks_by_name)
-        login = credentials.get(spec.task.container.image, "")
+        _resolve_payload_ids(spec, objects)
+        _resolve_network_ids(spec, objects["network"])
+        login = settings.credentials.get(spec.task.container.image, "")
         desired[name] = desired_spec(spec, existing.get(name), login)
-    await _pin_images(desired, existing, resolve_image)
+    await _pin_images(desired, existing, settings.resolve_image)
     current_specs = {name: service.spec for name, service in existing.items()}
-    await pin_artifacts(
-        control, [(spec, current_specs.get(name)) for name, spec in desired.items()]
-    )
-    deployed, changed = {}, set[str]()
-    for name, spec in desired.items():  # dependencies come first
+    changes = [(spec, current_specs.get(name)) for name, spec in desired.items()]
+    await pin_artifacts(control, changes, upload=upload)
+    changed = set[str]()
+    for name, spec in desired.items():
         current = existing.get(name)
         if current is not None and stack.restarted_with[name] & changed:
             spec.task.force_update += 1
         if current is not None and current.spec != spec:
             changed.add(name)
-        deployed[await _deploy_service(control, current, spec, report)] = name
-    return deployed
+            canaries.only_scales(current, spec)  # fail before any service is updated
+    return desired
 
 
 async def _pin_images(
@@ -256,7 +284,7 @@ def _referenced_names(stack: Stack, kind: str) -> set[str]:
 
 def _resolve_payload_ids(spec: api.ServiceSpec, payloads: Mapping[str, Mapping[str, Any]]) -> None:
     container: Any = spec.task.container
-    for kind in _PAYLOAD_KINDS:
+    for kind in PAYLOAD_KINDS:
         for reference in getattr(container, f"{kind}s"):
             name = getattr(reference, f"{kind}_name")
             if name not in payloads[kind]:  # removed by another client

@@ -1,0 +1,123 @@
+"""The `swarmctl service history` and `promote` commands, `rollback --to` and `update --canary`."""
+
+from itertools import pairwise
+from typing import Any, Final
+
+import click
+
+from swarmd import api
+from swarmd.api import revisions
+from swarmd.api.protos import revisions_pb2 as messages
+from swarmd.api.words import counted
+from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.client.releases import call_releases
+from swarmd.ctl.client.resolve import resolve
+from swarmd.ctl.client.updating import send_update
+from swarmd.ctl.commands.service.flags.definitions import wait_options
+from swarmd.ctl.completion import complete_names
+from swarmd.ctl.output import history as output
+from swarmd.ctl.output.formats import list_format_option
+from swarmd.ctl.output.render import format_age
+from swarmd.ctl.output.rows import short_image
+from swarmd.ctl.output.table import printable
+from swarmd.ctl.rollout.converge import converge
+
+_service_argument: Final = click.argument(
+    "service_name", metavar="SERVICE", shell_complete=complete_names("service")
+)
+
+
+@click.command(
+    cls=SwarmCommand,
+    examples="""
+    swarmctl service history web
+    swarmctl service history --diff web
+    """,
+)
+@_service_argument
+@click.option("--diff", is_flag=True, help="Show the old and new value of each changed setting")
+@list_format_option
+@with_control
+async def history(control: Control, service_name: str, *, diff: bool, output_format: str) -> None:
+    """List the revisions of a service
+
+    The last revision is the current one. Restarting, scaling and stopping create no revision.
+    """
+    if diff and output_format != "table":
+        raise click.UsageError("--diff cannot be combined with --format")
+    service = await resolve(control, "service", service_name)
+    request = messages.ListRevisionsRequest(service_id=service.id)
+    response = await call_releases(control, "ListRevisions", request)
+    if not diff:
+        output.show_history(output_format, response, list(map(_summarize, response.revisions)))
+        return
+    for previous, revision in pairwise([None, *response.revisions]):
+        note = revision.note
+        action, author = output.describe_action(note), output.describe_author(note)
+        age = format_age(note.time)
+        click.echo(printable(f"Revision {revision.number}: {action} by {author}, {age}"))
+        if previous is not None:
+            for line in output.format_differences(revisions.changes(previous.spec, revision.spec)):
+                click.echo(line)
+    output.print_warnings(response.problems, response.warning)
+
+
+def _summarize(revision: messages.Revision) -> str:
+    image = f"image {short_image(revision.spec.task.container.image)}"
+    return ", ".join(image if name == "image" else name for name in revision.changes or ["image"])
+
+
+async def restore_revision(control: Control, service: api.Service, number: int) -> bool:
+    """Roll a service back to a revision, and return whether that changed it."""
+    request = messages.RestoreServiceRequest(service_id=service.id, number=number)
+    response = await call_releases(control, "RestoreService", request)
+    if not response.changed:
+        name = service.spec.annotations.name
+        click.echo(f"{name} already matches revision {number}: nothing changed", err=True)
+    return bool(response.changed)
+
+
+async def start_canary(
+    control: Control, service: api.Service, spec: api.ServiceSpec, replicas: int
+) -> None:
+    """Update some replicas of `service`, which is the version that the caller last read."""
+
+    async def send(version: api.Version) -> Any:
+        request = messages.StartCanaryRequest(
+            service_id=service.id, service_version=version, spec=spec, replicas=replicas
+        )
+        return await call_releases(control, "StartCanary", request)
+
+    async def read() -> Any:
+        return await resolve(control, "service", service.id)
+
+    await send_update(send, read, service.meta.version, service.spec)
+    name = spec.annotations.name
+    click.echo(
+        f"Updating {counted(replicas, 'replica')}. Run `swarmctl service promote {name}` to update"
+        f" the others, or `swarmctl service rollback {name}` to undo the update.",
+        err=True,
+    )
+
+
+@click.command(cls=SwarmCommand, examples="swarmctl service promote web")
+@_service_argument
+@click.option("--force", is_flag=True, help="Promote a canary that has failed or is still starting")
+@wait_options
+@with_control
+async def promote(
+    control: Control,
+    service_name: str,
+    *,
+    force: bool,
+    detach: bool,
+    quiet: bool,
+    timeout_seconds: float | None,
+) -> int:
+    """Continue a canary update with the remaining replicas"""
+    service = await resolve(control, "service", service_name)
+    request = messages.PromoteCanaryRequest(service_id=service.id, force=force)
+    await call_releases(control, "PromoteCanary", request)
+    click.echo(service.id)
+    return 0 if detach else await converge(control, [service.id], timeout_seconds, quiet=quiet)

@@ -1,0 +1,139 @@
+"""Describe what `swarmctl stack deploy` would do, without changing or uploading anything."""
+
+import hashlib
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final
+
+from swarmd import api
+from swarmd.api import runs, services, spec_diff
+from swarmd.api.payload_versions import next_version
+from swarmd.api.protos import revisions_pb2 as messages
+from swarmd.api.words import counted
+from swarmd.ctl.client.connection import Control
+from swarmd.ctl.client.releases import call_releases
+from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
+from swarmd.ctl.commands.stack import deploy
+from swarmd.ctl.compose.stack import Stack
+from swarmd.ctl.output.history import format_differences
+from swarmd.ctl.output.rows import natural_sort_key
+
+_NEW: Final = "(new) "  # with a name, it stands for an ID that does not exist yet
+
+
+async def describe_deployment(
+    control: Control, stack: Stack, settings: deploy.DeploySettings
+) -> list[str]:
+    """Return the lines of a plan. Raise SwarmError if the manager would reject the deployment."""
+    await deploy.check_external(control, stack)
+    existing = await deploy.list_stack_objects(control, "service", stack.name)
+    obsolete = deploy.obsolete_services(stack, existing) if settings.prune else []
+    lines = [f"Would remove service {display_name(service)}" for service in obsolete]
+    objects = await deploy.fetch_references(control, stack)
+    for name in sorted(stack.networks.keys() - objects["network"].keys()):
+        lines.append(f"Would create network {name}")
+        objects["network"][name] = api.Network(id=_NEW + name)
+    for kind in deploy.PAYLOAD_KINDS:
+        lines += await _plan_payloads(control, kind, stack, objects[kind])
+    desired = await deploy.resolve_specs(control, stack, objects, existing, settings, upload=False)
+    changed = [
+        spec
+        for name, spec in desired.items()
+        if name not in existing or existing[name].spec != spec
+    ]
+    request = messages.GetPreviewRequest(
+        specs=changed, removed_service_ids=[service.id for service in obsolete]
+    )
+    outdated = set((await call_releases(control, "GetPreview", request)).outdated_task_ids)
+    service_ids = [service.id for service in existing.values()]
+    all_tasks = await list_tasks(control, service_ids=service_ids) if outdated else []
+    hostnames = {node.id: display_name(node) for node in await list_all(control, "node")}
+    network_names = {item.id: display_name(item) for item in await list_all(control, "network")}
+    for name, spec in desired.items():
+        current = existing.get(name)
+        if current is None:
+            lines += [f"Would create service {name}", *_diff(_blank(spec), spec, network_names)]
+        elif current.spec == spec:
+            lines.append(f"Unchanged service {name}")
+        else:
+            replaced = [
+                _task_name(name, task, hostnames)
+                for task in all_tasks
+                if task.id in outdated and task.service_id == current.id
+            ]
+            lines += [f"Would update service {name}", *_diff(current.spec, spec, network_names)]
+            lines += (f"  {effect}" for effect in _describe_effects(current, spec, replaced))
+    return lines
+
+
+async def _plan_payloads(
+    control: Control, kind: str, stack: Stack, referenced: dict[str, Any]
+) -> list[str]:
+    """Describe the new secrets or configs, and put stand-ins for them into `referenced`."""
+    specs: Mapping[str, Any] = getattr(stack, f"{kind}s")
+    latest = await deploy.latest_versions(control, kind, specs)
+    lines = []
+    for name, spec in specs.items():
+        if name not in latest:
+            planned, reason = spec, ""
+        elif await _has_data(control, latest[name], spec.data):
+            continue
+        else:
+            taken = map(display_name, await list_all(control, kind))
+            planned, reason = next_version(spec, latest[name], taken), ": its data has changed"
+        annotations = planned.annotations
+        lines.append(f"Would create {kind} {annotations.name}{reason}")
+        message = api.Secret if kind == "secret" else api.Config
+        referenced[name] = message(id=_NEW + annotations.name, spec={"annotations": annotations})
+    return lines
+
+
+async def _has_data(control: Control, current: api.Secret | api.Config, data: bytes) -> bool:
+    if isinstance(current, api.Config):
+        return current.spec.data == data
+    digest = hashlib.sha256(data).digest()
+    request = messages.GetSecretMatchRequest(secret_id=current.id, sha256=digest)
+    return bool((await call_releases(control, "GetSecretMatch", request)).matches)
+
+
+def _blank(spec: api.ServiceSpec) -> api.ServiceSpec:
+    """Return a spec with default settings, so that a comparison lists all others."""
+    blank = api.ServiceSpec(annotations={"name": spec.annotations.name})
+    blank.task.container.SetInParent()
+    return blank
+
+
+def _diff(
+    old: api.ServiceSpec, new: api.ServiceSpec, network_names: Mapping[str, str]
+) -> Iterator[str]:
+    named = [api.ServiceSpec(), api.ServiceSpec()]
+    for copy, spec in zip(named, (old, new), strict=True):
+        copy.CopyFrom(spec)
+        copy.task.force_update = 0
+        for network in copy.task.networks:
+            network.target = network_names.get(network.target, network.target.removeprefix(_NEW))
+    return format_differences(spec_diff.compare(*named))
+
+
+def _task_name(service_name: str, task: api.Task, hostnames: Mapping[str, str]) -> str:
+    name = f"{service_name}.{task.slot}" if task.slot else service_name
+    return f"{name} on {hostnames[task.node_id]}" if task.node_id in hostnames else name
+
+
+def _describe_effects(
+    current: api.Service, spec: api.ServiceSpec, replaced: Iterable[str]
+) -> Iterator[str]:
+    is_forced = spec.task.force_update != current.spec.task.force_update
+    if is_forced:
+        yield "Restarts because a dependency changes"
+    if services.is_job(current):
+        waits = runs.has_schedule(api.Service(spec=spec)) and not is_forced
+        yield "Applies from the next scheduled run" if waits else "Runs the job again"
+        return
+    names = sorted(replaced, key=natural_sort_key)
+    yield (
+        f"Replaces {counted(len(names), 'task')}: {', '.join(names)}"
+        if names
+        else "Replaces no tasks"
+    )
+    if change := spec.replicated.replicas - current.spec.replicated.replicas:
+        yield f"{'Adds' if change > 0 else 'Removes'} {counted(abs(change), 'replica')}"

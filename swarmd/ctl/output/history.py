@@ -1,0 +1,75 @@
+"""Format revision histories and differences between specs."""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, Final
+
+import click
+
+from swarmd.api.protos.revisions_pb2 import RevisionNote
+from swarmd.api.spec_diff import HIDDEN, Difference
+from swarmd.ctl.output.formats import show_list
+from swarmd.ctl.output.render import format_age
+from swarmd.ctl.output.table import printable
+
+_TITLES: Final = {
+    "Revision": "REVISION",
+    "Age": "WHEN",
+    "Time": "TIME",
+    "Author": "BY",
+    "Action": "ACTION",
+    "Changes": "CHANGES",
+}
+_ACTIONS: Final = {
+    RevisionNote.CREATE: "create",
+    RevisionNote.UPDATE: "update",
+    RevisionNote.CANARY: "canary",
+    RevisionNote.ROLLBACK: "rollback",
+    RevisionNote.AUTOMATIC_ROLLBACK: "automatic rollback",
+    RevisionNote.STACK_ROLLBACK: "stack rollback",
+}
+
+
+def show_history(output_format: str, response: Any, changes: Sequence[str]) -> None:
+    """Print the revisions of a service or stack, with a description of each one's changes."""
+    rows = [
+        {
+            "Revision": str(revision.number),
+            "Age": format_age(revision.note.time),
+            "Time": revision.note.time.ToJsonString(),
+            "Author": describe_author(revision.note),
+            "Action": describe_action(revision.note),
+            "Changes": description,
+        }
+        for revision, description in zip(response.revisions, changes, strict=True)
+    ]
+    columns = [name for name in _TITLES if name != "Time"]
+    show_list(output_format, _TITLES, rows, objects=response.revisions, default_columns=columns)
+    print_warnings(response.problems, response.warning)
+
+
+def print_warnings(problems: Mapping[int, str], warning: str) -> None:
+    """Print the reasons why revisions cannot be restored or are not recorded."""
+    lines = [f"revision {key} cannot be restored: {problems[key]}" for key in sorted(problems)]
+    for line in filter(None, (*lines, warning)):
+        click.echo(f"Warning: {printable(line)}", err=True)
+
+
+def describe_author(note: RevisionNote) -> str:
+    is_automatic = note.cause == RevisionNote.AUTOMATIC_ROLLBACK
+    return "swarmd" if is_automatic else note.origin.author or "unknown"
+
+
+def describe_action(note: RevisionNote) -> str:
+    action = _ACTIONS.get(note.cause, "not recorded")
+    return f"{action} to {note.restored}" if note.restored else action
+
+
+def format_differences(differences: Iterable[Difference]) -> Iterator[str]:
+    """Yield an indented line for each difference: + if added, - if removed and ~ if changed."""
+    for difference in differences:
+        old, new = difference.old, difference.new
+        if old is None or new is None:
+            sign, text = ("+", new) if old is None else ("-", old)
+        else:
+            sign, text = "~", HIDDEN if new == HIDDEN else f"{old} -> {new}"
+        yield printable(f"  {sign} {difference.name}: {text}")
