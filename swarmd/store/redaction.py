@@ -3,6 +3,7 @@
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.protos.settings_pb2 import Setting
 
 REDACTED: Final = "REDACTED"
@@ -36,6 +37,10 @@ def _redact_service(service: api.Service) -> None:
         _redact_container(service.previous_spec.task)
 
 
+def _redact_revision(revision: Revision) -> None:
+    _redact_container(revision.spec.task)
+
+
 def _redact_task(task: api.Task) -> None:
     _redact_container(task.spec)
 
@@ -67,6 +72,7 @@ _REDACTORS: Final[dict[type, Any]] = {
     api.Secret: _redact_payload,
     api.Config: _redact_payload,
     api.Service: _redact_service,
+    Revision: _redact_revision,
     api.Task: _redact_task,
     api.Volume: _redact_volume,
     Setting: _redact_setting,

@@ -21,6 +21,7 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
 from swarmd.api.protos.node_loss_pb2 import Lease, Pause
 from swarmd.api.protos.pins_pb2 import Pin
+from swarmd.api.protos.revisions_pb2 import Revision, StackHistory
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.protos.stats_pb2 import JobSuccess
 from swarmd.clock import iter_cooperatively
@@ -176,6 +177,8 @@ KINDS: Final[tuple[Kind[Any], ...]] = (
 SWARMD_KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("breaker", "breakers", Breaker, {}, unique=None),
     Kind("journal", "journal", JournalPage, _JOURNAL_INDEXES, unique=None),
+    Kind("revision", "revisions", Revision, {"service": lambda r: (r.service_id,)}, unique=None),
+    Kind("stack_history", "stack_histories", StackHistory, {}, unique=None),
     Kind("backup", "backups", LastBackup, {}, unique=None),
     Kind("lease", "leases", Lease, {}, unique=None),
     Kind("pause", "pauses", Pause, {}, unique=None),

@@ -17,6 +17,7 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
 from swarmd.api.protos.node_loss_pb2 import Lease, Pause
 from swarmd.api.protos.pins_pb2 import Pin
+from swarmd.api.protos.revisions_pb2 import Revision, StackHistory
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.protos.stats_pb2 import JobSuccess
 from swarmd.errors import (
@@ -242,6 +243,8 @@ class ReadTx:
     volumes: ReadTable[api.Volume]
     breakers: ReadTable[Breaker]
     journal: ReadTable[JournalPage]
+    revisions: ReadTable[Revision]
+    stack_histories: ReadTable[StackHistory]
     backups: ReadTable[LastBackup]
     leases: ReadTable[Lease]
     pauses: ReadTable[Pause]
@@ -274,6 +277,8 @@ class WriteTx(ReadTx):
     volumes: WriteTable[api.Volume]
     breakers: WriteTable[Breaker]
     journal: WriteTable[JournalPage]
+    revisions: WriteTable[Revision]
+    stack_histories: WriteTable[StackHistory]
     backups: WriteTable[LastBackup]
     leases: WriteTable[Lease]
     pauses: WriteTable[Pause]

@@ -19,6 +19,7 @@ from workers.manager.ca.signer import Signer
 from workers.manager.cluster_settings import SettingsApi
 from workers.manager.condition.server import ConditionApi
 from workers.manager.control.pages import PagesServicer
+from workers.manager.control.releases import ReleasesApi
 from workers.manager.control.server import ControlServicer
 from workers.manager.discovery.server import DiscoveryApi
 from workers.manager.dispatcher.server import Dispatcher
@@ -82,6 +83,7 @@ class Servicers:
         self.all: Sequence[object] = (
             control,
             PagesServicer(control),
+            ReleasesApi(store, clock, rng),
             WatchServicer(store),
             CAServer(store, signer, rng, self.status.why_single_manager),
             self.dispatcher,

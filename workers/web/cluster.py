@@ -12,6 +12,7 @@ from swarmd.api.protos.logbroker_pb2_grpc import LogsStub
 from swarmd.api.protos.pages_pb2_grpc import PagesStub
 from swarmd.api.protos.watch_pb2_grpc import WatchStub
 from swarmd.errors import InvalidArgumentError, NotFoundError
+from swarmd.rpc import origin
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.rpc.lists import KINDS, call_with_retry, read_list
 
@@ -22,7 +23,8 @@ _ID: Final = re.compile(r"[0-9a-z]{25}")
 class Cluster:
     """Stubs on one channel. Use `call` for the control API, and `logs` or `watch` for streams."""
 
-    def __init__(self, channel: aio.Channel) -> None:
+    def __init__(self, channel: aio.Channel, author: str = "dashboard", client: str = "") -> None:
+        self._author, self._client = author, client  # for the revision history
         self.channel = channel
         self._control: Any = ControlStub(channel)
         self._pages: Any = PagesStub(channel)
@@ -36,13 +38,13 @@ class Cluster:
         preceded by a read that waits for a leader.
         """
 
-        async def send(message: Any) -> Any:
+        async def send(message: Any, *metadata: tuple[str, bytes]) -> Any:
             call = getattr(self._control, method)
-            return await call(message, timeout=_RPC_TIMEOUT, metadata=(NO_RECEIVE_LIMIT,))
+            return await call(message, timeout=_RPC_TIMEOUT, metadata=(NO_RECEIVE_LIMIT, *metadata))
 
         if not method.startswith(("Get", "List")):
             await self.call("ListClusters", api.ListClustersRequest())
-            return await send(request)
+            return await send(request, origin.encode(self._author, self._client))
         return await call_with_retry(send, request)
 
     async def list(self, kind: str, **filters: Any) -> list[Any]:

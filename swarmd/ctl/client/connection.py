@@ -36,6 +36,7 @@ _STUBS_WITH_TIMEOUT: Final = (
     "maintenance",
     "journal",
     "node_loss",
+    "releases",
 )
 STUBS: Final = {
     "alerts": ("alerts", "AlertsStub"),
@@ -52,6 +53,7 @@ STUBS: Final = {
     "maintenance": ("maintenance", "MaintenanceStub"),
     "node_loss": ("node_loss", "NodeLossStub"),
     "pages": ("pages", "PagesStub"),
+    "releases": ("revisions", "ReleasesStub"),
     "watch": ("watch", "WatchStub"),
 }
 
@@ -62,14 +64,18 @@ class _TimeoutStub:
     The timeout prevents an unresponsive manager from blocking the command forever.
     """
 
-    def __init__(self, stub: Any, *, streaming: bool = False) -> None:
+    def __init__(
+        self, stub: Any, get_origin: Callable[[], tuple[str, bytes]], *, streaming: bool = False
+    ) -> None:
         self._stub = stub
+        self._get_origin = get_origin
         self._streaming = streaming
 
     def __getattr__(self, method: str) -> Any:
         call = getattr(self._stub, method)
+        origin = () if method.startswith(("Get", "List")) else (self._get_origin(),)
         call_with_timeout = functools.partial(
-            call, timeout=CALL_TIMEOUT_SECONDS, metadata=(NO_RECEIVE_LIMIT,)
+            call, timeout=CALL_TIMEOUT_SECONDS, metadata=(NO_RECEIVE_LIMIT, *origin)
         )
         is_read = method.startswith(("Get", "List")) and not self._streaming
         return (
@@ -88,6 +94,13 @@ class Control:
     def __init__(self, channel: "aio.Channel", settings: Settings) -> None:
         self.settings = settings
         self.channel = channel
+        self.deploys_stack = False
+        """Whether all changes made through this connection form one revision of a stack."""
+
+    def _get_origin(self) -> tuple[str, bytes]:
+        from swarmd.rpc import origin  # noqa: PLC0415 - deferred for startup time
+
+        return origin.of_this_process(deploys_stack=self.deploys_stack)
 
     def __getattr__(self, name: str) -> Any:
         if name not in STUBS:
@@ -96,7 +109,7 @@ class Control:
         module = importlib.import_module(f"swarmd.api.protos.{proto}_pb2_grpc")
         stub = getattr(module, class_name)(self.channel)
         if name in _STUBS_WITH_TIMEOUT:
-            stub = _TimeoutStub(stub, streaming=name == "pages")
+            stub = _TimeoutStub(stub, self._get_origin, streaming=name == "pages")
         setattr(self, name, stub)
         return stub
 

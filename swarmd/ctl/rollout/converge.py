@@ -16,7 +16,7 @@ from typing import Final
 import click
 
 from swarmd import api
-from swarmd.api import breakers, defaults, nodes, runs, services
+from swarmd.api import breakers, canaries, defaults, nodes, runs, services
 from swarmd.api.enums import ANY_ACTION
 from swarmd.clock import time_limit
 from swarmd.ctl.client.connection import Control
@@ -44,18 +44,22 @@ async def converge(
     *,
     quiet: bool = False,
     is_rollback: bool = False,
+    unchanged: Collection[str] = (),
+    stop_on_failure: bool = False,
 ) -> int:
     """Wait for the services to converge, and return the command's exit status.
 
     If `is_rollback` is set, the user requested a rollback, so a completed rollback is a success.
+    The same applies to the `unchanged` services, whose rollbacks precede this command.
     """
     display = ProgressDisplay(quiet=quiet)
     waiters = [
-        _ServiceWaiter(control, service_id, display, is_rollback) for service_id in service_ids
+        _ServiceWaiter(control, service_id, display, is_rollback or service_id in unchanged)
+        for service_id in service_ids
     ]
     try:
         async with time_limit(timeout_seconds):
-            await asyncio.gather(*(waiter.run() for waiter in waiters))
+            await _run_waiters(waiters, stop_on_failure=stop_on_failure)
     except TimeoutError:
         display.close()
         assert timeout_seconds is not None
@@ -78,6 +82,18 @@ async def converge(
         for line in await explain_failure(control, service, progress):
             click.echo(printable(line), err=True)
     return 1 if failed else 0
+
+
+async def _run_waiters(waiters: Iterable["_ServiceWaiter"], *, stop_on_failure: bool) -> None:
+    running = [asyncio.create_task(waiter.run()) for waiter in waiters]
+    try:
+        for finished in asyncio.as_completed(running):
+            if await finished is Verdict.FAILED and stop_on_failure:
+                return
+    finally:
+        for task in running:
+            task.cancel()
+        await asyncio.gather(*running, return_exceptions=True)
 
 
 async def _report_timeout(
@@ -108,7 +124,7 @@ class _ServiceWaiter:
     _advised_at: float = 0.0
     _reasons: dict[str, float] = field(default_factory=dict)  # when each reason first appeared
 
-    async def run(self) -> None:
+    async def run(self) -> Verdict:
         async with watch_changes(self.control, [self.service_id]) as changed:
             while True:
                 changed.clear()
@@ -116,7 +132,7 @@ class _ServiceWaiter:
                 self.display.show(service, progress)
                 remaining = self._seconds_until_stable(service, progress)
                 if remaining <= 0:
-                    return
+                    return progress.verdict
                 if progress.verdict is Verdict.WAITING:
                     remaining = await self._advise(service, progress)
                 with contextlib.suppress(TimeoutError):
@@ -155,7 +171,7 @@ class _ServiceWaiter:
             list_tasks(self.control, service_ids=[self.service_id]),
             list_breakers(self.control, [self.service_id]),
         )
-        service = response.service
+        service = canaries.as_update(response.service)
         if self._already_running is None:
             self._already_running = frozenset(
                 task.id for task in tasks if task.status.state == api.TaskState.RUNNING

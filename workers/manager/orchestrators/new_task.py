@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from swarmd import api
-from swarmd.api import breakers, labels, reloads, services, tasks, times
-from swarmd.store import ReadTx, WriteTx
+from swarmd.api import breakers, canaries, labels, reloads, services, tasks, times
+from swarmd.store import ReadTx, WriteTx, get_cluster
 from workers.manager.orchestrators import slots, start_order
 from workers.manager.placement import affinity
 
@@ -70,11 +70,20 @@ def create(
     if service is None:
         return None
     task = from_template(template, task_id, slot=slot, node_id=node_id)
+    if canaries.excludes(service, task):
+        task = _with_previous_spec(tx, task, service)
     if history:
         inherit(tx, task, _predecessor(tx, service, history), service)
     if waits or breakers.suspends(tx.breakers.get(service.id), service):
         task.desired_state = api.TaskState.READY
     return put(tx, task, service)
+
+
+def _with_previous_spec(tx: ReadTx, task: api.Task, service: api.Service) -> api.Task:
+    """Rebuild a new task with the spec from before the service's canary update."""
+    now = times.seconds(task.status.timestamp)
+    previous = template(canaries.as_before(service), get_cluster(tx), now)
+    return from_template(previous, task.id, slot=task.slot, node_id=task.node_id)
 
 
 def _predecessor(tx: ReadTx, service: api.Service, history: Sequence[api.Task]) -> api.Task:

@@ -5,7 +5,7 @@ from random import SystemRandom
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults, option_support, routing_mesh, service_warnings
+from swarmd.api import defaults, option_support, revisions, routing_mesh, service_warnings
 from swarmd.docker_json.services import SERVICE, STATUS, read_service
 from swarmd.docker_json.tables import JsonObject, to_json
 from workers.web.cluster import Cluster
@@ -134,6 +134,7 @@ async def update(call: Call) -> Response:
     )
     if rollback == "previous":
         request.rollback = api.UpdateServiceRequest.Rollback.PREVIOUS
+        call.warnings.extend(revisions.rollback_warnings(service))
     list_nodes = functools.partial(cluster.call, "ListNodes")
     await option_support.check_managers(list_nodes, spec, service.spec)
     await cluster.call("UpdateService", request)

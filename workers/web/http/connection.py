@@ -143,6 +143,7 @@ class Connection:
             headers=headers,
             body=self._read_body(),
             caller=self._caller.name,
+            client=self._caller.client,
             authenticate=self._account.authenticate,
         )
 

@@ -36,6 +36,7 @@ class Request:
     headers: Mapping[str, str] = field(default_factory=dict)  # names in lower case
     body: AsyncIterator[bytes]
     caller: str = ""  # the client's identity, for logging
+    client: str = ""  # its process or certificate
     authenticate: Callable[[str], None] = lambda _: None
     """Give the connection the budgets of this authenticated client. Raises OverBudgetError."""
 

@@ -13,6 +13,7 @@ from swarmd.api import (
     labels,
     networks,
     option_support,
+    revisions,
     routing_mesh,
     runs,
     service_warnings,
@@ -40,6 +41,7 @@ from swarmd.ctl.commands.service.flags.definitions import (
 from swarmd.ctl.commands.service.flags.ports import fall_back_to_host_mode
 from swarmd.ctl.commands.service.flags.service_mode import set_replicas
 from swarmd.ctl.commands.service.flags.service_spec import check_command, merge, new_spec
+from swarmd.ctl.commands.service.releases import restore_revision, start_canary
 from swarmd.ctl.completion import complete_names, name_arguments
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.advice import check_constraints, check_listen_addresses
@@ -150,11 +152,18 @@ async def _has_mesh(control: Control) -> bool:
 )
 @click.argument("service_name", metavar="SERVICE", shell_complete=complete_names("service"))
 @update_options
+@click.option(
+    "--canary",
+    type=click.IntRange(min=1),
+    metavar="COUNT",
+    help="Update only this many replicas, and wait for `service promote` or a rollback",
+)
 @with_control
 async def update(
     control: Control,
     service_name: str,
     *,
+    canary: int | None,
     detach: bool,
     quiet: bool,
     timeout_seconds: float | None,
@@ -166,10 +175,10 @@ async def update(
     and --constraint replace the whole list; use their -add and -rm variants to edit it.
     """
     service = await resolve(control, "service", service_name)
-    if flags["rollback"] and not _has_other_flags(flags):
+    if flags["rollback"] and not (canary or _has_other_flags(flags)):
         await _roll_back(control, service)
     else:
-        await _update_if_changed(control, service, flags)
+        await _update_if_changed(control, service, flags, canary)
     click.echo(service.id)
     if stopping.is_stopped(service.spec) and flags["replicas"] is None:
         name = service.spec.annotations.name
@@ -189,7 +198,9 @@ def _has_other_flags(flags: dict[str, Any]) -> bool:
     return any(source(name) is ParameterSource.COMMANDLINE for name in flags if name != "rollback")
 
 
-async def _update_if_changed(control: Control, service: api.Service, flags: dict[str, Any]) -> None:
+async def _update_if_changed(
+    control: Control, service: api.Service, flags: dict[str, Any], canary: int | None
+) -> None:
     """Apply the flags, and update the service if its spec changed.
 
     Repeating an update succeeds, so scripts can be rerun. Removing an entry that does not exist is
@@ -204,9 +215,12 @@ async def _update_if_changed(control: Control, service: api.Service, flags: dict
         await pin_images([(spec, service.spec)])
     await resolve_artifact_flags(control, spec, base)
     unmatched = ", ".join(await _unmatched_removals(control, base, flags))
-    if spec != service.spec:
+    if spec != service.spec or canary:
         check_command(spec)
-        await _update(control, service, spec)
+        if canary:
+            await start_canary(control, service, spec, canary)
+        else:
+            await _update(control, service, spec)
         if unmatched:
             click.echo(f"Warning: nothing in {name} matches {unmatched}", err=True)
     elif unmatched:
@@ -262,22 +276,45 @@ async def _update(control: Control, service: api.Service, spec: api.ServiceSpec)
 
 async def _roll_back(control: Control, service: api.Service) -> None:
     _require_previous_spec(service)
+    _print_warnings(revisions.rollback_warnings(service))
     previous = api.UpdateServiceRequest.Rollback.PREVIOUS
     await update_service(
         control, service, api.UpdateServiceRequest(spec=service.spec, rollback=previous)
     )
 
 
-@click.command(cls=SwarmCommand, examples="swarmctl service rollback web")
+@click.command(
+    cls=SwarmCommand,
+    examples="""
+    swarmctl service rollback web
+    swarmctl service rollback --to 3 web
+    """,
+)
 @click.argument("service_name", metavar="SERVICE", shell_complete=complete_names("service"))
+@click.option(
+    "--to",
+    "revision",
+    type=click.IntRange(min=1),
+    metavar="REVISION",
+    help="Restore this revision from `service history`, keeping the current number of replicas",
+)
 @wait_options
 @with_control
 async def rollback(
-    control: Control, service_name: str, *, detach: bool, quiet: bool, timeout_seconds: float | None
+    control: Control,
+    service_name: str,
+    *,
+    revision: int | None,
+    detach: bool,
+    quiet: bool,
+    timeout_seconds: float | None,
 ) -> int:
     """Roll back a service to its previous configuration"""
     service = await resolve(control, "service", service_name)
-    await _roll_back(control, service)
+    if revision is None:
+        await _roll_back(control, service)
+    else:
+        await restore_revision(control, service, revision)
     click.echo(service.id)
     if detach:
         return 0

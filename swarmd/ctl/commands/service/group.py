@@ -9,6 +9,7 @@ from swarmd.ctl.click_extensions import PROCESS_MANAGER_COMMANDS, AliasedGroup, 
 _PACKAGE: Final = "swarmd.ctl.commands.service"
 _CHANGE: Final = f"{_PACKAGE}.change"
 _LISTING: Final = f"{_PACKAGE}.listing"
+_RELEASES: Final = f"{_PACKAGE}.releases"
 _STOPPING: Final = f"{_PACKAGE}.stopping"
 _LIFECYCLE: Final = "Lifecycle"
 _MONITORING: Final = "Monitoring"
@@ -31,12 +32,16 @@ _COMMANDS: Final = {
     "rebalance": LazyCommand(
         f"{_PACKAGE}.rebalance", "Spread the tasks of services evenly over the nodes", _LIFECYCLE
     ),
+    "promote": LazyCommand(
+        _RELEASES, "Continue a canary update with the remaining replicas", _LIFECYCLE
+    ),
     "resume": LazyCommand(
         f"{_PACKAGE}.resume", "Start tasks delayed by a circuit breaker or backoff", _LIFECYCLE
     ),
     "remove": LazyCommand(_LISTING, "Remove services and stop their tasks", _LIFECYCLE),
     "ls": LazyCommand(_LISTING, "List services", _MONITORING),
     "ps": LazyCommand(_LISTING, "List the current and previous tasks of services", _MONITORING),
+    "history": LazyCommand(_RELEASES, "List the revisions of a service", _MONITORING),
     "inspect": LazyCommand(f"{_PACKAGE}.inspection", "Show the details of services", _MONITORING),
     "logs": LazyCommand(f"{_PACKAGE}.logs", "Show the logs of services or tasks", _MONITORING),
 }
