@@ -13,7 +13,6 @@ from google.protobuf.message import DecodeError
 from swarmd import api
 
 _KEY: Final = "swarmd-origin-bin"
-_PROCESS_TOKEN: Final = os.urandom(8).hex()
 _MAX_BYTES: Final = 512
 _MAX_CHARS: Final = 60  # fits two fields into _MAX_BYTES in any script
 
@@ -27,14 +26,14 @@ def encode(author: str, client: str = "", *, deploys_stack: bool = False) -> tup
     return _KEY, origin.SerializeToString()
 
 
-def of_this_process(*, deploys_stack: bool) -> tuple[str, bytes]:
+def of_command(client: str, *, deploys_stack: bool) -> tuple[str, bytes]:
     """Return the metadata entry of a command, whose author is the user who ran it or sudo."""
     try:
         user = pwd.getpwuid(os.getuid()).pw_name
     except KeyError:
         user = str(os.getuid())
     author = os.environ.get("SUDO_USER", user) if os.getuid() == 0 else user
-    return encode(author, _PROCESS_TOKEN, deploys_stack=deploys_stack)
+    return encode(author, client, deploys_stack=deploys_stack)
 
 
 def decode(metadata: Iterable[tuple[str, Any]]) -> api.Service.Origin:
