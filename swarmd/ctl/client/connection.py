@@ -6,6 +6,7 @@ argument.
 
 import functools
 import importlib
+import os
 import signal
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, cast
@@ -94,13 +95,14 @@ class Control:
     def __init__(self, channel: "aio.Channel", settings: Settings) -> None:
         self.settings = settings
         self.channel = channel
+        self._token = os.urandom(8).hex()
         self.deploys_stack = False
         """Whether all changes made through this connection form one revision of a stack."""
 
     def _get_origin(self) -> tuple[str, bytes]:
         from swarmd.rpc import origin  # noqa: PLC0415 - deferred for startup time
 
-        return origin.of_this_process(deploys_stack=self.deploys_stack)
+        return origin.of_command(self._token, deploys_stack=self.deploys_stack)
 
     def __getattr__(self, name: str) -> Any:
         if name not in STUBS:
