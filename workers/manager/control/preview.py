@@ -69,8 +69,12 @@ def _assume_payloads(tx: WriteTx, container: api.ContainerSpec) -> None:
     for secret in container.secrets:
         if secret.secret_id and tx.secrets.get(secret.secret_id) is None:
             name = api.Annotations(name=secret.secret_name)
-            tx.secrets.create(api.Secret(id=secret.secret_id, spec={"annotations": name}))
+            tx.secrets.create(
+                api.Secret(id=secret.secret_id, spec=api.SecretSpec(annotations=name))
+            )
     for config in container.configs:
         if config.config_id and tx.configs.get(config.config_id) is None:
             name = api.Annotations(name=config.config_name)
-            tx.configs.create(api.Config(id=config.config_id, spec={"annotations": name}))
+            tx.configs.create(
+                api.Config(id=config.config_id, spec=api.ConfigSpec(annotations=name))
+            )

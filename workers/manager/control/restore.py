@@ -128,7 +128,8 @@ def _restore(
 def _with_replicas(spec: api.ServiceSpec, replicas: int | None) -> api.ServiceSpec:
     if replicas is None or not spec.HasField("replicated"):
         return spec
-    return revisions.with_scale_of(spec, api.ServiceSpec(replicated={"replicas": replicas}))
+    scaled = api.ServiceSpec(replicated=api.ReplicatedService(replicas=replicas))
+    return revisions.with_scale_of(spec, scaled)
 
 
 def _check_restorable(subject: str, number: int, problem: str) -> None:

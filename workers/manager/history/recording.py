@@ -12,7 +12,6 @@ from workers.manager.history import retention, service_history, stack_history
 _MAX_STACK_BYTES: Final = 256 << 10
 _MAX_SERVICE_BYTES: Final = MAX_BYTES - 2 * _MAX_STACK_BYTES
 _MAX_SUMMARY_CHARS: Final = 200
-_REMOVED: Final = (None, "removed")
 _ROLLBACKS: Final = frozenset(
     {RevisionNote.ROLLBACK, RevisionNote.AUTOMATIC_ROLLBACK, RevisionNote.STACK_ROLLBACK}
 )
@@ -53,8 +52,10 @@ def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: Revisio
     member = StackRevision.Member(service_id=new.id, revision=revision.number)
     summary = ", ".join(revision.changes)[:_MAX_SUMMARY_CHARS]
     for stack in stacks:
-        change = (member, summary) if stack.name == stack_history.stack_of(new.spec) else _REMOVED
-        stack_history.add_change(stack, new.spec.annotations.name, *change, note)
+        if stack.name == stack_history.stack_of(new.spec):
+            stack_history.add_change(stack, new.spec.annotations.name, member, summary, note)
+        else:
+            stack_history.add_change(stack, new.spec.annotations.name, None, "removed", note)
         _store_stack(tx, stack)
     retention.prune(tx, new.id)
 
@@ -70,7 +71,7 @@ def record_removal(tx: WriteTx, service: api.Service, note: RevisionNote) -> Non
         _store_current(tx, service)
     tx.services.delete(service.id)
     if stack is not None:
-        stack_history.add_change(stack, service.spec.annotations.name, *_REMOVED, note)
+        stack_history.add_change(stack, service.spec.annotations.name, None, "removed", note)
         _store_stack(tx, stack)
     retention.prune(tx, service.id)
 

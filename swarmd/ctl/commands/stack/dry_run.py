@@ -83,7 +83,7 @@ async def _plan_payloads(
         annotations = planned.annotations
         lines.append(f"Would create {kind} {annotations.name}{reason}")
         message = api.Secret if kind == "secret" else api.Config
-        referenced[name] = message(id=_NEW + annotations.name, spec={"annotations": annotations})
+        referenced[name] = message(id=_NEW + annotations.name, spec=planned)
     return lines
 
 
@@ -97,7 +97,7 @@ async def _has_data(control: Control, current: api.Secret | api.Config, data: by
 
 def _blank(spec: api.ServiceSpec) -> api.ServiceSpec:
     """Return a spec with default settings, so that a comparison lists all others."""
-    blank = api.ServiceSpec(annotations={"name": spec.annotations.name})
+    blank = api.ServiceSpec(annotations=api.Annotations(name=spec.annotations.name))
     blank.task.container.SetInParent()
     return blank
 
