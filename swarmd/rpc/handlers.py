@@ -33,17 +33,8 @@ _GENERATED_PACKAGE: Final = "swarmd.api.protos."
 _SERVED_PROTOS: Final = (
     *("alerts", "artifacts", "settings"),
     *("autolock", "backup", "ca", "condition", "control", "discovery", "dispatcher", "explain"),
-    *(
-        "governor",
-        "health",
-        "journal",
-        "logbroker",
-        "maintenance",
-        "pages",
-        "quorum",
-        "raft",
-        "resource",
-    ),
+    *("governor", "health", "journal", "logbroker", "maintenance", "pages", "quorum", "raft"),
+    *("resource", "revisions"),
     *("node_calls", "node_loss", "watch"),
 )
 
