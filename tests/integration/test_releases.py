@@ -4,7 +4,6 @@ import contextlib
 import json
 import os
 import signal
-from pathlib import Path
 
 import docker
 import pytest
@@ -23,7 +22,7 @@ services:
     deploy: {mode: replicated-job, restart_policy: {condition: none}}
   web:
     image: host
-    command: [sh, -c, '%(web)s; exec sleep 1000']
+    command: [sh, -c, '%(web)s; cat $$CREDENTIALS_DIRECTORY/key; echo; exec sleep 1000']
     environment: {TOKEN: private-%(version)s}
     secrets: [key]
     configs: [site]
@@ -71,15 +70,6 @@ def services(node, prefix):
     }
 
 
-def environments(node, service_id):
-    """Return the environment of each running process of a service."""
-    entries = (
-        Path(f"/proc/{pid}/environ").read_text().split("\0")
-        for pid in node.running(service_id).values()
-    )
-    return [dict(entry.split("=", 1) for entry in items if entry) for items in entries]
-
-
 def versions(node, service_id):
     return sorted(
         task.spec.container.env[0]
@@ -110,9 +100,10 @@ def test_stack_is_previewed_deployed_and_rolled_back(node, tmp_path):
     ctl(node, "service restart shop_web")
     ctl(node, "stack rollback shop")
     assert {"shop_migrate", "shop_web", "shop_worker"} == services(node, "shop").keys()
-    running = environments(node, services(node, "shop")["shop_web"].id)
-    assert ["private-1", "private-1"] == [variables["TOKEN"] for variables in running]
-    assert "private-key-1" == Path(running[0]["CREDENTIALS_DIRECTORY"], "key").read_text()
+    assert ["TOKEN=private-1"] * 2 == versions(node, services(node, "shop")["shop_web"].id)
+    for task_id in node.running(services(node, "shop")["shop_web"].id):
+        log = node.state_dir / "tasks" / task_id / "stdout.log"
+        wait(lambda log=log: log.exists() and "private-key-1" in log.read_text(), "the old secret")
     revisions = history(node, "stack history shop")
     assert ["create", "update", "stack rollback to 1"] == [row["Action"] for row in revisions]
     assert revisions[1]["Changes"].startswith("cache: added; web: env TOKEN")

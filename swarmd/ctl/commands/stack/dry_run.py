@@ -35,6 +35,9 @@ async def describe_deployment(
     for kind in deploy.PAYLOAD_KINDS:
         lines += await _plan_payloads(control, kind, stack, objects[kind])
     desired = await deploy.resolve_specs(control, stack, objects, existing, settings, upload=False)
+    # New secrets had no ID until now, so that they were not used to resolve an artifact.
+    for reference in (ref for spec in desired.values() for ref in spec.task.container.secrets):
+        reference.secret_id = reference.secret_id or _NEW + reference.secret_name
     changed = [
         spec
         for name, spec in desired.items()
@@ -83,7 +86,9 @@ async def _plan_payloads(
         annotations = planned.annotations
         lines.append(f"Would create {kind} {annotations.name}{reason}")
         message = api.Secret if kind == "secret" else api.Config
-        referenced[name] = message(id=_NEW + annotations.name, spec=planned)
+        referenced[name] = message(
+            id="" if kind == "secret" else _NEW + annotations.name, spec=planned
+        )
     return lines
 
 

@@ -1,0 +1,71 @@
+"""A client that starts and promotes canaries and restores revisions, and the canary invariant."""
+
+from collections.abc import Callable
+from random import Random
+
+from swarmd import api
+from swarmd.api import canaries, services
+from swarmd.api.protos import revisions_pb2 as messages
+from swarmd.clock import Clock
+from swarmd.errors import SwarmError
+from swarmd.store import Store
+from workers.manager.control.releases import ReleasesApi
+from workers.simulation.invariants import Violations, describe_task
+from workers.simulation.model import ClusterModel
+
+
+class Releaser:
+    """A client of one leader's Releases service. Errors are traced and not retried."""
+
+    def __init__(
+        self, store: Store, clock: Clock, rng: Random, trace: Callable[[str], None]
+    ) -> None:
+        self._store = store
+        self._rng = rng
+        self._trace = trace
+        self._api = ReleasesApi(store, clock, rng)
+
+    async def act(self) -> None:
+        """Perform one random action on a service that is not a job."""
+        stored = self._store.view().services.find()
+        candidates = [service for service in stored if not services.is_job(service)]
+        if not candidates:
+            return
+        service = self._rng.choice(candidates)
+        actions = [self._start_canary, self._start_canary, self._restore]
+        if canaries.is_active(service):
+            actions.append(self._promote)
+        try:
+            await self._rng.choice(actions)(service)
+        except SwarmError as error:
+            self._trace(f"releaser: request failed: {error}")
+
+    async def _start_canary(self, service: api.Service) -> None:
+        request = messages.StartCanaryRequest(
+            service_id=service.id,
+            service_version=service.meta.version,
+            spec=service.spec,
+            replicas=self._rng.choice((1, 1, 2)),
+        )
+        request.spec.task.container.labels["release"] = str(service.meta.version.index)
+        await self._api.StartCanary(request, None)
+        self._trace(f"releaser: starts a canary of {service.spec.annotations.name}")
+
+    async def _promote(self, service: api.Service) -> None:
+        request = messages.PromoteCanaryRequest(service_id=service.id, force=True)
+        await self._api.PromoteCanary(request, None)
+        self._trace(f"releaser: promotes {service.spec.annotations.name}")
+
+    async def _restore(self, service: api.Service) -> None:
+        listing = messages.ListRevisionsRequest(service_id=service.id)
+        number = self._rng.choice((await self._api.ListRevisions(listing, None)).revisions).number
+        request = messages.RestoreServiceRequest(service_id=service.id, number=number)
+        await self._api.RestoreService(request, None)
+        self._trace(f"releaser: restores revision {number} of {service.spec.annotations.name}")
+
+
+def check_new_task(cluster: ClusterModel, task: api.Task) -> Violations:
+    """Check that only the canary replicas get the spec of a canary update."""
+    service = cluster.services.get(task.service_id)
+    if service is not None and canaries.excludes(service, task) and task.spec == service.spec.task:
+        yield "canary", f"{describe_task(task)} has the canary's spec, but is not a canary"
