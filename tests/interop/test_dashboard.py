@@ -98,6 +98,18 @@ def test_service_panel_shows_command_usage_and_searchable_logs_in_time_order(nod
 
     page.wait("document.querySelector('#usage').innerText.includes('MiB in 2 tasks')", 60)
     assert page.run("document.querySelectorAll('#usage path').length") == 2
+
+
+def test_service_can_be_stopped_and_started(node, page):
+    for action, expected in (("Stop", "0/0stopped"), ("Start", "2/2")):
+        buttons = "[...document.querySelectorAll('#actions button')]"
+        button = f"{buttons}.find(button => button.textContent === '{action}')"
+        page.wait(button, 60)
+        page.run(f"{button}.click()")
+        assert page.text("#command") == f"swarmctl service {action.lower()} ticker"
+        page.click("#confirm")
+        page.wait("!document.querySelector('#action-dialog').open", 60)
+        page.wait(f"{tile('ticker')}.textContent.includes('{expected}')", 60)
     page.click("#close")
     assert node.ctl("service", "rm", "ticker").returncode == 0
 

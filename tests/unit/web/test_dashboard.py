@@ -9,12 +9,14 @@ from swarmd.api import times
 from swarmd.api.protos.condition_pb2 import GetConditionResponse, NodeCondition
 from swarmd.api.protos.explain_pb2 import FilterVerdict, NodeVerdict, Placement
 from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.api.protos.stats_pb2 import TaskStats
 from swarmd.errors import UnavailableError
 from tests.fakes.clock import FakeClock
 from tests.support import builders
 from workers.web.dashboard.details import placement_view
 from workers.web.dashboard.feed import Feed
 from workers.web.dashboard.links import LINK_SECONDS, Links, Permissions
+from workers.web.dashboard.usage import HISTORY_SECONDS, UsageHistory
 from workers.web.dashboard.views import (
     cluster_view,
     find_problems,
@@ -170,3 +172,16 @@ def test_feed_evicts_removed_services_and_resynchronizes_slow_readers():
     assert len(feed._serials) < 1000
     assert feed._changes_since(1)["all"]
     assert not feed._changes_since(feed._serial - 2)["all"]
+
+
+def test_usage_history_sums_tasks_survives_restarts_and_expires():
+    def stats(task_id: str, cpu: float, uptime: float) -> dict[str, TaskStats]:
+        values = {"cpu_seconds": cpu, "uptime_seconds": uptime, "memory_bytes": 100}
+        return {task_id: TaskStats(task_id=task_id, service_id="web", **values)}
+
+    history = UsageHistory()
+    before = stats("a", 50, 100) | stats("b", 50, 100)
+    history.add(before, stats("a", 51, 105) | stats("b", 1, 2), now=1000)
+    assert history.view("web", 1000)["points"] == [(1000, 20 + 50, 200, 2)]
+    history.add({}, {}, now=1001 + HISTORY_SECONDS)
+    assert history.view("web", 1000)["points"] == []

@@ -18,6 +18,9 @@ function availableActions(kind, target) {
           ],
     ];
   }
+  if (target.state === "stopped") {
+    return [["start", `Start ${target.name}?`, () => `swarmctl service start ${target.name}`]];
+  }
   return [
     target.scales && [
       "scale",
@@ -33,6 +36,11 @@ function availableActions(kind, target) {
       "roll back",
       `Roll back ${target.name} to its previous version?`,
       () => `swarmctl service rollback ${target.name}`,
+    ],
+    target.stops && [
+      "stop",
+      `Stop all tasks of ${target.name}? You can start the service again later.`,
+      () => `swarmctl service stop ${target.name}`,
     ],
   ].filter(Boolean);
 }

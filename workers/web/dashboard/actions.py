@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.api import stopping
 from workers.web.cluster import Cluster
 from workers.web.http.messages import HttpError
 
@@ -26,6 +27,26 @@ async def _restart(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> No
         service.spec.task.force_update += 1
 
     await _update(cluster, object_id, change)
+
+
+async def _stop(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> None:
+    await _replace_spec(cluster, object_id, stopping.stopped)
+
+
+async def _start(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> None:
+    await _replace_spec(cluster, object_id, stopping.started)
+
+
+async def _replace_spec(
+    cluster: Cluster, service_id: str, convert: Callable[[api.ServiceSpec], api.ServiceSpec]
+) -> None:
+    """Update the service unless another client has already made the change."""
+    service = await cluster.find("service", service_id)
+    if (spec := convert(service.spec)) != service.spec:
+        request = api.UpdateServiceRequest(
+            service_id=service.id, service_version=service.meta.version, spec=spec
+        )
+        await cluster.call("UpdateService", request)
 
 
 async def _roll_back(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> None:
@@ -64,6 +85,8 @@ async def _set_availability(
 ACTIONS: Final[Mapping[str, Callable[[Cluster, str, Mapping[str, Any]], Awaitable[None]]]] = {
     "scale": _scale,
     "restart": _restart,
+    "stop": _stop,
+    "start": _start,
     "roll back": _roll_back,
     "drain": _drain,
     "activate": _activate,

@@ -8,7 +8,7 @@ from typing import Any, Final
 from grpc import aio
 
 from swarmd import api
-from swarmd.api import journal, tasks, times
+from swarmd.api import journal, task_logs, tasks, times
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeRequest,
     ExplainServiceRequest,
@@ -180,6 +180,8 @@ def _replica(task: api.Task) -> str:
 
 
 async def _find_replica(cluster: Cluster, message: api.LogMessage) -> str:
+    if (slot := task_logs.removed_slot(message)) is not None:
+        return str(slot or message.context.node_id[:8])
     task = await cluster.get("task", message.context.task_id)
     return _replica(task) if task else message.context.task_id[:8]
 

@@ -10,8 +10,23 @@ import {
   setWidth,
 } from "./helpers.js";
 
-export const SEVERITY = ["held", "failing", "paused", "waiting", "updating", "rolling back", "ok"];
-const STATUS_CLASSES = { ok: "good", updating: "busy", "rolling back": "busy", waiting: "busy" };
+export const SEVERITY = [
+  "held",
+  "failing",
+  "paused",
+  "waiting",
+  "updating",
+  "rolling back",
+  "ok",
+  "stopped",
+];
+const STATUS_CLASSES = {
+  ok: "good",
+  updating: "busy",
+  "rolling back": "busy",
+  waiting: "busy",
+  stopped: "dim",
+};
 const COMPACT_THRESHOLD = 80; // with more nodes than this, use small tiles so that all are visible
 
 export const statusClass = (service) => STATUS_CLASSES[service.state] ?? "bad";
@@ -59,7 +74,7 @@ export function serviceTile(service, existing) {
   setWidth(bar.lastChild, service.wanted ? (service.running - upToDate) / service.wanted : 0);
   const summary = isUpdating(service)
     ? `${service.state}: ${service.new} of ${service.wanted} updated`
-    : `${service.state}: ${service.why}`;
+    : [service.state, service.why].filter(Boolean).join(": ");
   setText(
     caption,
     service.state === "ok" ? service.image : summary,

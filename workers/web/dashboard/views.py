@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, listening, nodes, runs, services, tasks, times
+from swarmd.api import labels, listening, nodes, runs, services, stopping, tasks, times
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.condition_pb2 import GetConditionResponse, NodeCondition
 from swarmd.api.protos.governor_pb2 import Breaker
@@ -30,6 +30,7 @@ STATES_BY_SEVERITY: Final = (
     "updating",
     "rolling back",
     "ok",
+    "stopped",
 )
 """Service states, most severe first."""
 
@@ -72,6 +73,8 @@ def service_view(
         "ports": _describe_ports(service),
         "mode": (service.spec.WhichOneof("mode") or "replicated").replace("_", " "),
         "scales": services.is_replicated(service),
+        # Starting a finished job again would run it again.
+        "stops": bool(desired) or runs.has_schedule(service) or not services.is_job(service),
         "running": running,
         "wanted": count,
         "state": state,
@@ -116,6 +119,8 @@ def _service_state(
     breaker: Breaker | None,
     now: float,
 ) -> tuple[str, str]:
+    if stopping.is_stopped(service.spec):
+        return "stopped", ""
     if breaker is not None:
         return "held", f"its tasks keep failing with the same error ({breaker.reason})"
     failures = [
