@@ -112,7 +112,7 @@ class AlertSender:
     async def _deliver(self, delivery: AlertDelivery) -> None:
         """Return when the alert has been accepted or must be dropped."""
         self._backoff.reset()
-        about = {"target": self.target, "event": delivery.alert.event, "alert": delivery.alert.id}
+        about = {"target": self.target, "kind": delivery.alert.event, "alert": delivery.alert.id}
         while True:
             tx = self._store.view()
             destination = targets(tx).get(self.target)

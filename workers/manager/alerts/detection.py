@@ -6,8 +6,19 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import breakers, labels, node_loss, nodes, restarts, runs, services, tasks, times
-from swarmd.api.protos.alerts_pb2 import Alert
+from swarmd.api import (
+    breakers,
+    labels,
+    node_loss,
+    nodes,
+    restarts,
+    runs,
+    services,
+    stopping,
+    tasks,
+    times,
+)
+from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
 from swarmd.store import ReadTx, by
 
 HEALTH: Final = "service"
@@ -49,6 +60,15 @@ def observe_node(node: api.Node) -> Iterator[Observation]:
         yield _observation(topic, _RESOLVED, alert, "node.recovered", f"node {name} is ready again")
 
 
+def observe_removal(topic: AlertTopic) -> Iterator[Observation]:
+    """Yield the end of a crash loop or outage whose service or node has been removed."""
+    kind, alert = topic.id.partition("/")[0], Alert()
+    if kind in (HEALTH, "node"):
+        alert.CopyFrom(topic.latest)
+        message = f"{kind} {alert.service_name or alert.node_name} was removed"
+        yield _observation(topic.id, _RESOLVED, alert, f"{kind}.removed", message)
+
+
 def observe_rescheduling(tx: ReadTx, now: float) -> Observation:
     """Return whether rescheduling is paused after a mass failure."""
     topic = "rescheduling/"
@@ -63,7 +83,7 @@ def observe_status(service: api.Service) -> Iterator[Observation]:
     """Yield the failed run, rollback or failed update that a service's status records."""
     name, status = service.spec.annotations.name, service.update_status
     if runs.has_schedule(service):
-        if runs.has_failed(service):
+        if runs.has_failed(service) and not status.message.endswith(runs.STOPPED):
             yield _job_failure(service, status.message)
         return
     started = str(times.seconds(status.started_at))
@@ -95,6 +115,10 @@ def observe_tasks(
         elif abandoned and not runs.has_schedule(service) and tasks.since(abandoned[0][-1]) > since:
             yield _job_failure(service, f"failed: {_last_error(abandoned[0])}")
         return
+    if stopping.is_stopped(service.spec) or _is_scaled_to_zero(service):
+        message = f"service {name} was stopped"
+        yield _observation(topic, _RESOLVED, _about(service), "service.stopped", message)
+        return
     breaker = tx.breakers.get(service.id)
     is_held = breaker is not None and breakers.suspends(breaker, service) and bool(current)
     if looping or is_held:
@@ -119,6 +143,10 @@ def _slots(tx: ReadTx, service: api.Service) -> list[_Slot]:
         if task.job_iteration.index == iteration and not runs.is_failure_hook(task):
             slots[task.node_id if per_node else task.slot].append(task)
     return [sorted(slot, key=tasks.created) for slot in slots.values()]
+
+
+def _is_scaled_to_zero(service: api.Service) -> bool:
+    return services.is_replicated(service) and not service.spec.replicated.replicas
 
 
 def _is_current(task: api.Task) -> bool:

@@ -150,7 +150,9 @@ class AlertMonitor:
         news = dict(self._news)
         self._news.update({topic_id: [] for topic_id in news})
         for topic in tx.alerts.find():
-            if grouping.is_due(topic, now, interval) or _is_orphaned(tx, topic):
+            if _is_orphaned(tx, topic):
+                news.setdefault(topic.id, []).extend(detection.observe_removal(topic))
+            elif grouping.is_due(topic, now, interval):
                 news.setdefault(topic.id, [])
         results = await self._store.batch(
             [

@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import labels, runs, tasks, times
+from swarmd.api import labels, runs, stopping, tasks, times
 from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.store import MemoryBackend, Store
@@ -256,13 +256,23 @@ async def test_rejected_or_expired_alert_is_dropped(cluster, max_attempts, secon
     assert 3 <= cluster.attempts <= max_attempts
 
 
-async def test_history_is_deleted_with_its_node(cluster):
+async def test_removal_resolves_the_alert_and_deletes_its_history(cluster):
     node = await new_node(cluster)
     await cluster.set_state(node, NodeState.DOWN)
     assert len(cluster.store.view().alerts) == 1
     await cluster.store.update(lambda tx: tx.nodes.delete(node.id))
     await cluster.run_for(1)
     assert len(cluster.store.view().alerts) == 0
+    assert cluster.events == ["node.down", "node.removed"]
+
+
+async def test_stopping_resolves_a_crash_loop_and_does_not_fail_a_job(cluster):
+    service, job = await new_service(cluster), await new_job(cluster)
+    await cluster.crash(service, 4, uptime=1)
+    await edit(cluster.store, service, lambda new: new.spec.CopyFrom(stopping.stopped(new.spec)))
+    await edit(cluster.store, job, lambda job: runs.end(job, 0, runs.STOPPED))
+    await cluster.run_for(10)
+    assert cluster.events == ["service.crash-loop", "service.stopped"]
 
 
 @pytest.mark.parametrize("seed", range(20))
