@@ -98,6 +98,12 @@ def cancel(tx: WriteTx, task_id: str, error: str) -> None:
     tx.tasks.update(old)
 
 
+def is_taking_over(tx: ReadTx, task: api.Task) -> bool:
+    """Return whether the task is a replacement whose predecessor still fills the slot."""
+    old = tx.tasks.get(moves.source_id(task))
+    return old is not None and tasks.is_wanted(old)
+
+
 def handle_exit(tx: WriteTx, task: api.Task, now: float, rng: Random) -> bool:
     """Handle a task that exited or lost its node during a move. Return False for other tasks.
 

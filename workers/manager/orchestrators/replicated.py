@@ -177,7 +177,9 @@ def restart_replicated(tx: WriteTx, task_id: str, now: float, rng: Random) -> An
     task = tx.tasks.get(task_id)
     if task is None or not services.is_replicated(tx.services.get(task.service_id)):
         return None
-    if not recovery.needs_restart(tx, task) or affinity.keep_for_node(tx, task):
+    if not recovery.needs_restart(tx, task):
+        return None
+    if not moves.is_taking_over(tx, task) and affinity.keep_for_node(tx, task):
         return None
     if moves.handle_exit(tx, task, now, rng):
         return None

@@ -108,6 +108,22 @@ async def test_drained_node_that_goes_down_is_handled_as_down(plane):
     assert [task.node_id for task in plane.desired(svc)] == ["b"] * 3
 
 
+async def test_replacement_does_not_wait_for_a_lost_destination(plane):
+    svc = web(labels={"swarmd.node-loss": "never"})
+    await deploy_and_drain(plane, svc)
+    await plane.connect("c")
+    await plane.disconnect("b")
+    await plane.wait(10)
+    assert plane.serving(svc) == ["c"]
+
+
+async def test_at_most_one_service_is_drained_stop_first(plane):
+    svc = web(labels={"swarmd.node-loss": "at-most-one"})
+    await deploy_and_drain(plane, svc, State.RUNNING)
+    assert plane.serving(svc) == ["b"]
+    assert set(plane.max_running.values()) == {1}
+
+
 async def test_new_leader_continues_and_waits_for_the_nodes_to_reconnect(plane):
     svc = web(replicas=2)
     await deploy_and_drain(plane, svc)

@@ -1,0 +1,93 @@
+"""Drains and rebalancing finish even if the leader changes, and their invariants detect bugs."""
+
+from itertools import count
+
+import pytest
+
+from swarmd import api
+from swarmd.api import tasks
+from swarmd.api.protos.maintenance_pb2 import RebalanceRequest
+from tests.simulation.interrupted import FAULTS, START_FIRST, InterruptedScenario, spec
+from workers.manager.maintenance.server import MaintenanceApi
+from workers.manager.orchestrators import move_plan
+
+Availability = api.NodeSpec.Availability
+STOP_FIRST = api.UpdateConfig.UpdateOrder.STOP_FIRST
+STRIDE = 2
+
+
+class MoveScenario(InterruptedScenario):
+    """Four replicas on two nodes, which are drained or rebalanced and then interrupted."""
+
+    def __init__(self, operation, order, interrupt, at):
+        service = spec(order=order)
+        service.replicated.replicas = 4
+        super().__init__(service, getattr(self, operation), interrupt, at)
+
+    async def _run_script(self, faults, checker):
+        self._checker = checker
+        return await super()._run_script(faults, checker)
+
+    async def drain(self, faults, _):
+        await faults.user.set_availability(next(iter(faults.hosts)), Availability.DRAIN)
+
+    async def rebalance(self, faults, _):
+        manager = faults.manager
+        await MaintenanceApi(manager.store, manager.clock, faults.rng).Rebalance(
+            RebalanceRequest(), None
+        )
+
+    def _bootstrap(self, disk):
+        nodes = super()._bootstrap(disk)
+        self._first_node = nodes[0].id
+        return nodes
+
+    @property
+    def counts(self):
+        running = filter(tasks.is_running, self._checker.cluster.tasks.values())
+        on_first = [task.node_id == self._first_node for task in running]
+        return on_first.count(True), on_first.count(False)
+
+
+class RebalanceScenario(MoveScenario):
+    """The first node is drained and activated again before the interruption is armed."""
+
+    _is_prepared = False
+
+    async def _wait_converged(self, faults, checker):
+        violation = await super()._wait_converged(faults, checker)
+        if not self._is_prepared:
+            self._is_prepared = True
+            await self.drain(faults, "")
+            violation = violation or await super()._wait_converged(faults, checker)
+            await faults.user.set_availability(self._first_node, Availability.ACTIVE)
+        return violation
+
+
+CASES = {"drain": (MoveScenario, (0, 4)), "rebalance": (RebalanceScenario, (2, 2))}
+
+
+@pytest.mark.timeout(120)
+@pytest.mark.parametrize("order", [START_FIRST, STOP_FIRST])
+@pytest.mark.parametrize("operation", CASES)
+def test_leader_change_does_not_change_the_outcome(operation, order):
+    scenario, expected = CASES[operation]
+    for at in count(2, STRIDE):
+        run = scenario(operation, order, FAULTS["the manager crashes"], at)
+        assert (run.run().violation, run.counts) == (None, expected), f"at commit {at}"
+        if not run.reached:
+            break
+    assert at > 3 * STRIDE
+
+
+@pytest.mark.parametrize(
+    ("method", "bug"),
+    [
+        ("_can_take_over", lambda self, new: tasks.is_assigned(new)),
+        ("_choose_batch", lambda self, queued, slots: queued),
+    ],
+)
+def test_mover_that_ignores_the_update_settings_is_caught(monkeypatch, method, bug):
+    monkeypatch.setattr(move_plan.Planner, method, bug)
+    run = MoveScenario("drain", START_FIRST, FAULTS["the manager crashes"], at=10_000)
+    assert run.run().violation.invariant == "moves"
