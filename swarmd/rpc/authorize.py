@@ -126,7 +126,8 @@ class Authorizer:
             if original_peer is not None and not self._rejection_reason(sender):
                 peer, forwarded_by = original_peer, sender.node_id
         if peer.local:
-            return Caller(self._node.node_id, MANAGER, self._node.cluster_id, "", local=True)
+            node = self._node
+            return Caller(node.node_id, MANAGER, node.cluster_id, "", local=True, user=peer.user)
         reason = self._rejection_reason(peer.identity)
         if peer.identity is None or reason:
             if rule.insecure:
@@ -143,6 +144,7 @@ class Authorizer:
             local=False,
             server_host=peer.server_host,
             forwarded_by=forwarded_by,
+            user=peer.user,
         )
 
     def current_role(self, identity: Identity) -> str | None:

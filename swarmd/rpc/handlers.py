@@ -35,7 +35,7 @@ _SERVED_PROTOS: Final = (
     *("autolock", "backup", "ca", "condition", "control", "discovery", "dispatcher", "explain"),
     *("governor", "health", "journal", "logbroker", "maintenance", "pages", "quorum", "raft"),
     *("resource", "revisions"),
-    *("node_calls", "node_loss", "watch"),
+    *("exec", "node_calls", "node_loss", "watch"),
 )
 
 ServicerMethod = Callable[[Any, Any], Any]

@@ -1,8 +1,10 @@
 """Bind TCP and Unix listeners, and look up local addresses."""
 
 import errno
+import functools
 import grp
 import os
+import pwd
 import socket
 import stat
 import struct
@@ -208,3 +210,22 @@ def _describe_listener(path: Path) -> str:
         except OSError:
             return "another process"
     return f"another process (pid {_PEERCRED.unpack(credentials)[0]})"
+
+
+def peer_user(connection: socket.socket) -> str:
+    """Return the name of the user at the other end of a Unix socket, or "" if it is unknown."""
+    try:
+        credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEERCRED.size)
+    except OSError:
+        return ""
+    return _user_name(_PEERCRED.unpack(credentials)[1])
+
+
+@functools.lru_cache(maxsize=256)  # the lookup may query a directory service
+def _user_name(uid: int) -> str:
+    """Return a name that is valid in gRPC metadata."""
+    try:
+        name = pwd.getpwuid(uid).pw_name
+    except KeyError:
+        return f"UID {uid}"
+    return name if name.isascii() and name.isprintable() else f"UID {uid}"

@@ -17,7 +17,7 @@ from swarmd.rpc.etcd_handover import PREFACE
 from swarmd.rpc.http2.connection import Connection, Limits
 from swarmd.rpc.http2.frames import ENHANCE_YOUR_CALM, ProtocolError
 from swarmd.rpc.http2.stream import Headers, Stream
-from swarmd.rpc.sockets import unmap_ipv4
+from swarmd.rpc.sockets import peer_user, unmap_ipv4
 from swarmd.security.identity import Peer
 from swarmd.security.tls import get_peer_expiry, get_peer_identity
 
@@ -69,12 +69,11 @@ class TlsSession(asyncio.BufferedProtocol):
 
     def peer(self, now: float) -> Peer:
         """Return the authenticated peer. Call this only after the handshake."""
+        user = peer_user(self.transport.get_extra_info("socket")) if self._local else ""
         if isinstance(self._tls, _NoTls):
-            return Peer(None, self.remote_addr, self._local)
-        identity = get_peer_identity(self._tls, now)
-        return Peer(
-            identity, self.remote_addr, self._local, self._server_host, get_peer_expiry(self._tls)
-        )
+            return Peer(None, self.remote_addr, self._local, user=user)
+        identity, expiry = get_peer_identity(self._tls, now), get_peer_expiry(self._tls)
+        return Peer(identity, self.remote_addr, self._local, self._server_host, expiry, user)
 
     def serve(self, accept: Callable[[Stream, Headers], None], account: Account) -> None:
         """Start HTTP/2. Input is processed once the owner's `on_established` returns."""

@@ -1,7 +1,7 @@
 """Identities of nodes and callers, taken from certificate subjects."""
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 MANAGER: Final = "swarm-manager"
@@ -36,6 +36,8 @@ class Caller:
     """The local address that the caller connected to; empty on the control socket."""
     forwarded_by: str = ""
     """The ID of the manager that forwarded the call; empty for a direct call."""
+    user: str = field(default="", compare=False)
+    """See `Peer.user`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +50,8 @@ class Peer:
     server_host: str = ""
     certificate_expiry: float = math.inf
     """The Unix time at which the peer's certificate expires."""
+    user: str = field(default="", compare=False)
+    """The Unix user of a client of a control socket. It is recorded, but grants nothing."""
 
     @property
     def is_anonymous(self) -> bool:

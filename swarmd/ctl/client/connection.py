@@ -53,6 +53,7 @@ STUBS: Final = {
     "logs": ("logbroker", "LogsStub"),
     "maintenance": ("maintenance", "MaintenanceStub"),
     "node_loss": ("node_loss", "NodeLossStub"),
+    "one_off": ("exec", "OneOffTasksStub"),
     "pages": ("pages", "PagesStub"),
     "releases": ("revisions", "ReleasesStub"),
     "watch": ("watch", "WatchStub"),

@@ -5,6 +5,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes
+from swarmd.api.labels import ONE_OFF
 from swarmd.ctl.client.connection import Control
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.rpc.lists import KINDS, get_status_name, read_list
@@ -110,7 +111,8 @@ def display_name(obj: Any) -> str:
     """Return an object's name, a node's hostname, or SERVICE.SLOT for a task."""
     if isinstance(obj, api.Task):
         service = obj.service_annotations.name or obj.service_id
-        return f"{service}.{obj.slot or obj.node_id}"
+        is_one_off = ONE_OFF in obj.annotations.labels
+        return f"{service}.{'one-off' if is_one_off else obj.slot or obj.node_id}"
     name: str = obj.spec.annotations.name
     if not name and isinstance(obj, api.Node):
         return str(obj.description.hostname)

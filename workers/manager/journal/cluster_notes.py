@@ -88,6 +88,21 @@ def describe_backup(change: Any) -> Iterable[Note]:
         yield Note("backed up", node_id=change.object.node_id)
 
 
+def describe_command(change: Any) -> Iterable[Note]:
+    """Yield a note for each use of exec or cp."""
+    if not isinstance(change, Deleted):
+        command = change.object
+        yield Note(
+            command.what,
+            command.why,
+            command.service_id,
+            command.service_name,
+            task_id=command.task_id,
+            slot=command.slot,
+            task_node_id=command.node_id,
+        )
+
+
 def _describe_service_update(new: api.Service, old: api.Service) -> Iterable[Note]:
     if new.spec_version != old.spec_version or new.spec != old.spec:
         is_rollback = services.rolling_back(new) and not services.rolling_back(old)

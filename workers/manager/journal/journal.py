@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from swarmd import api, ids
 from swarmd.api.protos.condition_pb2 import LastBackup
+from swarmd.api.protos.exec_pb2 import LastCommand
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalEntry, JournalPage
 from swarmd.backoff import Backoff
@@ -56,6 +57,7 @@ class Journal:
             Select(api.Service),
             Select(Breaker),
             Select(LastBackup),
+            Select(LastCommand),
         ) as watcher:
             async for events in watcher:
                 self._record(derive_notes(events, self._store.view()))
@@ -140,6 +142,8 @@ def derive_notes(events: Iterable[Event], tx: ReadTx) -> Iterable[Note]:
             yield from cluster_notes.describe_service(event)
         elif isinstance(event.object, api.Node):
             yield from cluster_notes.describe_node(event)
+        elif isinstance(event.object, LastCommand):
+            yield from cluster_notes.describe_command(event)
         elif isinstance(event.object, LastBackup):
             yield from cluster_notes.describe_backup(event)
         else:

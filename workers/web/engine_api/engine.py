@@ -3,11 +3,9 @@
 import asyncio
 import contextlib
 import json
-import os
 import re
-import ssl
 from collections.abc import AsyncGenerator, Mapping
-from functools import cached_property, partial
+from functools import partial
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
@@ -18,7 +16,7 @@ from swarmd.clock import time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import UnavailableError
 from swarmd.rpc.unix_http import UnixConnection
-from workers.web.engine_api.engine_stream import EngineStream
+from workers.engine_stream import EngineAddress, EngineStream
 from workers.web.http.messages import Hijack, HttpError, RawStream, Request
 
 _SOCKET: Final = Path("/var/run/docker.sock")
@@ -33,7 +31,7 @@ class EngineClient:
 
     def __init__(self, address: str) -> None:
         self.address = address
-        self._url = urlsplit(address)
+        self._endpoint = EngineAddress(address)
         self._versions: list[str] | None = None
 
     @classmethod
@@ -98,45 +96,10 @@ class EngineClient:
 
     async def _open(self) -> EngineStream:
         try:
-            async with time_limit(_TIMEOUT), contextlib.AsyncExitStack() as on_failure:
-                reader, writer = await (
-                    asyncio.open_unix_connection(self._url.path)
-                    if self._url.scheme == "unix"
-                    else asyncio.open_connection(self._url.hostname, self._port)
-                )
-                stream = EngineStream(reader, writer)
-                on_failure.callback(stream.close)
-                if self._tls:
-                    await stream.start_tls(self._tls, self._url.hostname)
-                on_failure.pop_all()
+            async with time_limit(_TIMEOUT):
+                return await self._endpoint.connect()
         except OSError as error:
             raise self._unavailable_error(error) from error
-        return stream
-
-    @property
-    def _port(self) -> int:
-        return self._url.port or (2376 if self._tls else 2375)
-
-    @cached_property
-    def _tls(self) -> ssl.SSLContext | None:
-        """Read DOCKER_TLS_VERIFY and DOCKER_CERT_PATH as the agent's Docker SDK does."""
-        verify, path = os.environ.get("DOCKER_TLS_VERIFY"), os.environ.get("DOCKER_CERT_PATH")
-        if self._url.scheme != "tcp" or not (verify or path):
-            return None
-        directory = Path(path) if path else Path.home() / ".docker"
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        try:
-            context.load_cert_chain(directory / "cert.pem", directory / "key.pem")
-            if verify:
-                context.load_verify_locations(directory / "ca.pem")
-            else:
-                context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        except OSError as error:
-            raise UnavailableError(
-                f"cannot load ca.pem, cert.pem and key.pem from {directory}: {error};"
-                " check DOCKER_CERT_PATH"
-            ) from error
-        return context
 
     def _request_blocking(
         self, method: str, path: str, body: Any, seconds: float
@@ -151,12 +114,12 @@ class EngineClient:
             return response.status, json.loads(text) if text.strip() else None
 
     def _create_connection(self) -> HTTPConnection:
-        if self._url.scheme == "unix":
-            return UnixConnection(self._url.path)
-        host = self._url.hostname or ""
-        if self._tls:
-            return HTTPSConnection(host, self._port, timeout=_TIMEOUT, context=self._tls)
-        return HTTPConnection(host, self._port, timeout=_TIMEOUT)
+        url, port = self._endpoint.url, self._endpoint.port
+        if url.scheme == "unix":
+            return UnixConnection(url.path)
+        if tls := self._endpoint.tls:
+            return HTTPSConnection(url.hostname or "", port, timeout=_TIMEOUT, context=tls)
+        return HTTPConnection(url.hostname or "", port, timeout=_TIMEOUT)
 
     async def _negotiate_version(self, version: str) -> str:
         """Return the closest API version that the engine accepts."""

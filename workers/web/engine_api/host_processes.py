@@ -253,7 +253,7 @@ async def top(call: Call, task: api.Task) -> Response:
     if (arguments := call.request.query.get("ps_args") or "-ef") != "-ef":
         raise HttpError(400, f"unsupported ps options {arguments!r}: host tasks support only -ef")
     try:
-        rows = list(_process_rows(_main_process(task)))
+        rows = list(_process_rows(main_process(task)))
     except psutil.NoSuchProcess as error:
         raise HttpError(409, f"container {task.id} is not running") from error
     return json_response({"Titles": _TITLES, "Processes": rows})
@@ -274,7 +274,7 @@ def _process_rows(main: psutil.Process) -> Iterator[list[str]]:
         ]
 
 
-def _main_process(task: api.Task) -> psutil.Process:
+def main_process(task: api.Task) -> psutil.Process:
     """Return the task's process. Raises NoSuchProcess if it has exited or its PID was reused."""
     pid = task.status.container.pid
     if pid > 0 and not tasks.is_terminal(task):
@@ -299,7 +299,7 @@ async def kill(call: Call, task: api.Task) -> Response:
     """Signal the main process. If it exits, the service's restart policy applies."""
     number = _parse_signal(call.request.query.get("signal") or "KILL")
     try:
-        _main_process(task).send_signal(number)
+        main_process(task).send_signal(number)
     except psutil.NoSuchProcess as error:
         raise HttpError(409, f"container {task.id} is not running") from error
     return Response(status=204)
@@ -317,7 +317,7 @@ async def stop(call: Call, task: api.Task) -> Response:
         number = _parse_signal(name or task.spec.container.stop_signal)
         seconds = defaults.stop_grace(task.spec) if timeout is None else timeout
         with contextlib.suppress(psutil.NoSuchProcess):
-            process = _main_process(task)
+            process = main_process(task)
             process.send_signal(number)
             try:
                 async with time_limit(seconds if seconds >= 0 else None):
@@ -379,7 +379,7 @@ async def _engine_has_container(call: Call, reference: str) -> bool:
     return False
 
 
-def _with_engine_fallback(handler: Any, fallback: Handler = passthrough.forward) -> Handler:
+def with_engine_fallback(handler: Any, fallback: Handler = passthrough.forward) -> Handler:
     """Wrap a host task handler so that requests for other containers go to the engine."""
 
     async def dispatch(call: Call) -> HandlerResult:
@@ -394,12 +394,12 @@ def _with_engine_fallback(handler: Any, fallback: Handler = passthrough.forward)
 
 ROUTES: Final = (
     Route("GET", "/containers/json", list_containers),
-    Route("GET", "/containers/{id}/json", _with_engine_fallback(inspect, _forward_translated)),
-    Route("GET", "/containers/{id}/logs", _with_engine_fallback(container_logs)),
-    Route("GET", "/containers/{id}/top", _with_engine_fallback(top)),
-    Route("POST", "/containers/{id}/stop", _with_engine_fallback(stop)),
-    Route("POST", "/containers/{id}/restart", _with_engine_fallback(stop)),
-    Route("POST", "/containers/{id}/kill", _with_engine_fallback(kill)),
-    Route("POST", "/containers/{id}/wait", _with_engine_fallback(wait)),
+    Route("GET", "/containers/{id}/json", with_engine_fallback(inspect, _forward_translated)),
+    Route("GET", "/containers/{id}/logs", with_engine_fallback(container_logs)),
+    Route("GET", "/containers/{id}/top", with_engine_fallback(top)),
+    Route("POST", "/containers/{id}/stop", with_engine_fallback(stop)),
+    Route("POST", "/containers/{id}/restart", with_engine_fallback(stop)),
+    Route("POST", "/containers/{id}/kill", with_engine_fallback(kill)),
+    Route("POST", "/containers/{id}/wait", with_engine_fallback(wait)),
     Route("GET", "/system/df", _forward_translated),
 )

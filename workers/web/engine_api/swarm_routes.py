@@ -5,7 +5,9 @@ from typing import Final
 from workers.web.engine_api import (
     attachments,
     events,
+    host_exec,
     host_processes,
+    host_stats,
     info,
     logs,
     networks,
@@ -30,4 +32,6 @@ ROUTES: Final = (
     *volumes.ROUTES,
     *events.ROUTES,
     *host_processes.ROUTES,
+    *host_exec.ROUTES,
+    *host_stats.ROUTES,
 )

@@ -10,11 +10,20 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import defaults, tasks
+from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClients
 from workers.agent.executors import Dependencies
-from workers.agent.executors.docker import container, images, output, ports, requirements, state
+from workers.agent.executors.docker import (
+    container,
+    exec_process,
+    images,
+    output,
+    ports,
+    requirements,
+    state,
+)
 from workers.agent.executors.docker.cluster_socket import ClusterSockets, wait_relay_exit
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import ConflictError
@@ -30,6 +39,7 @@ from workers.agent.executors.errors import (
     RejectedError,
     TemporaryError,
 )
+from workers.agent.executors.exec import ExecProcess
 from workers.agent.networks.dns_scope import dns_client_for
 from workers.agent.tasks.payloads import Payloads
 from workers.agent.tasks.templates import expand_spec
@@ -149,6 +159,9 @@ class DockerController:
         sources = {mount["Target"]: mount.get("Source", "") for mount in mounted}
         payloads = Payloads(self._task, spec, node, self._dependencies)
         await asyncio.to_thread(self._context.files.replace, self._task.id, spec, payloads, sources)
+
+    async def exec(self, request: ExecRequest) -> ExecProcess:
+        return await exec_process.start(self._engine, self._name, request)
 
     async def reset(self) -> None:
         """Allow the same container to start again, which preserves its logs."""

@@ -20,32 +20,27 @@ from workers.agent.executors.supervisor.plugin.child import Child
 from workers.agent.executors.supervisor.program import DEFAULT_PATH
 
 
-def build_child(
-    check: HealthCheck,
-    task: ProgramSettings,
-    status: ProgramStatus,
-    *,
-    supervisord: str,
-    has_mounts: bool,
+def in_task(
+    task: ProgramSettings, status: ProgramStatus, *, supervisord: str, has_mounts: bool
 ) -> Child:
-    """Describe a process that runs the check in the task's context.
+    """Describe another process in a running task's context. Blocks.
 
-    `supervisord` is the server URL of the task's supervisord. Raise RejectedError if the command is
-    not found.
+    `supervisord` is the server URL of the task's supervisord.
     """
-    name, search_path = check.argv[0], task.environment.get("PATH", DEFAULT_PATH)
-    directory = lookup.working_directory(task.directory, status.pid)
     return Child(
-        settings=replace(
-            task,
-            file=name if "/" in name else command.find(check.argv, search_path, directory),
-            directory=directory,
-            argv=list(check.argv),
-        ),
+        settings=replace(task, directory=lookup.working_directory(task.directory, status.pid)),
         marks={TASK_VARIABLE: task.id, INSTANCE_VARIABLE: instance_id(supervisord)},
         join_files=status.cgroups,
         sees_mounts_of=status.pid if has_mounts else 0,
     )
+
+
+def build_child(check: HealthCheck, context: Child) -> Child:
+    """Describe a process that runs the check. Raise RejectedError if its command is not found."""
+    task, name = context.settings, check.argv[0]
+    search_path = task.environment.get("PATH", DEFAULT_PATH)
+    file = name if "/" in name else command.find(check.argv, search_path, task.directory)
+    return replace(context, settings=replace(task, file=file, argv=list(check.argv)))
 
 
 class Checks:

@@ -6,10 +6,15 @@ runs on memory buffers here.
 
 import asyncio
 import contextlib
+import os
 import ssl
 from collections.abc import AsyncIterator, Callable
-from functools import partial
+from functools import cached_property, partial
+from pathlib import Path
 from typing import Final, TypeVar
+from urllib.parse import urlsplit
+
+from swarmd.errors import UnavailableError
 
 _CHUNK: Final = 1 << 16
 _T = TypeVar("_T")
@@ -72,3 +77,50 @@ class EngineStream:
                 self._incoming.write(data)
             else:
                 self._incoming.write_eof()
+
+
+class EngineAddress:
+    """The address of a Docker Engine, with its TLS settings."""
+
+    def __init__(self, address: str) -> None:
+        self.url = urlsplit(address)
+
+    async def connect(self) -> EngineStream:
+        """Open a connection, or raise OSError."""
+        reader, writer = await (
+            asyncio.open_unix_connection(self.url.path)
+            if self.url.scheme == "unix"
+            else asyncio.open_connection(self.url.hostname, self.port)
+        )
+        stream = EngineStream(reader, writer)
+        with contextlib.ExitStack() as on_failure:
+            on_failure.callback(stream.close)
+            if self.tls:
+                await stream.start_tls(self.tls, self.url.hostname)
+            on_failure.pop_all()
+        return stream
+
+    @property
+    def port(self) -> int:
+        return self.url.port or (2376 if self.tls else 2375)
+
+    @cached_property
+    def tls(self) -> ssl.SSLContext | None:
+        """Read DOCKER_TLS_VERIFY and DOCKER_CERT_PATH as the agent's Docker SDK does."""
+        verify, path = os.environ.get("DOCKER_TLS_VERIFY"), os.environ.get("DOCKER_CERT_PATH")
+        if self.url.scheme != "tcp" or not (verify or path):
+            return None
+        directory = Path(path) if path else Path.home() / ".docker"
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        try:
+            context.load_cert_chain(directory / "cert.pem", directory / "key.pem")
+            if verify:
+                context.load_verify_locations(directory / "ca.pem")
+            else:
+                context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        except OSError as error:
+            raise UnavailableError(
+                f"cannot load ca.pem, cert.pem and key.pem from {directory}: {error};"
+                " check DOCKER_CERT_PATH"
+            ) from error
+        return context

@@ -1,0 +1,121 @@
+"""A helper process that enters a task's context and becomes a command, or copies files.
+
+    python -m workers.agent.executors.supervisor.exec_runner MODE REQUEST_FD ERROR_FD
+
+The agent cannot fork safely because gRPC starts threads. This process applies the same `Child`
+setup as the task, so a copy has exactly the permissions of a command.
+"""
+
+import errno
+import fcntl
+import json
+import os
+import signal
+import sys
+import termios
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from workers.agent.executors.supervisor.plugin.child import (
+    Child,
+    ChildError,
+    Descriptors,
+    reset_signals,
+)
+
+ATTACHED, DETACHED, DOWNLOAD, UPLOAD = "attached", "detached", "download", "upload"
+_STREAMS: Final = (0, 1, 2)
+
+
+class _Command(Child):
+    """A command. Its program is looked up as the task's user, in the task's mount namespace."""
+
+    def _redirect_streams(self, descriptors: Descriptors) -> None:
+        super()._redirect_streams(descriptors)
+        if os.isatty(0):
+            fcntl.ioctl(0, termios.TIOCSCTTY, 0)
+            if os.getuid() == 0:
+                os.fchown(0, self.settings.uid, -1)
+
+    def _exec(self) -> None:
+        located = replace(self, settings=replace(self.settings, file=self._find_program()))
+        super(_Command, located)._exec()
+
+    def _find_program(self) -> str:
+        name = self.settings.argv[0]
+        if "/" in name:
+            return name
+        search_path = self.settings.environment.get("PATH", os.defpath)
+        for directory in search_path.split(":"):
+            file = f"{directory}/{name}"
+            if directory.startswith("/") and os.path.isfile(file) and os.access(file, os.X_OK):  # noqa: PTH113 - pathlib is slow to import
+                return file
+        raise ChildError(f"cannot run {name}: {os.strerror(errno.ENOENT)} in {search_path}")
+
+
+class _DetachedCommand(_Command):
+    """A command that outlives this process, which exits once the command has started."""
+
+    def _exec(self) -> None:
+        started, on_exec = os.pipe()
+        if os.fork():
+            os.close(on_exec)
+            os.read(started, 1)
+            os._exit(0)
+        devnull = os.open(os.devnull, os.O_RDWR)
+        for stream in _STREAMS:
+            os.dup2(devnull, stream)
+        super()._exec()
+
+
+class _Copy(Child):
+    """A copy, whose `argv` is the mode and the path. The task's user may be unable to import."""
+
+    def run(self, descriptors: Descriptors) -> None:
+        from swarmd.system import archives  # noqa: F401, PLC0415 - load it before changing the user
+
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)  # End with the streams, and clean up.
+        super().run(descriptors)
+
+    def _exec(self) -> None:
+        from swarmd.system import archives  # noqa: PLC0415 - commands start faster without it
+
+        mode, path = self.settings.argv
+        path = os.path.join(self.settings.directory, path)  # noqa: PTH118 - keeps a trailing "/."
+        os.umask(self.settings.umask)
+        try:
+            if mode == DOWNLOAD:
+                for chunk in archives.pack(path, archives.split(path)[1], _warn):
+                    _write(1, chunk)
+            else:
+                is_directory = os.path.isdir(path)  # noqa: PTH112
+                _write(1, b"directory\n" if is_directory else b"other\n")
+                directory = path if is_directory else archives.split(path)[0]
+                archives.unpack(partial(os.read, 0, archives.CHUNK_BYTES), directory, _warn)
+        except archives.ArchiveError as error:
+            _warn(str(error))
+            os._exit(1)
+        os._exit(0)
+
+
+def _warn(message: str) -> None:
+    _write(2, os.fsencode(message) + b"\n")
+
+
+def _write(descriptor: int, data: bytes) -> None:
+    while data:
+        data = data[os.write(descriptor, data) :]
+
+
+def main(mode: str, request: int, errors: int) -> None:
+    """Run the `Child` in the file `request`, and write a setup error to the pipe `errors`."""
+    kind = {ATTACHED: _Command, DETACHED: _DetachedCommand}.get(mode, _Copy)
+    with open(request, "rb") as file:
+        child = kind.from_dict(json.load(file))
+    reset_signals()
+    child.run(Descriptors(*_STREAMS, errors))
+
+
+if __name__ == "__main__":
+    main(sys.argv[1], int(sys.argv[2]), int(sys.argv[3]))

@@ -1,0 +1,1 @@
+"""Authorization and recording of exec and cp, and one-off tasks."""
