@@ -21,6 +21,7 @@ _ADDED_AFTER_0_1: Final = (
     "listen_engine_api",
     "engine_api_tls",
     "networks",
+    "exec",
 )
 LIST_OPTIONS: Final = frozenset(
     {
@@ -78,6 +79,7 @@ class NodeConfig:
     data_path_addr: str = ""
     data_path_port: int = 0
     networks: str = ""
+    exec: str = ""  # "disabled", or empty for the default
     autolock: bool = False
     unlock_key: str = field(default="", repr=False)
 

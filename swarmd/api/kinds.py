@@ -37,6 +37,7 @@ SINCE: Final[dict[str, str]] = {
     "service.node-loss": "0.3.0",
     "service.artifact": "0.3.0",
     "node.call": "0.3.0",
+    "command": "0.3.0",
     "pin": "0.3.0",
     "revision": "0.3.0",
     "stack_history": "0.3.0",

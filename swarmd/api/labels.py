@@ -27,6 +27,9 @@ RESTART_HELD: Final = "swarmd.restart.held"
 FAILURE_HOOK: Final = "swarmd.aftermath"
 """Marks the task that runs a scheduled job's on-failure command."""
 
+ONE_OFF: Final = "swarmd.one-off"
+"""Task label: the ID of the service that a task of `swarmctl exec --one-off` is based on."""
+
 PREVIOUS_NODE: Final = "swarmd.previous-node"
 """On a task: the node on which its replica last ran."""
 SKIPPED_NODES: Final = "swarmd.skipped-nodes"

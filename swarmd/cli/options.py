@@ -449,6 +449,13 @@ _NODE_OPTIONS: Final = (
         help="Overlay networking on this node. auto enables it if the host supports it.",
     ),
     _option(
+        "--exec",
+        type=click.Choice(("enabled", "disabled"), case_sensitive=False),
+        default="enabled",
+        show_default=True,
+        help="Whether swarmctl exec and swarmctl cp may access the tasks on this node.",
+    ),
+    _option(
         "--autolock",
         is_flag=True,
         help="Encrypt the manager keys of a new cluster with an unlock key.",
@@ -480,6 +487,7 @@ def node_config(values: Mapping[str, Any]) -> NodeConfig:
     for name, value in options.items():
         if isinstance(value, str | tuple) and not is_unicode("".join(value)):
             raise click.UsageError(f"--{name.replace('_', '-')}: {value!r} is not UTF-8 text")
+    options["exec"] = "" if values["exec"] == "enabled" else values["exec"]
     return NodeConfig(**options)
 
 

@@ -17,6 +17,7 @@ from swarmd import api
 from swarmd.api import network_addresses
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.condition_pb2 import LastBackup
+from swarmd.api.protos.exec_pb2 import LastCommand
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
 from swarmd.api.protos.node_loss_pb2 import Lease, Pause
@@ -180,6 +181,7 @@ SWARMD_KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("revision", "revisions", Revision, {"service": lambda r: (r.service_id,)}, unique=None),
     Kind("stack_history", "stack_histories", StackHistory, {}, unique=None),
     Kind("backup", "backups", LastBackup, {}, unique=None),
+    Kind("command", "commands", LastCommand, {}, unique=None),
     Kind("lease", "leases", Lease, {}, unique=None),
     Kind("pause", "pauses", Pause, {}, unique=None),
     Kind("setting", "settings", Setting, {}, unique=None),

@@ -13,6 +13,7 @@ from swarmd import api
 from swarmd.api import defaults, kinds
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.condition_pb2 import LastBackup
+from swarmd.api.protos.exec_pb2 import LastCommand
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
 from swarmd.api.protos.node_loss_pb2 import Lease, Pause
@@ -246,6 +247,7 @@ class ReadTx:
     revisions: ReadTable[Revision]
     stack_histories: ReadTable[StackHistory]
     backups: ReadTable[LastBackup]
+    commands: ReadTable[LastCommand]
     leases: ReadTable[Lease]
     pauses: ReadTable[Pause]
     settings: ReadTable[Setting]
@@ -280,6 +282,7 @@ class WriteTx(ReadTx):
     revisions: WriteTable[Revision]
     stack_histories: WriteTable[StackHistory]
     backups: WriteTable[LastBackup]
+    commands: WriteTable[LastCommand]
     leases: WriteTable[Lease]
     pauses: WriteTable[Pause]
     settings: WriteTable[Setting]

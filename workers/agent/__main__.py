@@ -14,7 +14,7 @@ from typing import Final
 import psutil
 
 from swarmd import api
-from swarmd.api import restarts
+from swarmd.api import exec_requests, restarts
 from swarmd.api import tasks as task_names
 from swarmd.clock import Clock, SystemClock
 from swarmd.config import NodeConfig
@@ -42,6 +42,7 @@ from swarmd.system.etcd_program import etcd_unavailable_reason
 from workers.agent.agent import Agent
 from workers.agent.artifacts.cache import ArtifactCache
 from workers.agent.artifacts.managers import Managers as ArtifactManagers
+from workers.agent.calls.exec import ExecHandler
 from workers.agent.calls.server import CallServer
 from workers.agent.calls.signals import signal_tasks
 from workers.agent.calls.stats import send_stats
@@ -206,6 +207,9 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
         calls = CallServer(
             {
                 "signal": partial(signal_tasks, tasks),
+                exec_requests.OPERATION: ExecHandler(
+                    tasks, config.hostname, enabled=config.exec != "disabled"
+                ),
                 task_stats.OPERATION: partial(send_stats, tasks, clock),
             },
             clock,

@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
 
+from swarmd.api import exec_requests
 from swarmd.clock import Clock
 from swarmd.store import Store
 from workers.manager.alerts.server import AlertsApi
@@ -24,6 +25,8 @@ from workers.manager.control.server import ControlServicer
 from workers.manager.discovery.server import DiscoveryApi
 from workers.manager.dispatcher.server import Dispatcher
 from workers.manager.dispatcher.serving_clock import drain_pending_calls
+from workers.manager.exec import access
+from workers.manager.exec.one_off_tasks import OneOffTasks
 from workers.manager.journal.server import JournalApi
 from workers.manager.leadership import Component
 from workers.manager.log_broker.server import LogBroker
@@ -80,6 +83,7 @@ class Servicers:
             cross_sign=partial(cross_sign, load_certificates=load_certificates),
         )
         alerts = AlertsApi(store, clock, rng)
+        one_off_tasks = OneOffTasks(store, clock, rng)
         self.all: Sequence[object] = (
             control,
             PagesServicer(control),
@@ -91,7 +95,10 @@ class Servicers:
             self.discovery,
             UnlockedServicer(),
             LogBroker(store, clock, rng),
-            NodeCallRelay(store, clock, rng),
+            NodeCallRelay(
+                store, clock, rng, {exec_requests.OPERATION: partial(access.admit, store)}
+            ),
+            one_off_tasks,
             Attachments(store, clock, rng),
             ArtifactsApi(uploads, store, clock),
             RetentionApi(store),
@@ -109,5 +116,6 @@ class Servicers:
             signer,
             self.dispatcher,
             JobSuccesses(store),
+            one_off_tasks,
             alerts,
         )

@@ -130,6 +130,11 @@ class TaskManager:
         return self._status
 
     @property
+    def controller(self) -> Controller | None:
+        """The current controller, or None if no call has needed one yet."""
+        return self._controller
+
+    @property
     def desired_state(self) -> task_steps.State:
         """The assigned desired state, adjusted for this node's own decisions."""
         if self._unassigned or self.is_stopping_for_shutdown:

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import labels, options, tasks, times
+from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from workers.agent.executors import MountedVolume
@@ -25,12 +26,21 @@ from workers.agent.executors.errors import (
     RestartRequestedError,
     TemporaryError,
 )
-from workers.agent.executors.supervisor import command, health, lookup, output, program
-from workers.agent.executors.supervisor.checks import Checks, build_child
+from workers.agent.executors.exec import ExecProcess
+from workers.agent.executors.supervisor import (
+    command,
+    exec_process,
+    health,
+    lookup,
+    output,
+    program,
+)
+from workers.agent.executors.supervisor.checks import Checks, build_child, in_task
 from workers.agent.executors.supervisor.credentials import TaskCredentials
 from workers.agent.executors.supervisor.health import Health, HealthCheck, HealthState
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.messages import HostInfo, ProgramSettings, ProgramStatus
+from workers.agent.executors.supervisor.plugin.child import Child
 from workers.agent.executors.supervisor.task_files import TaskFiles
 from workers.agent.executors.supervisor.task_network import TaskNetwork
 
@@ -143,6 +153,10 @@ class SupervisorController:
         status, host = await self._require_status(), await self._host()
         plan = await asyncio.to_thread(self._adopt, host, status.pid)
         await self._credentials.replace(plan.container, plan.context.account)
+
+    async def exec(self, request: ExecRequest) -> ExecProcess:
+        status, host = await self._require_status(), await self._host()
+        return await exec_process.start(await self._context(status), request, status.pid, host.uid)
 
     async def reset(self) -> None:
         """Discard the last run so that the task can run again, with the same logs and port."""
@@ -318,22 +332,30 @@ class SupervisorController:
 
     async def _probe(self, check: HealthCheck) -> health.Result:
         while True:
-            status, client = await self._require_status(), await self._link.wait_connected()
+            status = await self._require_status()
             try:
-                if self._plan is None:
-                    host = await self._host()
-                    self._plan = await asyncio.to_thread(self._adopt, host, status.pid)
-                has_mounts = (
-                    program.has_volumes(self._plan.container) or self._network.uses_service_dns
-                )
-                make_child = partial(build_child, supervisord=client.url, has_mounts=has_mounts)
-                child = await asyncio.to_thread(make_child, check, self._plan.settings, status)
+                child = await asyncio.to_thread(build_child, check, await self._context(status))
                 return await self._checks.run(check, child)
             except RejectedError as error:
                 return health.Result(passed=False, output=str(error))
             except TemporaryError as error:  # Not the task's fault, so it is not a failed check.
                 log.warning("cannot run a health check", extra=fields(reason=str(error)))
                 await self._clock.sleep(_CHECK_RETRY_SECONDS)
+
+    async def _context(self, status: ProgramStatus) -> Child:
+        """Describe another process in the running task, for a health check or exec."""
+        client, host = await self._link.wait_connected(), await self._host()
+        if self._plan is None:
+            self._plan = await asyncio.to_thread(self._adopt, host, status.pid)
+        plan = self._plan
+        has_mounts = program.has_volumes(plan.container) or self._network.uses_service_dns
+        return await asyncio.to_thread(
+            in_task,
+            plan.settings,
+            status,
+            supervisord=client.url,
+            has_mounts=has_mounts and not host.uid,
+        )
 
     def _make_directory(self, started_mark: str) -> None:
         if Path(started_mark).exists():
