@@ -121,13 +121,14 @@ async def open_call(
     manager does not support calls.
     """
     check_size(request)
-    call: Any = NodeCallsStub(channel).CallNode()
+    stub: Any = NodeCallsStub(channel)  # untyped, because its calls are written to directly
+    call = stub.CallNode()
     try:
         stream = NodeStream(call)
         opening = CallFrame.Open(node_id=node_id, operation=operation, request=request)
         await stream.write_frame(CallFrame(open=opening))
         try:
-            await _wait_accepted(channel, stream)
+            await _wait_accepted(stub, stream)
         except UnimplementedError as error:
             if "NodeCalls" not in str(error):
                 raise
@@ -139,12 +140,12 @@ async def open_call(
         call.cancel()
 
 
-async def _wait_accepted(channel: aio.Channel, stream: NodeStream) -> None:
+async def _wait_accepted(stub: Any, stream: NodeStream) -> None:
     try:
         await stream.read_frame()
     except _StatusLostError:
         # The manager rejected the call without reading it. A call that sends nothing shows why.
-        probe: Any = NodeCallsStub(channel).CallNode(timeout=_PROBE_SECONDS)
+        probe = stub.CallNode(timeout=_PROBE_SECONDS)
         try:
             await probe.read()
         except aio.AioRpcError as error:
