@@ -91,6 +91,7 @@ def observe_status(service: api.Service) -> Iterator[Observation]:
     if status.state in _ROLLBACK:
         topic = f"rollback/{service.id}"
         yield _observation(topic, started, _about(service), "update.rolled-back", message)
+    # A canary that waits for promotion is paused too, but not because of a failure.
     if services.update_paused(service) and " due to " in status.message:
         topic, occurrence = f"update/{service.id}", f"{started} {status.state}"
         yield _observation(topic, occurrence, _about(service), "update.failed", message)

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, listening, nodes, runs, services, stopping, tasks, times
+from swarmd.api import canaries, labels, listening, nodes, runs, services, stopping, tasks, times
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.condition_pb2 import GetConditionResponse, NodeCondition
 from swarmd.api.protos.governor_pb2 import Breaker
@@ -133,6 +133,8 @@ def _service_state(
         last = max(failures, key=lambda task: times.seconds(task.status.timestamp))
         return "failing", f"{len(failures)} tasks failed recently; last error: {last.status.err}"
     update = service.update_status
+    if canaries.is_healthy(service):
+        return "updating", update.message
     if update.state in _PAUSED and not runs.has_schedule(service):
         return "paused", update.message
     error = next((task.status.err for task in desired if task.status.err), "")

@@ -10,10 +10,10 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import labels, runs, stopping, tasks, times
+from swarmd.api import canaries, labels, runs, stopping, tasks, times
 from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
 from swarmd.api.protos.node_loss_pb2 import Pause
-from swarmd.store import MemoryBackend, Store
+from swarmd.store import MemoryBackend, Store, WriteTx
 from tests.fakes.clock import FakeClock
 from tests.support import builders
 from tests.support.store_helpers import add, edit
@@ -23,6 +23,14 @@ from workers.manager.alerts.detection import Observation
 from workers.manager.alerts.server import AlertsApi
 
 State, NodeState, Update = api.TaskState, api.NodeStatus.State, api.UpdateStatus.UpdateState
+
+
+def replace(task_id: str, successor: api.Task, tx: WriteTx) -> api.Task:
+    """Restart a task in one transaction, as the orchestrator does."""
+    task = tx.tasks.copy(task_id)
+    task.desired_state = State.SHUTDOWN
+    tx.tasks.update(task)
+    return tx.tasks.create(successor)
 
 
 class Cluster:
@@ -75,21 +83,20 @@ class Cluster:
         def change(task: api.Task) -> None:
             task.status.CopyFrom(api.TaskStatus(state=state, err="exit status 3\0"))
             task.status.timestamp.CopyFrom(times.timestamp(self.clock.now()))
-            if state > State.RUNNING:
-                task.desired_state = State.SHUTDOWN
 
         await edit(self.store, task, change)
 
-    async def crash(self, service: api.Service, count: int, uptime: float) -> api.Task:
-        """Let a replica fail `count` times, and return the running replacement."""
-        for number in range(count + 1):
-            task = builders.task(service)
-            await add(self.store, task)
+    async def crash(self, service: api.Service, count: int, uptime: float) -> None:
+        """Let a replica fail `count` times, and leave its last task running."""
+        task = builders.task(service)
+        await add(self.store, task)
+        for _ in range(count):
             await self.report(task, State.RUNNING)
             await self.run_for(uptime)
-            if number < count:
-                await self.report(task, State.FAILED)
-        return task
+            await self.report(task, State.FAILED)
+            task = await self.store.update(partial(replace, task.id, builders.task(service)))
+        await self.report(task, State.RUNNING)
+        await self.run_for(uptime)
 
 
 @pytest.fixture
@@ -124,6 +131,7 @@ async def test_two_failures_are_not_a_crash_loop(cluster):
 
 async def test_crash_loop_is_reported_once_and_recovers_after_a_stable_minute(cluster):
     await cluster.crash(await new_service(cluster), 8, uptime=10)
+    assert cluster.events == ["service.crash-loop"]
     await cluster.elect()
     await cluster.run_for(40)
     assert cluster.events == ["service.crash-loop"]
@@ -150,6 +158,7 @@ async def test_replica_that_is_not_restarted_is_reported_if_it_is_needed(
     task = builders.task(await new_service(cluster, replicas=replicas, task_spec=spec))
     await add(cluster.store, task)
     await cluster.report(task, State.FAILED)
+    await edit(cluster.store, task, lambda task: setattr(task, "desired_state", State.SHUTDOWN))
     await cluster.run_for(10)
     assert cluster.events == expected
 
@@ -199,6 +208,22 @@ async def test_rollback_is_reported_once_and_not_if_it_predates_the_target(clust
     await cluster.configure(alert_webhook="http://127.0.0.1/")
     await cluster.run_for(10)
     assert cluster.events == ["update.rolled-back"]
+
+
+async def test_canary_is_reported_only_if_it_fails(cluster):
+    service = await new_service(cluster)
+
+    def publish(state, message, service: api.Service) -> None:
+        service.canary.status.CopyFrom(api.UpdateStatus(state=state, message=message))
+        canaries.publish_status(service)
+
+    await edit(cluster.store, service, partial(publish, Update.COMPLETED, ""))
+    await cluster.run_for(10)
+    assert cluster.events == []
+    failure = "update paused due to failure or early termination of task a"
+    await edit(cluster.store, service, partial(publish, Update.PAUSED, failure))
+    await cluster.run_for(10)
+    assert cluster.events == ["update.failed"]
 
 
 async def test_flapping_node_is_reported_once_per_interval_and_ends_in_its_final_state(cluster):
@@ -268,7 +293,7 @@ async def test_removal_resolves_the_alert_and_deletes_its_history(cluster):
 
 async def test_stopping_resolves_a_crash_loop_and_does_not_fail_a_job(cluster):
     service, job = await new_service(cluster), await new_job(cluster)
-    await cluster.crash(service, 4, uptime=1)
+    await cluster.crash(service, 3, uptime=1)
     await edit(cluster.store, service, lambda new: new.spec.CopyFrom(stopping.stopped(new.spec)))
     await edit(cluster.store, job, lambda job: runs.end(job, 0, runs.STOPPED))
     await cluster.run_for(10)
