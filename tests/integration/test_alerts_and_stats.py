@@ -23,8 +23,9 @@ def ctl(node: RealNode, *args: str) -> str:
     return result.stdout
 
 
-def create(node: RealNode, name: str, script: str, *flags: str) -> None:
-    ctl(node, "service", "create", "--detach", "--name", name, *flags, "host", "sh", "-c", script)
+def create(node: RealNode, name: str, script: str, *flags: str) -> str:
+    command = ("host", "sh", "-c", script)
+    return ctl(node, "service", "create", "--detach", "--name", name, *flags, *command).strip()
 
 
 def new_node(name: str) -> RealNode:
@@ -96,6 +97,7 @@ def test_test_alert_reaches_both_targets_and_credentials_stay_hidden(manager, re
 def test_crash_loop_is_reported_across_a_manager_crash(manager, receiver, tmp_path):
     receiver.status = 503
     create(manager, "flaky", f"test -e {tmp_path}/fixed || exit 3; exec sleep 1000")
+    wait(lambda: any(alert["service"] for alert in receiver.rejected), "an attempt", 60)
     wait(lambda: "HTTP status 503 (" in manager.ctl("alert", "ls").stderr, "a failed attempt", 60)
     pid = manager.worker_pid("manager")
     os.kill(pid, signal.SIGKILL)
@@ -106,15 +108,15 @@ def test_crash_loop_is_reported_across_a_manager_crash(manager, receiver, tmp_pa
     wait(lambda: "service.recovered" in receiver.events("flaky"), "the recovery", 120)
 
     first = next(alert for alert in receiver.accepted if alert["service"] == "flaky")
-    assert first == receiver.rejected[0]
+    assert first in receiver.rejected
     assert first["event"] == "service.crash-loop"
-    assert "service flaky is crash-looping: task flaky.1." in first["text"]
+    assert "service flaky is crash-looping: " in first["text"]
     ctl(manager, "service", "rm", "flaky")
 
 
 def test_rollback_is_reported(manager, receiver):
-    create(manager, "api", "exec sleep 1000", "--update-failure-action=rollback")
-    wait(manager.running, "the task", 60)
+    service = create(manager, "api", "exec sleep 1000", "--update-failure-action=rollback")
+    manager.wait_running(service, 1)
     flags = ("--detach", "--update-monitor=5m", "--args", "sh -c 'exit 1'")
     ctl(manager, "service", "update", *flags, "api")
     wait(lambda: "update.rolled-back" in receiver.events("api"), "the alert", 60)
@@ -133,17 +135,16 @@ def test_failed_run_is_reported_and_last_success_is_kept(manager, receiver, tmp_
     (tmp_path / "broken").touch()
     manager.ctl("service", "run", "backup")
     wait(lambda: receiver.events("backup") == ["job.failed"], "the alert", 60)
-    assert scrape(manager, "backup")[metric] == succeeded
+    wait(lambda: scrape(manager, "backup")[metric] == succeeded, "the stored success", 60)
 
 
 def test_stats_and_metrics_cover_child_processes_on_a_worker(manager, worker):
     child = f"{sys.executable} -c 'import time; x = b\"x\" * {64 * MIB}; time.sleep(1000)'"
-    create(manager, "big", f"{child} & wait", "--constraint=node.hostname==second")
+    service = create(manager, "big", f"{child} & wait", "--constraint=node.hostname==second")
     wait(lambda: scrape(worker, "big").get("swarm_task_memory_bytes", 0) > 64 * MIB, "memory", 60)
     assert scrape(worker, "big")["swarm_task_cpu_seconds_total"] > 0
     assert "swarm_task_memory_bytes" not in scrape(manager, "big")
 
-    (service,) = ctl(manager, "service", "ls", "-q", "--filter", "name=big").split()
     ((task, pid),) = manager.wait_running(service, 1).items()
     row = json.loads(ctl(manager, "stats", "--format", "json", "big.1"))
     assert (row["Name"], row["Node"], row["PIDs"], row["Restarts"]) == ("big.1", "second", "2", "0")

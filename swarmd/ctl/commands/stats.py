@@ -1,6 +1,5 @@
 """The `swarmctl stats` command."""
 
-import itertools
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
@@ -78,8 +77,8 @@ async def stats(control: Control, names: tuple[str, ...], **flags: Any) -> int:
         if flags["watch"] and is_terminal():
             click.clear()
         _show(tasks, result.tasks, {} if control.settings.no_resolve else hostnames, flags)
-        for error in itertools.islice(result.errors.values(), _MAX_WARNINGS):
-            click.echo(f"Warning: {printable_text(str(error))}", err=True)
+        for error in sorted(set(map(str, result.errors.values())))[:_MAX_WARNINGS]:
+            click.echo(f"Warning: {printable_text(error)}", err=True)
         if not flags["watch"]:
             return int(bool(result.errors))
 

@@ -133,10 +133,8 @@ def _service_state(
         last = max(failures, key=lambda task: times.seconds(task.status.timestamp))
         return "failing", f"{len(failures)} tasks failed recently; last error: {last.status.err}"
     update = service.update_status
-    if canaries.is_healthy(service):
-        return "updating", update.message
     if update.state in _PAUSED and not runs.has_schedule(service):
-        return "paused", update.message
+        return "updating" if canaries.is_healthy(service) else "paused", update.message
     error = next((task.status.err for task in desired if task.status.err), "")
     if error and not all(map(tasks.is_running, desired)):
         return "waiting", error
