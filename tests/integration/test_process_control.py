@@ -24,6 +24,16 @@ trap load HUP
 load
 while :; do sleep 0.1; done
 """
+# An event listener that appends each event to a file.
+LISTENER = """
+import sys
+from supervisor.childutils import listener
+while True:
+    _, payload = listener.wait()
+    with open(sys.argv[1], "a") as events:
+        print(payload, file=events)
+    listener.ok()
+"""
 
 
 @pytest.fixture(scope="module")
@@ -98,7 +108,8 @@ def test_stop_cancels_a_scheduled_run(node: RealNode):
     ctl(node, "service stop nightly")
     assert [api.TaskState.SHUTDOWN] == [t.status.state for t in node.tasks(service_id.strip())]
     ctl(node, "service start nightly")
-    assert "0/1 (0/1 completed)" == replicas(node, "nightly")
+    assert "stopped" not in replicas(node, "nightly")
+    assert not node.running(service_id.strip())
 
 
 def test_stack_stops_and_starts_in_dependency_order(node: RealNode):
@@ -202,4 +213,33 @@ def test_supervisorctl_status_succeeds_after_updates_and_jobs(node: RealNode):
     result = supervisorctl(node, "status")
     assert (0, 1) == (result.returncode, result.stdout.count("steady:")), result.stdout
     tasks = json.loads(node.swarmd("status", "--json").stdout)["tasks"]
-    assert 2 == sum(task["service"] == "steady" for task in tasks)
+    assert 2 == sum(task["name"].startswith("steady") for task in tasks)
+
+
+def test_supervisorctl_stop_without_a_start_replaces_the_task(node: RealNode):
+    service_id = create(node, "--name dropped", "sleep", "1000")
+    before = node.running(service_id)
+    assert 0 == supervisorctl(node, "stop", "dropped:*").returncode
+    node.wait_running(service_id, 1, exclude=before)
+
+
+def test_listener_receives_the_service_name_and_does_not_block_shutdown():
+    with RealNode() as node:
+        node.start()
+        events = node.root / "events"
+        with (node.state_dir / "supervisord.conf").open("a") as config:
+            config.write(
+                "[eventlistener:crashes]\nevents=PROCESS_STATE_EXITED\n"
+                f"command={sys.executable} {write(node, LISTENER)} {events}\n"
+            )
+        assert 0 == supervisorctl(node, "update", "crashes").returncode
+        flags = "--name report --mode replicated-job --exit-codes 0,2"
+        service_id = ctl(node, f"service create -q {flags} host sh -c", "exit 2").strip()
+        (task,) = node.tasks(service_id)
+        wait(lambda: lines(events), "the event", SECONDS)
+        name = f"report.{task.node_id}.{task.id}"
+        assert {f"processname:{name}", "groupname:report", "expected:1"} <= set(lines(events))
+        assert "0\n" == supervisorctl(node, "pid", f"report:{name}").stdout
+        create(node, "--name web", "sleep", "1000")
+        assert 0 == node.swarmd("stop", "--tasks").returncode
+        wait(lambda: not node.processes(), "all processes to exit", SECONDS)

@@ -135,3 +135,31 @@ def test_pull_error_is_reported_in_the_task_status(node: RealNode) -> None:
         return {task.status.err for task in node.tasks(service.id)}
 
     wait(lambda: any("127.0.0.1:1/none:latest" in error for error in errors()), "the pull error")
+
+
+def test_container_is_signalled_and_reloaded_in_place(node: RealNode) -> None:
+    def ctl(*args: str) -> str:
+        result = node.ctl(*args)
+        assert 0 == result.returncode, result.stderr
+        return result.stdout
+
+    def wait_output(*expected: str) -> None:
+        wait(
+            lambda: list(expected) == ctl("service", "logs", "--raw", "site").split(), "output", 90
+        )
+
+    for name, text in (("first", "a-long-text"), ("second", "short"), ("key", "hush")):
+        (node.root / name).write_text(f"{text}\n")
+        ctl("config", "create", name, str(node.root / name))
+    script = "trap 'cat /site /key' HUP; echo ready; while :; do sleep 0.1; done"
+    flags = "--name site --reload-signal HUP --stop-grace-period 1s --update-monitor 1ms"
+    configs = "--config source=first,target=/site --config key"
+    service_id = ctl(*f"service create -q {flags} {configs} {IMAGE} sh -c".split(), script).strip()
+    before = node.running(service_id)
+    wait_output("ready")
+    ctl("service", "signal", "HUP", "site")
+    wait_output("ready", "a-long-text", "hush")
+    change = ("--config-rm", "first", "--config-add", "source=second,target=/site")
+    ctl("service", "update", *change, "site")
+    wait_output("ready", "a-long-text", "hush", "short", "hush")
+    assert before == node.running(service_id)

@@ -3,12 +3,13 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import options, reloads, tasks
+from swarmd.api import labels, options, reloads, tasks
 from swarmd.store import WriteTx
 from workers.manager.orchestrators import new_task
 from workers.manager.placement.dirty import is_dirty
 
 _OPTION: Final = options.OPTIONS["reload_signal"]
+_STABLE_SECONDS: Final = 30.0
 
 
 def reload(tx: WriteTx, service: api.Service, task: api.Task, now: float) -> api.Task | None:
@@ -16,8 +17,7 @@ def reload(tx: WriteTx, service: api.Service, task: api.Task, now: float) -> api
     if options.of_service(service.spec).reload_signal is None:
         return None
     node = tx.nodes.get(task.node_id)
-    is_running = tasks.is_running(task) and tasks.is_wanted(task) and not tasks.is_unreachable(task)
-    if not is_running or node is None or not options.is_supported(_OPTION, node):
+    if not _is_stable(task, now) or node is None or not options.is_supported(_OPTION, node):
         return None
     desired = service.spec.task.container
     if _targets(desired) != _targets(task.spec.container):
@@ -35,6 +35,14 @@ def reload(tx: WriteTx, service: api.Service, task: api.Task, now: float) -> api
     new_task.mark_update(updated, service)
     reloads.mark_requested(updated, now)
     return tx.tasks.update(updated)
+
+
+def _is_stable(task: api.Task, now: float) -> bool:
+    """Return whether the task is running, and not just between two crashes."""
+    if not tasks.is_running(task) or not tasks.is_wanted(task) or tasks.is_unreachable(task):
+        return False
+    is_restart = labels.RESTART_ATTEMPT in task.annotations.labels
+    return not is_restart or now - tasks.start_time(task) >= _STABLE_SECONDS
 
 
 def _targets(container: api.ContainerSpec) -> list[tuple[str, bytes]]:

@@ -159,3 +159,28 @@ def test_failed_write_is_reported_and_cleaned_up(store, tmpfs, monkeypatch):
     with pytest.raises(RejectedError, match="No space left on device"):
         store.write("t", [FILE], ACCOUNT)
     assert set() == store.task_ids()
+
+
+def nested_file(data: bytes) -> Credential:
+    return Credential("tls/key", data, 0o440, os.getuid(), os.getgid())
+
+
+def test_replace_does_not_change_a_file_that_is_open(store):
+    store.write("t1", [nested_file(b"old")], ACCOUNT)
+    path = store.directory("t1") / "tls/key"
+    with path.open("rb") as reader:
+        store.replace("t1", [nested_file(b"new")])
+        assert (b"old", b"new") == (reader.read(), path.read_bytes())
+    assert [0o440, 0o500] == [entry.stat().st_mode & 0o777 for entry in (path, path.parent)]
+    assert {"t1"} == store.task_ids()
+
+
+def test_replace_does_not_follow_a_link_that_the_task_created(store, tmpfs):
+    store.write("t1", [FILE], ACCOUNT)
+    elsewhere = tmpfs / "elsewhere"
+    elsewhere.mkdir()
+    store.directory("t1").chmod(0o700)
+    (store.directory("t1") / "tls").symlink_to(elsewhere)
+    with pytest.raises(RejectedError, match="cannot write"):
+        store.replace("t1", [nested_file(b"new")])
+    assert [] == list(elsewhere.iterdir())
