@@ -53,8 +53,6 @@ def runs_without_lease(task: api.Task, node: api.Node | None) -> bool:
 def describe_pause(pause: "Pause", now: float) -> str:
     """Return the cause and the remaining time of a rescheduling pause."""
     cause = f"{len(pause.node_ids)} of {pause.total_nodes} nodes were lost at once"
-    if not pause.timeout_seconds:
-        return f"rescheduling is paused because {cause}"
     elapsed = max(0.0, now - times.seconds(pause.meta.created_at))
     remaining = times.format_duration(max(0.0, pause.timeout_seconds - elapsed))
     return f"rescheduling is paused for up to {remaining} because {cause}"

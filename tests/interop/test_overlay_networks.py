@@ -54,6 +54,7 @@ def nodes(net: Lan) -> Iterator[list[DockerBackedNode]]:
         manager, *workers = members
         manager.sh("ip", "address", "add", f"{SECOND_ADDRESS}/24", "dev", "lan0")
         manager.run()
+        manager.set_heartbeat_period(15)  # the partitions in these tests must not move tasks
         token = manager.worker_token
         with ThreadPoolExecutor() as pool:
             list(pool.map(lambda worker: worker.join(manager.address, token), workers))

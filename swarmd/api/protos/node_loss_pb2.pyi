@@ -72,7 +72,7 @@ class Pause(_message.Message):
     total_nodes: _builtins.int
     """The number of nodes that were up before the failure."""
     timeout_seconds: _builtins.float
-    """The cluster's setting when the pause began; 0 means no timeout."""
+    """The cluster's setting when the pause began."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property

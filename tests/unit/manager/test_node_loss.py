@@ -251,7 +251,7 @@ async def test_invalid_options_are_rejected(plane, build, labels, message):
 
 @pytest.mark.parametrize(
     ("lost", "total", "percent", "expected"),
-    [(1, 1, 50, False), (1, 3, 10, False), (2, 4, 50, False), (2, 3, 50, True), (9, 9, 0, False)],
+    [(1, 1, 50, False), (1, 3, 10, False), (2, 4, 50, False), (2, 3, 50, True), (9, 9, 100, False)],
 )
 def test_threshold(lost, total, percent, expected):
     assert expected == is_mass_failure(lost, total, percent)

@@ -31,8 +31,8 @@ log = get_logger(__name__)
 
 
 def is_mass_failure(lost: int, total: int, threshold_percent: int) -> bool:
-    """Return whether a loss exceeds the threshold. A threshold of 0 disables the pause."""
-    return lost >= MIN_LOST_NODES and 0 < threshold_percent * total < 100 * lost
+    """Return whether a loss exceeds the threshold."""
+    return lost >= MIN_LOST_NODES and 100 * lost > threshold_percent * total
 
 
 def resume(tx: WriteTx) -> bool:
@@ -116,7 +116,7 @@ class MassFailure:
         """Wait until the pause has ended. The time under earlier leaders counts."""
         age = max(0.0, self._clock.now() - times.seconds(pause.meta.created_at))
         severe_at = self._clock.monotonic()
-        deadline = severe_at - age + (pause.timeout_seconds or math.inf)
+        deadline = severe_at - age + pause.timeout_seconds
         went_down = set(pause.node_ids if is_inherited else ())
         while self._store.view().pauses.get(pause.id) == pause:
             view, now, silent = self._store.view(), self._clock.monotonic(), self._silent()

@@ -3,6 +3,7 @@
 `affinity.waits_for_node` makes the other orchestrators keep these tasks.
 """
 
+import heapq
 from collections.abc import Iterable, Sequence
 from functools import partial
 from random import Random
@@ -25,7 +26,8 @@ class LostTasks(TimedLoop):
         super().__init__(store, clock, rng)
         self._down_since: dict[str, float] = {}  # monotonic times, by node
         self._to_check: dict[str, None] = {}
-        self._due: dict[str, float] = {}  # monotonic times, by task
+        self._timers: list[tuple[float, str]] = []  # a heap of monotonic times and nodes
+        self._scheduled: set[tuple[float, str]] = set()
 
     def selects(self) -> Sequence[Select[Any]]:
         return (
@@ -66,30 +68,30 @@ class LostTasks(TimedLoop):
             self._down_since.pop(obj.id, None)
 
     async def wait_due(self) -> None:
-        first = min(self._due.values(), default=None)
         offset = self.clock.now() - self.clock.monotonic()
-        await self.wait_until(None if first is None else first + offset)
+        await self.wait_until(self._timers[0][0] + offset if self._timers else None)
 
     async def reconcile(self) -> None:
         now = self.clock.monotonic()
+        while self._timers and self._timers[0][0] <= now:
+            self._scheduled.remove(timer := heapq.heappop(self._timers))
+            self._check_nodes([timer[1]])
         to_check, self._to_check = self._to_check, {}
-        to_check |= {task_id: None for task_id, due in self._due.items() if due <= now}
         release = partial(_release, now=self.clock.now(), rng=self.rng)
         changes = []
-        for task_id in to_check:
-            self._due.pop(task_id, None)
-            if (due := self._due_time(task_id)) is not None:
-                if due > now:
-                    self._due[task_id] = due
-                changes.append(partial(release, task_id=task_id, delay_passed=due <= now))
+        for task in filter(None, map(self.store.view().tasks.get, to_check)):
+            if (due := self._due_time(task)) is None:
+                continue
+            if due > now and (due, task.node_id) not in self._scheduled:
+                self._scheduled.add((due, task.node_id))
+                heapq.heappush(self._timers, (due, task.node_id))
+            changes.append(partial(release, task_id=task.id, delay_passed=due <= now))
         await self.commit(changes)
 
-    def _due_time(self, task_id: str) -> float | None:
+    def _due_time(self, task: api.Task) -> float | None:
         """Return when the delay of a kept task ends, or None if the task is not kept."""
-        tx = self.store.view()
-        task = tx.tasks.get(task_id)
-        service = tx.services.get(task.service_id) if task is not None else None
-        if task is None or service is None or not services.is_replicated(service):
+        service = self.store.view().services.get(task.service_id)
+        if service is None or not services.is_replicated(service):
             return None
         if task.node_id not in self._down_since or not _is_kept(task):
             return None
