@@ -12,7 +12,7 @@ from typing import Any
 from swarmd import api
 from swarmd.api import nodes, services, tasks, times
 from swarmd.api.protos.node_loss_pb2 import Pause
-from swarmd.clock import Clock
+from swarmd.clock import Clock, wait_event
 from swarmd.store import Committed, Deleted, Event, Select, Store, Updated, WriteTx, by
 from workers.manager.orchestrators import event_filters, moves, recovery, restarts
 from workers.manager.orchestrators.loop import TimedLoop
@@ -68,8 +68,8 @@ class LostTasks(TimedLoop):
             self._down_since.pop(obj.id, None)
 
     async def wait_due(self) -> None:
-        offset = self.clock.now() - self.clock.monotonic()
-        await self.wait_until(self._timers[0][0] + offset if self._timers else None)
+        seconds = max(0.0, self._timers[0][0] - self.clock.monotonic()) if self._timers else None
+        await wait_event(self.due, self.clock, seconds)
 
     async def reconcile(self) -> None:
         now = self.clock.monotonic()
