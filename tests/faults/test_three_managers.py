@@ -184,6 +184,7 @@ def test_cluster_stays_consistent_under_random_faults(managers: DocumentedCluste
         raise
 
 
+@pytest.mark.usefixtures("slow_heartbeats")
 def test_dependencies_and_schedules_survive_faults(
     managers: DocumentedCluster, tmp_path: Path
 ) -> None:
