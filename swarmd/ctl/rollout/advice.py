@@ -14,7 +14,7 @@ from swarmd.api.protos.explain_pb2 import ExplainServiceRequest, NodeVerdict, Pl
 from swarmd.api.words import counted
 from swarmd.clock import time_limit
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.resolve import NameCache, display_name, list_all
+from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks
 from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.progress import summarize
@@ -107,7 +107,7 @@ async def explain_failure(control: Control, service: api.Service, progress: Prog
         task_name = await _task_name(control, service, task)
         lines = [f"{name}: {headline}: {task_name}{_describe_exit(task, reason)}"]
         lines += [f"  | {line}" for line in await _fetch_log_tail(control, task)]
-    if (old := progress.converged - progress.updated) > 0 and services.update_paused(service):
+    if services.update_paused(service) and (old := await _count_old_replicas(control, service)):
         still = "still runs" if old == 1 else "still run"
         lines.append(
             f"{old} of {counted(progress.desired, 'replica')} {still} the previous version."
@@ -115,6 +115,16 @@ async def explain_failure(control: Control, service: api.Service, progress: Prog
     commands = _suggest_commands(service)
     width = max(map(len, commands))
     return [*lines, *(f"  {command:<{width}}   {purpose}" for command, purpose in commands.items())]
+
+
+async def _count_old_replicas(control: Control, service: api.Service) -> int:
+    """Count the running tasks of other versions, even in slots where a replacement is waiting."""
+    return sum(
+        api_tasks.is_running(task)
+        and api_tasks.is_wanted(task)
+        and task.spec_version.index != service.spec_version.index
+        for task in await list_tasks(control, service_ids=[service.id])
+    )
 
 
 async def describe_last_failure(control: Control, tasks: Iterable[api.Task]) -> list[str]:
