@@ -90,7 +90,8 @@ def test_url_is_pinned_installed_once_and_rolled_back_without_the_server(node, s
     assert "keeping its current digest" in ctl(
         node, "service", "update", f"--artifact={url}", "web"
     )
-    ctl(node, "service", "rollback", "--timeout=120", "web")
+    ctl(node, "service", "restart", "--timeout=120", "web")
+    ctl(node, "service", "rollback", "--timeout=120", "--to=1", "web")
     assert {directory} == set(map(directory_of, node.running(service).values()))
     assert "x\n" == (directory / "built").read_text()
 
@@ -118,13 +119,17 @@ def test_bad_artifacts_leave_the_old_release_running(node, server):
         assert (1, True) == (result.returncode, cause in result.stderr), result.stderr
         assert before == node.running(service)
     for cause, flags in {
-        "exited with 3\n  | no compiler": ["--artifact-setup=echo no compiler >&2; exit 3"],
         "timed out after 0.1 s": ["--artifact-setup=sleep 10000", "--artifact-setup-timeout=100ms"],
+        "the setup command exited with 3": [
+            "--artifact-setup=echo no compiler >&2; exit 3",
+            "--artifact-setup-timeout=0",
+        ],
     }.items():
         artifact = f"--artifact={server.url}/run"
         result = node.ctl("service", "update", "--timeout=120", artifact, *flags, "stable")
         assert (1, True) == (result.returncode, cause in result.stderr), result.stderr
         assert before == node.running(service)
+    wait(lambda: "no compiler" in logs(node, "stable"), "the output of the failed setup")
     assert not (dirs_of(node).releases / "escaped").exists()
     ctl(node, "service", "rm", "stable")
 
@@ -147,6 +152,36 @@ def test_installation_starts_again_after_the_agent_is_killed(node, server, tmp_p
     assert "x\n" == (directory_of(pid) / "built").read_text()
     assert not is_alive(int(marker.read_text()))
     ctl(node, "service", "rm", "killed")
+
+
+def test_agent_killed_while_unpacking_leaves_no_partial_release(node, server):
+    service = create(node, "unpacking", f"--artifact={server.add('run', script('old'))}")
+    before = node.running(service)
+    files = {f"lib/{number}": b"code" for number in range(3000)}
+    content = tar_of({"run": script("new")}, files)
+    artifact = pin(server.add("many.tar", content), content)
+    ctl(node, "service", "update", "--detach", f"--artifact={artifact}", "unpacking")
+    prefix = artifact.rpartition(":")[2][:16]
+    wait(lambda: any(dirs_of(node).releases.glob(f"{prefix}-*/run")), "the first file")
+
+    os.kill(agent := node.worker_pid("agent"), signal.SIGKILL)
+    node.wait_ready(without=agent)
+    (pid,) = node.wait_running(service, 1, exclude=before).values()
+    assert len(files) == len(list((directory_of(pid) / "lib").iterdir()))
+    assert 1 == server.count("many.tar")
+    ctl(node, "service", "rm", "unpacking")
+
+
+def test_lost_upload_is_reported_and_can_be_uploaded_again(node, tmp_path):
+    (tmp_path / "run").write_bytes(script("lost"))
+    service = create(node, "lost", f"--artifact={tmp_path}/run", "--replicas=0")
+    for upload in dirs_of(node).uploads.iterdir():
+        upload.unlink()
+    result = node.ctl("service", "scale", "--timeout=120", "lost=1")
+    assert "no reachable manager has this upload" in result.stderr
+    ctl(node, "service", "update", "--detach", "--force", f"--artifact={tmp_path}/run", "lost")
+    node.wait_running(service, 1)
+    ctl(node, "service", "rm", "lost")
 
 
 def test_credentials_are_used_for_the_download_and_hidden_from_the_task(node, server, tmp_path):
@@ -201,6 +236,9 @@ services:
     os.utime(run, (1, 1))
     assert "Unchanged service shop_db" in ctl(node, *deploy)
     run.write_bytes(script("two"))
+    uploads = set(dirs_of(node).uploads.iterdir())
+    assert "~ artifact: upload:app@" in ctl(node, *deploy, "--dry-run")
+    assert uploads == set(dirs_of(node).uploads.iterdir())
     assert "Updating service shop_db" in ctl(node, *deploy)
     wait(lambda: "version two" in logs(node, "shop_db"), "the new release")
     assert expected == data_directories()

@@ -168,7 +168,10 @@ class ArtifactCache:
     async def _delete_release(self, name: str) -> None:
         with contextlib.suppress(OSError):
             self._record(name).unlink()  # before any await, so that no task starts to use it
-        await asyncio.to_thread(remove_tree, self.dirs.releases / name)
+        try:
+            await asyncio.to_thread(remove_tree, self.dirs.releases / name)
+        except (OSError, RecursionError) as error:  # a task controls what the directory contains
+            log.warning("cannot delete a release", extra=fields(name=name, reason=error))
 
     async def _install(self, request: Request, work: _Work) -> None:
         release, source = request.release, request.release.source

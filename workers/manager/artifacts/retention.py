@@ -1,15 +1,14 @@
 """Determine which artifacts are still needed."""
 
-from collections.abc import Iterator
 from typing import Any
 
-from swarmd import api
 from swarmd.api import artifacts
 from swarmd.api.protos.artifacts_pb2 import ListRetainedRequest, ListRetainedResponse
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactRetentionServicer
 from swarmd.clock import iter_cooperatively
 from swarmd.errors import NotLeaderError
 from swarmd.store import ReadTx, Store
+from workers.manager.history import retained_specs
 
 
 class RetentionApi(ArtifactRetentionServicer):
@@ -30,12 +29,7 @@ class RetentionApi(ArtifactRetentionServicer):
 async def retained_names(tx: ReadTx) -> set[str]:
     """Return the digests and release names of all retained revisions."""
     names: set[str] = set()
-    async for spec in iter_cooperatively(_retained_specs(tx)):
+    async for spec in iter_cooperatively(retained_specs(tx)):
         if release := artifacts.of_service(spec):
             names |= {release.source.digest, release.name}
     return names
-
-
-def _retained_specs(tx: ReadTx) -> Iterator[api.ServiceSpec]:
-    for service in tx.services.find():
-        yield from (service.spec, service.previous_spec)
