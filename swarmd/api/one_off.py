@@ -7,10 +7,13 @@ process only sleeps, and the command runs next to it.
 from typing import Final
 
 from swarmd import api
-from swarmd.api import images, labels, options
+from swarmd.api import images, labels, options, services, stopping
 
 _FOREVER: Final = str(2**31 - 1)
-_LIFECYCLE_OPTIONS: Final = ("depends_on", "notify", "schedule", "wait_for_children", "auto_port")
+_LIFECYCLE_OPTIONS: Final = (
+    *("auto_port", "auto_rebalance", "depends_on", "drain_timeout", "node_loss", "notify"),
+    *("reload_signal", "restart_memory", "schedule", "stop_delay", "wait_for_children"),
+)
 """Prefixes of the options that apply only to a service's own command."""
 
 
@@ -25,9 +28,9 @@ def is_one_off(task: api.Task) -> bool:
 
 def build(service: api.Service) -> api.Task:
     """Build a one-off task, without an ID or a status."""
-    spec = service.spec
+    spec = stopping.started(service.spec)
     task = api.Task(
-        slot=1,
+        slot=0 if services.is_per_node(service) else 1,
         spec=spec.task,
         service_annotations=spec.annotations,
         desired_state=api.TaskState.RUNNING,

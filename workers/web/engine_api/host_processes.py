@@ -22,10 +22,12 @@ import psutil
 
 from swarmd import api
 from swarmd.api import defaults, host_tasks, tasks, times
+from swarmd.api.protos.signals_pb2 import SignalReply, SignalRequest
 from swarmd.clock import time_limit
 from swarmd.docker_json.field_codecs import ZERO_TIME, format_time
 from swarmd.docker_json.tables import JsonObject
 from swarmd.errors import InvalidArgumentError, UnavailableError
+from swarmd.rpc.node_calls import call_node, decode
 from workers.web.engine_api import container_filters, local_tasks, logs, passthrough, queries
 from workers.web.engine_api.overlays import Overlays
 from workers.web.engine_api.timestamps import NANO, parse_nanoseconds
@@ -298,7 +300,13 @@ def _parse_signal(name: str) -> int:
 async def kill(call: Call, task: api.Task) -> Response:
     """Signal the main process. If it exits, the service's restart policy applies."""
     number = _parse_signal(call.request.query.get("signal") or "KILL")
-    try:
+    if call.host.is_manager():
+        request = SignalRequest(task_ids=[task.id], signal=number).SerializeToString()
+        reply = await call_node(await call.host.channel(), task.node_id, "signal", request)
+        if reason := decode(SignalReply, reply).errors.get(task.id):
+            raise HttpError(409, f"cannot kill container {task.id}: {reason}")
+        return Response(status=204)
+    try:  # A worker cannot start node calls.
         main_process(task).send_signal(number)
     except psutil.NoSuchProcess as error:
         raise HttpError(409, f"container {task.id} is not running") from error
