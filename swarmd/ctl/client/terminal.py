@@ -33,6 +33,8 @@ def terminal_size() -> TerminalSize:
 async def attach(command: RemoteCommand, request: ExecRequest) -> int:
     """Copy the streams until the command exits, and return its exit code."""
     with ExitStack() as stack:
+        # The event loop cannot handle Ctrl+C while a write blocks. Exiting ends the command too.
+        stack.callback(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.SIG_DFL))
         if request.HasField("terminal"):
             if request.stdin:
                 stack.enter_context(_raw_mode())

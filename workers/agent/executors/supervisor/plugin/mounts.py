@@ -31,10 +31,6 @@ class MountError(Exception):
     """A mount step failed. The message identifies the step."""
 
 
-class ForeignNamespaceError(MountError):
-    """A process is in a mount namespace that swarmd did not create."""
-
-
 def mount_volumes(mounts: list[tuple[str, str, bool]]) -> None:
     """Enter a new mount namespace and bind-mount each (source, target, read-only) entry.
 
@@ -66,10 +62,10 @@ def mount_volumes(mounts: list[tuple[str, str, bool]]) -> None:
 
 
 def share_mounts(pid: int, mounts: list[tuple[str, str, bool]]) -> None:
-    """Enter a task's mount namespace. If the task has left it, repeat its `mounts` in a new one."""
+    """Enter a task's mount namespace. If its process has left, repeat `mounts` in a new one."""
     try:
         enter_mounts_of(pid)
-    except ForeignNamespaceError:
+    except MountError:
         if not mounts:  # Only the agent that started the task knows them.
             raise
         mount_volumes(mounts)
@@ -78,7 +74,7 @@ def share_mounts(pid: int, mounts: list[tuple[str, str, bool]]) -> None:
 def enter_mounts_of(pid: int) -> None:
     """Enter the mount namespace that `mount_volumes` created for a process.
 
-    Raise ForeignNamespaceError if the process has moved to one that it created itself. Any user can
+    Raise MountError if the process has moved to one that it created itself. Any user can
     do that, and then controls every path in it, including /etc and the programs in /usr/bin.
     """
     failure = "cannot enter the task's mount namespace"
@@ -88,7 +84,7 @@ def enter_mounts_of(pid: int) -> None:
         raise MountError(f"{failure}: {error.strerror}") from error
     try:
         if not _is_owned_by_this_user_namespace(descriptor):
-            raise ForeignNamespaceError(f"{failure}: the task has replaced it with its own")
+            raise MountError(f"{failure}: the task has replaced it with its own")
         _call(failure, _unshare, _CLONE_FS)  # A thread must stop sharing its root directory.
         _call(failure, _setns, descriptor, _CLONE_NEWNS)
     finally:
