@@ -23,6 +23,7 @@ _NODE_ID: Final = "forwarded_cert_cn"
 _ROLE: Final = "forwarded_cert_ou"
 _CLUSTER_ID: Final = "forwarded_cert_org"
 _REMOTE_ADDR: Final = "remote_addr"
+_USER: Final = "forwarded_user"
 # Every manager serves these from its own state or its own copy of the store.
 _LOCAL_SERVICES: Final = frozenset(
     {
@@ -87,6 +88,7 @@ def encode_caller(caller: Caller) -> Metadata:
         (_ROLE, caller.role),
         (_CLUSTER_ID, caller.cluster_id),
         (_REMOTE_ADDR, caller.remote_addr),
+        *([(_USER, caller.user)] if caller.user else []),
     )
 
 
@@ -98,7 +100,8 @@ def decode_caller(metadata: Metadata) -> Peer | None:
     identity = Identity(
         values.get(_NODE_ID, ""), values.get(_ROLE, ""), values.get(_CLUSTER_ID, "")
     )
-    return Peer(identity if identity.node_id else None, values.get(_REMOTE_ADDR, ""), local=False)
+    address, user = values.get(_REMOTE_ADDR, ""), values.get(_USER, "")
+    return Peer(identity if identity.node_id else None, address, local=False, user=user)
 
 
 async def forward_call(
