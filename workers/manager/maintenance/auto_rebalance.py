@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import options
-from swarmd.clock import Clock
+from swarmd.clock import Clock, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, Select, Store, Updated
@@ -56,8 +56,8 @@ class AutoRebalance(TimedLoop):
 
     async def wait_due(self) -> None:
         first = min(self._due_at.values(), default=None)
-        offset = self.clock.now() - self.clock.monotonic()
-        await self.wait_until(None if first is None else first + offset)
+        seconds = None if first is None else max(0.0, first - self.clock.monotonic())
+        await wait_event(self.due, self.clock, seconds)
 
     async def reconcile(self) -> None:
         now, tx = self.clock.monotonic(), self.store.view()
