@@ -33,6 +33,7 @@ from workers.manager.allocator.ports import (
     PortUnavailableError,
     allocate,
     is_allocated,
+    task_endpoint,
 )
 from workers.manager.ipam import drivers, subnets
 from workers.manager.ipam.address_pool import AddressPool, NoAddressError
@@ -318,8 +319,8 @@ class Allocator:
                     new.status.err = str(reason)
                     tx.tasks.update(new)
                 return
-            if service is not None and service.HasField("endpoint"):
-                new.endpoint.CopyFrom(service.endpoint)
+            if service is not None and (service.HasField("endpoint") or new.endpoint.spec.ports):
+                new.endpoint.CopyFrom(task_endpoint(new, service))
             new.networks.extend(attached)
             new.status.state = api.TaskState.PENDING
             new.status.message = _PENDING_MESSAGE

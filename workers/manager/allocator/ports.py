@@ -68,6 +68,22 @@ def is_allocated(service: api.Service) -> bool:
     )
 
 
+def task_endpoint(task: api.Task, service: api.Service) -> api.Endpoint:
+    """Return the service's endpoint, but with the task's own ports if it runs an older version."""
+    own = task.endpoint.spec
+    if task.spec_version == service.spec_version or own.ports == service.endpoint.spec.ports:
+        return service.endpoint
+    ports = (
+        next((port for port in service.endpoint.ports if _satisfies(requested, port)), requested)
+        for requested in own.ports
+    )
+    return api.Endpoint(
+        spec=own if task.endpoint.HasField("spec") else None,
+        ports=ports,
+        virtual_ips=service.endpoint.virtual_ips,
+    )
+
+
 def _satisfies(requested: api.PortConfig, allocated: api.PortConfig) -> bool:
     ingress = requested.publish_mode == INGRESS
     if ingress and not requested.published_port:

@@ -120,7 +120,8 @@ def put(tx: WriteTx, task: api.Task, service: api.Service) -> api.Task:
     if start_order.blocking_dependencies(tx, service, task):
         task.desired_state = api.TaskState.READY
     stored = tx.tasks.create(task)
-    if services.needs_allocation(service):
+    # A task that keeps an older version may have ports or networks that the service has dropped.
+    if services.needs_allocation(service) or task.spec.networks or task.endpoint.spec.ports:
         return stored
     pending = tx.tasks.copy(stored.id)
     pending.status.state = api.TaskState.PENDING
