@@ -267,6 +267,8 @@ async def _deploy_service(
         return str(response.service.id)
     if current.spec == spec:
         report(f"Unchanged service {name} (id: {current.id})")
+        if canaries.is_active(current):
+            report(f"Only its canary has this spec: run `swarmctl service promote {name}`")
         return current.id
     report(f"Updating service {name} (id: {current.id})")
     with wrap_rpc_error("update", "service", name):

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import runs, services, spec_diff
+from swarmd.api import options, revisions, runs, services, spec_diff
 from swarmd.api.payload_versions import next_version
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.words import counted
@@ -135,10 +135,29 @@ def _describe_effects(
         yield "Applies from the next scheduled run" if waits else "Runs the job again"
         return
     names = sorted(replaced, key=natural_sort_key)
+    verb = "Reloads" if _only_reloads(current.spec, spec) and not is_forced else "Replaces"
     yield (
-        f"Replaces {counted(len(names), 'task')}: {', '.join(names)}"
+        f"{verb} {counted(len(names), 'task')}: {', '.join(names)}"
         if names
         else "Replaces no tasks"
     )
     if change := spec.replicated.replicas - current.spec.replicated.replicas:
         yield f"{'Adds' if change > 0 else 'Removes'} {counted(abs(change), 'replica')}"
+
+
+def _only_reloads(old: api.ServiceSpec, new: api.ServiceSpec) -> bool:
+    """Return whether running tasks get new versions of their files in place."""
+    files = {
+        (kind, reference.file.name)
+        for kind in deploy.PAYLOAD_KINDS
+        for reference in getattr(new.task.container, f"{kind}s")
+    }
+    before, after = (api.ServiceSpec(task=spec.task, endpoint=spec.endpoint) for spec in (old, new))
+    return (
+        options.of_service(new).reload_signal is not None
+        and options.task_settings(old) == options.task_settings(new)
+        and all(
+            (change.setting, change.key) in files and change.old is not None
+            for change in revisions.changes(before, after)
+        )
+    )
