@@ -11,7 +11,7 @@ from swarmd.api import breakers, defaults, runs, times
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.store import Committed, Created, Deleted, Event, Select, Store, Updated
-from workers.simulation import invariants, maintenance
+from workers.simulation import invariants, maintenance, releases
 from workers.simulation.disk import Disk
 from workers.simulation.engine import Process
 from workers.simulation.invariants import Violations, describe_task
@@ -213,6 +213,8 @@ class Checker:
     def _check_move(self, task: api.Task | None, old: api.Task | None, actor: str) -> None:
         if task is not None and actor != "unknown":  # otherwise, several commits may be merged
             self._report_all(maintenance.check_task(self.cluster, task, old, self.now))
+            if old is None:
+                self._report_all(releases.check_new_task(self.cluster, task))
 
     def _check_exited(self, task: api.Task, action: str) -> None:
         if task.status.state == api.TaskState.COMPLETE and task.id in self._interrupted:

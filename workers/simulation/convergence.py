@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, dependencies, runs
+from swarmd.api import canaries, defaults, dependencies, runs
 from workers.manager.placement.dirty import is_dirty
 from workers.simulation import maintenance, model
 from workers.simulation.invariants import describe_task
@@ -173,6 +173,8 @@ def _check_update(
 ) -> Iterator[str]:
     if service.spec.WhichOneof("mode") not in ("replicated", "global"):
         return
+    live = [task for task in live if not canaries.excludes(service, task)]
+    service = canaries.as_update(service)
     state = service.update_status.state if service.HasField("update_status") else None
     if state in _PAUSED or _waits_for_dependency(cluster, service):
         return

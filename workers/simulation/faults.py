@@ -16,6 +16,7 @@ from workers.simulation.host import Host
 from workers.simulation.leader import SimulatedManager
 from workers.simulation.maintenance import Operator
 from workers.simulation.network import NetworkConditions
+from workers.simulation.releases import Releaser
 from workers.simulation.user import User
 
 Fault = Callable[["Faults"], Coroutine[None, None, None]]
@@ -218,6 +219,14 @@ async def maintenance(faults: Faults) -> None:
         await asyncio.sleep(rng.uniform(*_SHORT))
 
 
+async def releases(faults: Faults) -> None:
+    manager, rng = faults.manager, faults.rng
+    for _ in range(rng.randint(1, 6)):
+        if manager.store is not None:
+            await Releaser(manager.store, manager.clock, rng, faults.trace).act()
+        await asyncio.sleep(rng.uniform(*_SHORT))
+
+
 async def removal(faults: Faults) -> None:
     """Remove a node and power off its host, keeping at least two nodes."""
     if len(faults.hosts) < 3:  # noqa: PLR2004
@@ -260,6 +269,7 @@ KINDS: Final[Mapping[str, Fault]] = {
     "labels": labels,
     "drain": drain,
     "maintenance": maintenance,
+    "releases": releases,
     "removal": removal,
     "full-disk": full_disk,
     "slow-disk": slow_disk,

@@ -8,7 +8,16 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults, dependencies, labels, network_addresses, runs, tasks, times
+from swarmd.api import (
+    canaries,
+    defaults,
+    dependencies,
+    labels,
+    network_addresses,
+    runs,
+    tasks,
+    times,
+)
 from workers.simulation import model
 from workers.simulation.model import ClusterModel
 
@@ -46,6 +55,7 @@ DESCRIPTIONS: Final[Mapping[str, str]] = {
     "update": "only the updater or a user changes an update's status, using valid transitions",
     "first-batch": "without an update config, an update creates no second task"
     " until the first has run for 5 s or exited",
+    "canary": "until a canary update is promoted, no other replica gets its spec",
     "moves": "a drain, rebalance or restart keeps a slot's version and follows the update order"
     " and parallelism",
     "rebalance": "rebalancing moves no pinned replica, and none to a node that another one leaves",
@@ -122,7 +132,7 @@ def _is_same_transaction(new: Any, old: Any) -> bool:
 
 def check_service_change(actor: str, new: api.Service, old: api.Service) -> Violations:
     """Check a change to a service's update status."""
-    before, after = _update_state(old), _update_state(new)
+    before, after = _update_state(canaries.as_update(old)), _update_state(canaries.as_update(new))
     if before == after or actor in ("user", "unknown"):
         return
     allowed = _RUN_TRANSITIONS if runs.has_schedule(new) else _UPDATE_TRANSITIONS
