@@ -7,11 +7,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from swarmd import api
-from swarmd.api import images, labels, listening, networks, options, times
+from swarmd.api import images, labels, listening, log_drivers, networks, options, times
 from swarmd.api.options import Scope
 
 _DOCKER_RESTART_SECONDS: Final = 5
-_HOST_LOG_OPTIONS: Final = ("max-size", "max-file")
 _MTU: Final = "com.docker.network.driver.mtu"
 _NETWORK_OPTIONS: Final = (
     networks.CARRIER,
@@ -146,11 +145,13 @@ def _host_process(spec: api.ServiceSpec) -> Iterator[str]:
     if spec.task.container.init.value:
         yield "init is ignored: it only applies to containers"
     driver = spec.task.log_driver
+    supported = log_drivers.OPTIONS.get(driver.name)
     for name in sorted(driver.options):
         if driver.name == "none":
             yield f"log option {name} is ignored: the log driver is none"
-        elif name not in _HOST_LOG_OPTIONS:
-            yield f"log option {name} is ignored: host processes support max-size and max-file"
+        elif supported and name not in supported:
+            names = f"{', '.join(supported[:-1])} and {supported[-1]}"
+            yield f"log option {name} is ignored: host processes support {names}"
     for port in spec.endpoint.ports:
         is_mapped = port.published_port not in (0, port.target_port)
         if is_mapped and port.publish_mode == api.PortConfig.PublishMode.HOST:

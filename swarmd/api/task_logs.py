@@ -10,7 +10,7 @@ from swarmd.api import times
 from swarmd.api.protos.log_range_pb2 import LogRange
 
 FEATURE: Final = "task.logs"
-"""The key in `kinds.SINCE` of nodes that retain the logs of removed tasks."""
+"""The key in `kinds.SINCE` of nodes that retain logs and have log drivers for host processes."""
 
 SLOT_ATTRIBUTE: Final = "swarmd.slot"
 """Marks the lines of a removed task, whose slot can no longer be looked up in the store."""

@@ -12,7 +12,7 @@ from functools import lru_cache
 from typing import Final
 
 from swarmd import api
-from swarmd.api import networks, options
+from swarmd.api import images, kinds, log_drivers, networks, options, task_logs
 from swarmd.api.engines import EngineKind, engine_of
 from workers.manager.placement import constraints
 from workers.manager.scheduler.node_info import Demand, NodeInfo
@@ -119,7 +119,7 @@ def _resources(demand: Demand) -> Filter | None:
 
 def _plugins(task: api.Task) -> Filter | None:
     required = required_plugins(task)
-    log_driver = task.spec.log_driver.name
+    log_driver = engine_log_driver(task)
     if not required and log_driver in ("", "none"):
         return None
 
@@ -151,8 +151,18 @@ def _describe_providers(task: api.Task) -> str:
 
 
 def required_plugins(task: api.Task) -> list[tuple[str, str]]:
-    """Return the (type, name) of each volume and network plugin that the task requires."""
-    return [*_volume_plugins(task), *_network_plugins(task)]
+    """Return the (type, name) of each plugin that the task requires, except for Docker's logs."""
+    required = [*_volume_plugins(task), *_network_plugins(task)]
+    is_forwarded = task.spec.log_driver.name in log_drivers.FORWARDING
+    if is_forwarded and images.is_host(task.spec.container.image):
+        required.append((kinds.PLUGIN, task_logs.FEATURE))
+    return required
+
+
+def engine_log_driver(task: api.Task) -> str:
+    """Return the log driver that a container needs. Host processes do not use Docker's."""
+    name = task.spec.log_driver.name
+    return "" if name and images.is_host(task.spec.container.image) else name
 
 
 def _has_plugin(installed: set[tuple[str, str]], kind: str, name: str) -> bool:

@@ -138,7 +138,10 @@ def _format_memory(size: int) -> str:
 
 def _explain_plugins(query: Query, node: NodeInfo) -> str:
     installed = {(plugin.type, plugin.name) for plugin in node.node.description.engine.plugins}
-    required = [*filters.required_plugins(query.task), ("Log", query.task.spec.log_driver.name)]
+    required = [
+        *filters.required_plugins(query.task),
+        ("Log", filters.engine_log_driver(query.task)),
+    ]
     missing = [
         f"{kind} {name}"
         for kind, name in required

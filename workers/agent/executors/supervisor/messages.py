@@ -33,6 +33,22 @@ class Limits:
         return [name for name, limit in limits.items() if limit]
 
 
+@dataclass(frozen=True, slots=True)
+class LogTarget:
+    """A file or receiver that gets a copy of one output stream."""
+
+    stream: str  # stdout or stderr
+    protocol: str  # file, unix, udp or tcp
+    address: str  # a path or an IP address
+    port: int = 0
+    max_bytes: int = 0  # 0 disables rotation
+    backups: int = 0
+    format: str = ""  # journald, or a value of syslog-format
+    facility: int = 0
+    tag: str = ""
+    hostname: str = ""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProgramSettings:
     """The fully resolved settings that the plugin needs to run a task."""
@@ -63,6 +79,7 @@ class ProgramSettings:
     mounts: list[tuple[str, str, bool]] = field(default_factory=list)  # source, target, read-only
     limits: Limits = field(default_factory=Limits)
     umask: int = 0o022
+    log_targets: list[LogTarget] = field(default_factory=list)
     exit_codes: list[int] = field(default_factory=lambda: [0])  # for event listeners
     nice: int | None = None
     capability_add: int = 0  # bit mask of ambient capabilities
@@ -75,13 +92,20 @@ class ProgramSettings:
 
     def to_dict(self) -> dict[str, Any]:
         """Return the non-default fields, plus `limits`, which the 0.1.0 plugin requires."""
-        return _non_default_fields(self) | {"limits": _non_default_fields(self.limits)}
+        message = _non_default_fields(self) | {"limits": _non_default_fields(self.limits)}
+        if self.log_targets:
+            message["log_targets"] = [_non_default_fields(target) for target in self.log_targets]
+        return message
 
     @classmethod
     def from_dict(cls, received: Mapping[str, Any]) -> Self:
         """Build settings from a message. Raise TypeError if a required field is missing."""
         limits = Limits(**_known_fields(Limits, received.get("limits", {})))
-        return cls(**_known_fields(cls, received) | {"limits": limits})
+        targets = [
+            LogTarget(**_known_fields(LogTarget, target))
+            for target in received.get("log_targets", ())
+        ]
+        return cls(**_known_fields(cls, received) | {"limits": limits, "log_targets": targets})
 
     def unsupported_fields(self, known: frozenset[str]) -> list[str]:
         """Return the names of the non-default settings that are not in `known`."""
@@ -157,6 +181,7 @@ _ADDED_SETTINGS: Final = frozenset(  # Settings introduced after 0.1.0.
         "exit_codes",
         *("stop_as_group", "umask", "nice", "capability_add", "capability_drop", "notify"),
         *("notify_timeout", "runtime_directories", "runtime_directory_mode", "wait_for_children"),
+        "log_targets",
     }
 )
 FIRST_PLUGIN: Final = PluginInfo(  # This version has no `getPlugin` method.

@@ -12,10 +12,13 @@ from supervisor.dispatchers import POutputDispatcher
 from supervisor.loggers import Handler, RotatingFileHandler
 
 from workers.agent.executors.supervisor import line_times
+from workers.agent.executors.supervisor.plugin.log_forwarder import Write
 
 
 class TaskOutput(POutputDispatcher):  # type: ignore[misc]
     """The dispatcher for a task's stdout or stderr."""
+
+    _forward: Write | None = None
 
     def _init_normallog(self) -> None:
         config = self.process.config
@@ -24,6 +27,14 @@ class TaskOutput(POutputDispatcher):  # type: ignore[misc]
             settings = config.settings
             self.normallog = config.options.getLogger()
             self.normallog.addHandler(LazyFile(path, settings.log_bytes, settings.log_backups))
+            for target in settings.log_targets:
+                if target.stream == self.channel:
+                    self._forward = config.owner.log_forwarder.open(settings, target)
+
+    def _log(self, data: bytes) -> None:
+        super()._log(data)
+        if self._forward and data:
+            self._forward(data, self.process.pid)
 
 
 class LazyFile(Handler):  # type: ignore[misc]

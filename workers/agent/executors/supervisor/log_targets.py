@@ -1,0 +1,79 @@
+"""Resolve a task's log driver to the targets that supervisord copies its output to."""
+
+import errno
+import os
+import socket
+
+from swarmd import api
+from swarmd.api import host_tasks, log_drivers
+from swarmd.errors import InvalidArgumentError
+from workers.agent.executors.errors import RejectedError
+from workers.agent.executors.supervisor import log_paths, program
+from workers.agent.executors.supervisor.messages import LogTarget, ProgramSettings
+
+
+def resolve(task: api.Task, node: api.Node, settings: ProgramSettings) -> list[LogTarget]:
+    """Return the task's targets, or raise RejectedError. Blocks, which supervisord must not do."""
+    driver = program.log_driver(task)
+    if driver.name not in log_drivers.FORWARDING:
+        return []
+    try:
+        if driver.name == log_drivers.FILE:
+            return _files(driver, task, node, settings)
+        return _sockets(driver, task, node)
+    except InvalidArgumentError as error:
+        raise RejectedError(str(error)) from error
+
+
+def _files(
+    driver: api.Driver, task: api.Task, node: api.Node, settings: ProgramSettings
+) -> list[LogTarget]:
+    max_bytes, backups = host_tasks.file_rotation(driver)
+    targets = []
+    for stream, template in log_drivers.file_paths(driver).items():
+        path = log_drivers.check_path(log_drivers.expand("path", template, task, node))
+        _check_writable(path, settings)
+        targets.append(
+            LogTarget(stream, log_drivers.FILE, path, max_bytes=max_bytes, backups=backups)
+        )
+    return targets
+
+
+def _check_writable(path: str, settings: ProgramSettings) -> None:
+    try:
+        directory, name = log_paths.open_parent(path, (settings.gid, *settings.groups))
+        try:
+            os.close(log_paths.open_file(directory, name))
+        finally:
+            os.close(directory)
+    except OSError as error:
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT):  # A full disk must not stop the task.
+            raise RejectedError(f"log_driver: cannot write to {path}: {error.strerror}") from error
+
+
+def _sockets(driver: api.Driver, task: api.Task, node: api.Node) -> list[LogTarget]:
+    receiver = log_drivers.receiver(driver)
+    tag = log_drivers.expand("tag", log_drivers.tag_template(driver), task, node)
+    address = receiver.host if receiver.protocol == "unix" else _ip_address(receiver.host)
+    return [
+        LogTarget(
+            stream,
+            receiver.protocol,
+            address,
+            port=receiver.port,
+            format=receiver.format,
+            facility=receiver.facility,
+            tag=log_drivers.check_tag(tag),
+            hostname="".join(node.description.hostname.split()),
+        )
+        for stream in ("stdout", "stderr")
+    ]
+
+
+def _ip_address(host: str) -> str:
+    try:
+        addresses = socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
+    except (OSError, UnicodeError) as error:
+        raise RejectedError(f"log_driver: cannot resolve syslog host {host}: {error}") from error
+    # Prefer IPv4, because only one address is tried and many servers do not listen on IPv6.
+    return str(min(addresses, key=lambda address: address[0] != socket.AF_INET)[4][0])

@@ -1,0 +1,67 @@
+"""The `file` log driver: a rotated file at a fixed path, shared by all tasks that name it."""
+
+import contextlib
+import os
+import time
+from collections.abc import Callable, Collection
+from typing import Final
+
+from workers.agent.executors.supervisor import log_paths
+
+_RECHECK_SECONDS: Final = 1.0
+
+
+class LogFile:
+    """A file that is reopened by path if another program moves it. Errors drop output."""
+
+    def __init__(self, path: str, warn: Callable[[str], None]) -> None:
+        self._path = path
+        self._warn = warn
+        self._file = -1
+        self._next_check = 0.0
+        self._has_failed = False
+
+    def write(self, data: bytes, max_bytes: int, backups: int, groups: Collection[int]) -> None:
+        """Append data, and rotate the file if it has reached `max_bytes`, unless that is 0."""
+        try:
+            if (now := time.monotonic()) >= self._next_check:
+                self._next_check = now + _RECHECK_SECONDS
+                self._open(groups)
+            if self._file < 0:
+                return
+            while data:
+                data = data[os.write(self._file, data) :]
+            if 0 < max_bytes <= os.lseek(self._file, 0, os.SEEK_CUR):
+                self._open(groups, rotate=backups)
+        except OSError as error:
+            if not self._has_failed:
+                self._warn(f"dropping task output: cannot write to {self._path}: {error.strerror}")
+            self._has_failed = True
+        else:
+            self._has_failed = False
+
+    def close(self) -> None:
+        if self._file >= 0:
+            descriptor, self._file = self._file, -1
+            with contextlib.suppress(OSError):
+                os.close(descriptor)
+
+    def _open(self, groups: Collection[int], rotate: int | None = None) -> None:
+        self.close()
+        directory, name = log_paths.open_parent(self._path, groups)
+        try:
+            if rotate is not None:
+                _rotate(directory, name, rotate)
+            self._file = log_paths.open_file(directory, name)
+        finally:
+            os.close(directory)
+
+
+def _rotate(directory: int, name: str, backups: int) -> None:
+    for number in reversed(range(backups)):
+        source = f"{name}.{number}" if number else name
+        with contextlib.suppress(FileNotFoundError):
+            os.rename(source, f"{name}.{number + 1}", src_dir_fd=directory, dst_dir_fd=directory)
+    if not backups:
+        with contextlib.suppress(FileNotFoundError):
+            os.unlink(name, dir_fd=directory)

@@ -1,0 +1,96 @@
+"""Copy task output to the files and receivers of log drivers, which tasks share."""
+
+import time
+from collections import Counter
+from collections.abc import Callable
+from typing import Final
+
+from workers.agent.executors.supervisor.messages import LogTarget, ProgramSettings
+from workers.agent.executors.supervisor.plugin.log_file import LogFile
+from workers.agent.executors.supervisor.plugin.log_socket import LogSocket, LogStream
+
+_LINGER_SECONDS: Final = 60.0  # for queued output after the last task of a receiver has exited
+_EXIT_SECONDS: Final = 1.0
+
+Write = Callable[[bytes, int], None]
+"""Copies a chunk of output from the process with the given PID. Never blocks on a receiver."""
+
+_Key = tuple[str, str, int]
+
+
+class LogForwarder:
+    """The log targets in use. `wake` requests a call to `flush` within some seconds."""
+
+    def __init__(self, wake: Callable[[float], None], warn: Callable[[str], None]) -> None:
+        self._wake = wake
+        self._warn = warn
+        self._files: dict[_Key, LogFile] = {}
+        self._sockets: dict[_Key, LogSocket] = {}
+        self._users: Counter[_Key] = Counter()
+        self._by_task: dict[str, list[tuple[_Key, LogStream | None]]] = {}
+        self._unused_until: dict[_Key, float] = {}
+
+    def open(self, settings: ProgramSettings, target: LogTarget) -> Write:
+        """Return the function that writes one stream of a task, until it is released."""
+        key = target.protocol, target.address, target.port
+        self._users[key] += 1
+        uses = self._by_task.setdefault(settings.id, [])
+        if target.protocol == "file":
+            file = self._files.setdefault(key, LogFile(target.address, self._warn))
+            groups = (settings.gid, *settings.groups)
+            uses.append((key, None))
+            return lambda data, _: file.write(data, target.max_bytes, target.backups, groups)
+        self._unused_until.pop(key, None)
+        queue = self._sockets.setdefault(key, LogSocket(target, self._warn))
+        stream = LogStream(target, settings.group, settings.id, queue)
+        uses.append((key, stream))
+
+        def write(data: bytes, pid: int) -> None:
+            stream.pid = pid or stream.pid
+            stream.write(data)
+            self._flush(key)
+
+        return write
+
+    def release(self, task_id: str) -> None:
+        """Send a task's last unterminated lines, and close the targets that only it used."""
+        for key, stream in self._by_task.pop(task_id, ()):
+            self._users[key] -= 1
+            is_unused = not self._users[key]
+            if is_unused:
+                del self._users[key]
+            if stream:
+                stream.close()
+                if is_unused:
+                    self._unused_until[key] = time.monotonic() + _LINGER_SECONDS
+                self._flush(key)
+            elif is_unused:
+                self._files.pop(key).close()
+
+    def flush(self) -> None:
+        """Continue sending queued output."""
+        for key in list(self._sockets):
+            self._flush(key)
+
+    def finish(self) -> None:
+        """Give the receivers a moment to take the queued output, as supervisord exits."""
+        deadline = time.monotonic() + _EXIT_SECONDS
+        for queue in self._sockets.values():
+            while (delay := queue.flush()) and time.monotonic() + delay < deadline:
+                time.sleep(delay)
+
+    def abandon(self) -> None:
+        """Drop the descriptors without closing them."""
+        for queue in self._sockets.values():
+            queue.abandon()
+
+    def _flush(self, key: _Key) -> None:
+        if key not in self._sockets:
+            return
+        delay = self._sockets[key].flush()
+        deadline = self._unused_until.get(key)
+        if deadline is not None and (delay is None or time.monotonic() > deadline):
+            del self._unused_until[key]
+            self._sockets.pop(key).discard()
+        elif delay is not None:
+            self._wake(delay)
