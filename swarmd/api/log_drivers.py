@@ -144,27 +144,27 @@ def _is_socket_path(path: str) -> bool:
     return path.startswith("/") and path.isprintable() and len(path.encode()) <= _MAX_SOCKET_BYTES
 
 
-def check(driver: api.Driver) -> None:
-    """Validate a host process's driver, with its templates expanded for an example task."""
+def check_name(driver: api.Driver) -> None:
     if driver.name not in OPTIONS:
         raise InvalidArgumentError(
             f"log_driver: {driver.name} is not supported for host processes; use one of"
             f" {', '.join(filter(None, OPTIONS))}"
         )
+
+
+def check_options(driver: api.Driver, service_labels: Mapping[str, str]) -> None:
+    """Validate a driver's options, with their templates expanded for an example task."""
     if driver.name not in FORWARDING:
         return
-    example = api.Task(id="task", service_id="service", node_id="node", slot=1)
-    example.service_annotations.name = "service"
+    service = api.Annotations(name="service", labels=service_labels)
+    task = api.Task(id="task", service_id="id", service_annotations=service, node_id="id", slot=1)
     node = api.Node(description=api.NodeDescription(hostname="node"))
     if driver.name == FILE:
         for path in file_paths(driver).values():
-            expanded = expand("path", path, example, node)
-            if not path.startswith("{{"):  # The result may depend on a label.
-                check_path(path if path.endswith("}}") else expanded)
+            check_path(expand("path", path, task, node))
     else:
         receiver(driver)
-        tag = tag_template(driver)
-        check_tag(expand("tag", tag, example, node) or tag.replace(" ", "")[:_MAX_TAG_CHARS])
+        check_tag(expand("tag", tag_template(driver), task, node))
 
 
 def expand(option: str, text: str, task: api.Task, node: api.Node) -> str:
