@@ -12,14 +12,13 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import capabilities, images, labels, options, signals, sizes
+from swarmd.api import capabilities, images, labels, log_drivers, options, signals, sizes
 from swarmd.errors import InvalidArgumentError
 
 _HOST: Final = api.PortConfig.PublishMode.HOST
 _LOG_BYTES: Final = 10 << 20
 _LOG_FILES: Final = 4
 _MAX_LOG_FILES: Final = 100
-_FILE_LOG_DRIVERS: Final = ("", "json-file", "local")
 _RESOURCES: Final = {
     name.removeprefix("RLIMIT_").lower(): getattr(resource, name)
     for name in dir(resource)
@@ -86,7 +85,8 @@ def check_spec(
         raise InvalidArgumentError("command: a host process needs a command or args")
     stop_signal(container.stop_signal)
     rlimits(container)
-    rotation(spec.log_driver)
+    file_rotation(spec.log_driver)
+    log_drivers.check_options(spec.log_driver, of_service)
     health_command(container.healthcheck)
 
 
@@ -109,10 +109,7 @@ def check(
     for field in ("swap_bytes", "memory_swappiness"):
         if spec.resources.HasField(field):  # type: ignore[arg-type]
             raise InvalidArgumentError(f"resources.{field}: not supported for host processes")
-    if log_driver.name not in (*_FILE_LOG_DRIVERS, "none"):
-        raise InvalidArgumentError(
-            f"log_driver: {log_driver.name} is not supported for host processes"
-        )
+    log_drivers.check_name(log_driver)
 
 
 def _check_strings(container: api.ContainerSpec) -> None:
@@ -206,12 +203,19 @@ def rlimits(container: api.ContainerSpec) -> list[tuple[int, int, int]]:
 
 
 def rotation(driver: api.Driver) -> tuple[int, int]:
+    """Return the file size and number of backups of the logs that `service logs` reads."""
+    return file_rotation(api.Driver() if driver.name == log_drivers.FILE else driver)
+
+
+def file_rotation(driver: api.Driver) -> tuple[int, int]:
     """Return the log file size and number of backups for Docker's max-size and max-file options.
 
     Each rotation renames every backup, so the number of files is capped. Above the cap, the files
     are enlarged to keep the same total size.
     """
     size, files = driver.options.get("max-size", ""), driver.options.get("max-file", "")
+    if driver.name == log_drivers.FILE and size == log_drivers.NO_ROTATION:
+        return 0, 0
     try:
         max_bytes = sizes.read_size(size) if size else _LOG_BYTES
     except ValueError as error:

@@ -276,7 +276,7 @@ ERRORS = {
     },
     **{
         f"service create {flag} host true": "for host processes"
-        for flag in ("--memory-swap 0", "--memory-swappiness 0", "--log-driver syslog")
+        for flag in ("--memory-swap 0", "--memory-swappiness 0", "--log-driver gelf")
     },
 }
 

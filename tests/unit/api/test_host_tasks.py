@@ -47,10 +47,10 @@ def test_invalid_container_spec_is_rejected(fields: dict[str, Any], message: str
     assert validation_error(builders.container(**fields)).startswith(message)
 
 
-@pytest.mark.parametrize("name", ["syslog", "journald"])
+@pytest.mark.parametrize("name", ["gelf", "fluentd"])
 def test_unsupported_log_driver_is_rejected(name: str) -> None:
     message = validation_error(builders.container(), log_driver=api.Driver(name=name))
-    assert f"log_driver: {name} is not supported for host processes" == message
+    assert message.startswith(f"log_driver: {name} is not supported for host processes; use one of")
 
 
 def test_templates_are_not_validated() -> None:

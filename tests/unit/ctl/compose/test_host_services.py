@@ -17,8 +17,8 @@ def check(service: str) -> None:
     [
         ("image: host", "0.yml:3: services.web.command: a host process needs a command or args"),
         (
-            "image: host\n    command: a\n    logging: {driver: syslog}",
-            "0.yml:5: services.web.logging: syslog is not supported for host processes",
+            "image: host\n    command: a\n    logging: {driver: gelf}",
+            "0.yml:5: services.web.logging: gelf is not supported for host processes",
         ),
         (
             "image: host\n    command: a\n    volumes: ['/a:/b']",

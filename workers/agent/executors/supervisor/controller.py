@@ -39,7 +39,12 @@ from workers.agent.executors.supervisor.checks import Checks, build_child, in_ta
 from workers.agent.executors.supervisor.credentials import TaskCredentials
 from workers.agent.executors.supervisor.health import Health, HealthCheck, HealthState
 from workers.agent.executors.supervisor.link import Link
-from workers.agent.executors.supervisor.messages import HostInfo, ProgramSettings, ProgramStatus
+from workers.agent.executors.supervisor.messages import (
+    HostInfo,
+    LogTarget,
+    ProgramSettings,
+    ProgramStatus,
+)
 from workers.agent.executors.supervisor.plugin.child import Child
 from workers.agent.executors.supervisor.task_files import TaskFiles
 from workers.agent.executors.supervisor.task_network import TaskNetwork
@@ -72,6 +77,7 @@ class SupervisorController:
         clock: Clock,
         *,
         expand: Expand,
+        log_targets: Callable[[api.Task, ProgramSettings], list[LogTarget]],
         credentials: TaskCredentials,
         checks: Checks,
         network: TaskNetwork,
@@ -86,6 +92,7 @@ class SupervisorController:
         self._files = files
         self._credentials = credentials
         self._checks = checks
+        self._log_targets = log_targets
         self._network = network
         self._volumes = volumes
         self._plan: _Plan | None = None  # None if an earlier agent prepared the task
@@ -239,7 +246,10 @@ class SupervisorController:
         container = self._expand(self._task, self._network.port)
         program.check(self._task, container)
         context = lookup.for_new_task(container, options.of_task(self._task), host)
-        return _Plan(container, self._settings(container, context, host.unavailable), context)
+        settings = self._settings(container, context, host.unavailable)
+        if targets := self._log_targets(self._task, settings):
+            settings = replace(settings, log_targets=targets)
+        return _Plan(container, settings, context)
 
     def _prepare_files(self, host: HostInfo) -> _Plan:
         """Resolve the spec against this host and create the task's directory. Blocks."""

@@ -20,7 +20,7 @@ from swarmd.state.state_dir import (
 )
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import ExecutorError, TemporaryError
-from workers.agent.executors.supervisor import private_supervisord, program, task_files
+from workers.agent.executors.supervisor import log_targets, private_supervisord, program, task_files
 from workers.agent.executors.supervisor.checks import Checks
 from workers.agent.executors.supervisor.controller import SupervisorController
 from workers.agent.executors.supervisor.credentials import CredentialStore, TaskCredentials
@@ -115,6 +115,7 @@ class SupervisorExecutor:
             self._link,
             self._clock,
             expand=self._expand,
+            log_targets=lambda task, settings: log_targets.resolve(task, self._node, settings),
             credentials=TaskCredentials(self._credentials, task, payloads),
             checks=self._checks,
             network=TaskNetwork(

@@ -98,9 +98,9 @@ def test_allocated_port_is_in_environment_and_status() -> None:
 def test_unsupported_log_driver_is_rejected() -> None:
     container = builders.container()
     with pytest.raises(
-        RejectedError, match=r"^log_driver: syslog is not supported for host processes"
+        RejectedError, match=r"^log_driver: gelf is not supported for host processes"
     ):
-        program.check(make_task(container, log_driver=api.Driver(name="syslog")), container)
+        program.check(make_task(container, log_driver=api.Driver(name="gelf")), container)
 
 
 @pytest.mark.parametrize(("image", "accepted"), [("host", True), ("nginx", False), ("", False)])

@@ -28,6 +28,7 @@ from workers.agent.executors.supervisor.plugin.child import (
     Descriptors,
     reset_signals,
 )
+from workers.agent.executors.supervisor.plugin.log_forwarder import LogForwarder
 from workers.agent.executors.supervisor.plugin.manual_restarts import PendingRestart
 from workers.agent.executors.supervisor.plugin.notify import NotifySocket
 from workers.agent.executors.supervisor.plugin.output import TaskOutput
@@ -71,6 +72,7 @@ class Owner(Protocol):
     tree: CgroupTree
     zygote: Zygote
     runtime_directories: RuntimeDirectories
+    log_forwarder: LogForwarder
 
     def on_change(self, process: "TaskProcess") -> None:
         """Record that the process's state has changed."""

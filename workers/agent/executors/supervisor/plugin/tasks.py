@@ -30,6 +30,7 @@ from workers.agent.executors.supervisor.leftovers import (
 )
 from workers.agent.executors.supervisor.messages import Changes, HostInfo, ProgramSettings
 from workers.agent.executors.supervisor.plugin import manual_restarts
+from workers.agent.executors.supervisor.plugin.log_forwarder import LogForwarder
 from workers.agent.executors.supervisor.plugin.notifier import ChangeNotifier
 from workers.agent.executors.supervisor.plugin.runtime_directories import RuntimeDirectories
 from workers.agent.executors.supervisor.plugin.shutdown import stop_node_first
@@ -76,6 +77,7 @@ class Tasks:
         self._held = manual_restarts.HeldTasks(supervisord)
         self._sweep()
         self._wakeup = Wakeup(self._run_pending, self._log)
+        self.log_forwarder = LogForwarder(self._wakeup.within, self._log.warn)
         self._exclude_from_updates()
         events.subscribe(events.SupervisorStoppingEvent, self._on_stopping)
         atexit.register(self._clean_up)
@@ -86,6 +88,7 @@ class Tasks:
         self._wakeup.abandon()
         self.zygote.abandon()
         self.notifier.abandon()
+        self.log_forwarder.abandon()
 
     def info(self, version: str) -> HostInfo:
         return HostInfo(
@@ -160,6 +163,7 @@ class Tasks:
         self._settling.pop(task_id, None)
         self._held.discard(task_id)
         self.runtime_directories.release(task_id)
+        self.log_forwarder.release(task_id)
         self._to_remove.discard(task_id)
 
     # Process events and background work.
@@ -208,6 +212,7 @@ class Tasks:
         while self._to_start and time.monotonic() < deadline:
             self._start_one(self._to_start.popleft())
         self._check_background()
+        self.log_forwarder.flush()
         self._stop_descendants()
         self._settle(set(self._settling))
         if self._held:
@@ -306,6 +311,7 @@ class Tasks:
         return group.remove()
 
     def _mark_ended(self, process: TaskProcess) -> None:
+        self.log_forwarder.release(process.settings.id)
         is_running = self._supervisord.options.mood >= SupervisorStates.RUNNING
         if process.stopped_by_operator and is_running:
             self._held.add(process.settings.id)
@@ -347,6 +353,7 @@ class Tasks:
     def _clean_up(self) -> None:
         self._sweep()
         self.tree.close()
+        self.log_forwarder.finish()
         for task_id in self.processes:
             self.runtime_directories.release(task_id)
 
