@@ -14,22 +14,18 @@ from supervisor.datatypes import RestartUnconditionally, RestartWhenExitUnexpect
 from swarmd.api import labels
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.short_syntax import split_command
+from swarmd.ctl.importers import supervisor_logging
 from swarmd.ctl.importers.directives import Notice
-from swarmd.ctl.importers.draft import Draft, Service, byte_size, service_name, ulimit
+from swarmd.ctl.importers.draft import Draft, Service, service_name, ulimit
 from swarmd.ctl.importers.owners import ROOT, Owner
 from swarmd.ctl.importers.placeholders import render_templates, split_variables, variable_names
 from swarmd.ctl.importers.supervisor_file import Config, Program
 
 _DEFAULT_UMASK: Final = 0o022
 _DEFAULT_MONITOR_SECONDS: Final = 5
-_DISABLED: Final = ("0", "false", "no", "off")
-_DISCARDED: Final = ("none", "off", "/dev/null")
-_CONSOLE: Final = re.compile(r"/dev/std(out|err)|/(dev|proc/self|proc/1)/fd/[12]")
 _COMMAND_PIECE: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|(?:\\.|[^\s'"\\])+""", re.DOTALL)
 _PROGRAM_HINTS: Final = {
-    "std???_capture_maxbytes std???_events_enabled": "Supervisor events are not generated",
-    "std???_logfile std???_syslog": "the node stores the output; use `swarmctl service logs`",
-    "std???_logfile_*": "both streams use the size limit in `logging.options`",
+    **supervisor_logging.HINTS,
     "serverurl": "programs cannot control the node's supervisord; use swarmctl",
     "startretries": "failed starts follow the restart policy, with backoff and no retry limit",
     "killasgroup": "all remaining child processes are killed when a task stops",
@@ -78,7 +74,7 @@ def _definition(name: str, program: Program, config: Config, owner: Owner) -> di
         "stop_signal": None if stop_signal == signal.SIGTERM else signal.Signals(stop_signal).name,
         "stop_grace_period": f"{program.take('stopwaitsecs')}s" if has_grace_period else None,
         "ulimits": dict(_ulimits(config)),
-        "logging": _logging(program),
+        "logging": supervisor_logging.logging(program),
         "deploy": {
             "replicas": _replicas(name, program),
             "labels": {
@@ -177,36 +173,6 @@ def _ulimits(config: Config) -> Iterator[tuple[str, Any]]:
             yield name, ulimit(*(-1 if limit < 0 else max(limit, minimum) for limit in limits))
 
 
-def _logging(program: Program) -> dict[str, Any]:
-    section, process = program.section, program.process
-    for option in ("syslog", "events_enabled", "capture_maxbytes"):
-        section.accept(f"stdout_{option}", _DISABLED)
-        section.accept(f"stderr_{option}", _DISABLED)
-    streams = ["stdout", "stderr"]
-    if program.take("redirect_stderr"):  # `service logs` merges the streams by default
-        section.consume("stderr_logfile", "stderr_logfile_maxbytes", "stderr_logfile_backups")
-        streams.pop()
-    targets = {}
-    for stream in streams:
-        directives = section.peek(f"{stream}_logfile")
-        targets[stream] = directives[-1].value.lower() if directives else "auto"
-    uses_syslog = process.stdout_syslog or process.stderr_syslog
-    discards_all = not uses_syslog and all(target in _DISCARDED for target in targets.values())
-    options: dict[str, str] = {}
-    for stream, target in targets.items():
-        rotation = (f"{stream}_logfile_maxbytes", f"{stream}_logfile_backups")
-        size, backups = (getattr(process, option) for option in rotation)
-        section.accept(f"{stream}_logfile", ("auto",))
-        if discards_all or _CONSOLE.fullmatch(target):
-            section.consume(f"{stream}_logfile", *rotation)
-        elif size and section.peek(*rotation):
-            requested = {"max-size": byte_size(size), "max-file": str(backups + 1)}
-            if options in ({}, requested):
-                options = requested
-                section.consume(*rotation)
-    return {"driver": "none"} if discards_all else {"options": options}
-
-
 def _replicas(name: str, program: Program) -> int | None:
     if program.take("autostart"):
         return None if program.count == 1 else program.count
@@ -244,8 +210,8 @@ def _other_sections(config: Config) -> Iterator[Notice]:
     """Report everything outside the [program:x] sections that was not consumed."""
     daemon = config.sections["supervisord"]
     daemon.consume(*_DAEMON_OPTIONS.split())
-    daemon.accept("strip_ansi", _DISABLED)
-    daemon.accept("nocleanup", _DISABLED)
+    daemon.accept("strip_ansi", supervisor_logging.DISABLED)
+    daemon.accept("nocleanup", supervisor_logging.DISABLED)
     hints = {
         "directory umask": "supervisord ignores it with nodaemon=true",
         "childlogdir": "the node stores the output; use `swarmctl service logs`",

@@ -2,8 +2,8 @@
 
 Users and directories are not checked, because the file may come from another host.
 
-`%(ENV_NAME)s` remains a variable in `command`, `directory`, `environment` and `user`, so passwords
-are not written to the Compose file. In other options it is read from the caller's environment.
+`%(ENV_NAME)s` remains a variable in `command`, `directory`, `environment`, `user` and log paths, so
+passwords are not written to the Compose file. Elsewhere it is read from the caller's environment.
 """
 
 import configparser
@@ -254,7 +254,12 @@ def _program(
     name = _name(section)
     expansions = parser.expansions | {f"ENV_{key}": process.environment.get(key) for key in own}
     expansions |= {"program_name": name, "group_name": group, "numprocs": count}
-    for option, default in (("user", ""), ("process_name", "%(program_name)s")):
+    for option, default in (
+        ("user", ""),
+        ("process_name", "%(program_name)s"),
+        ("stdout_logfile", "auto"),
+        ("stderr_logfile", "auto"),
+    ):
         text = parser.get(section, option, fallback=default)
         defined = inherited if option == "user" else inherited.union(own)
         text = _defer(text, option, defined, first_number)

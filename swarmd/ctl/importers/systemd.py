@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from swarmd.api import dependencies, host_tasks, labels
 from swarmd.api.options import OPTIONS
-from swarmd.ctl.importers import systemd_calendar, systemd_command, systemd_process
+from swarmd.ctl.importers import systemd_calendar, systemd_command, systemd_logging, systemd_process
 from swarmd.ctl.importers import systemd_syntax as syntax
 from swarmd.ctl.importers.directives import Directive, Notice, Section, UnsupportedValueError
 from swarmd.ctl.importers.draft import Draft, Service, duration, service_name
@@ -68,7 +68,7 @@ _HINTS: Final = {
     "PermissionsStartOnly": "all commands run as the service's user",
     "WatchdogSec": "use a healthcheck",
     "PIDFile GuessMainPID": "swarmd tracks processes without a PID file",
-    "Standard[OE]* Syslog*": "the node stores the output; use `swarmctl service logs`",
+    "Standard[OE]* Syslog*": "the output goes to one log driver and to `swarmctl service logs`",
     "StartLimit*": "crash loops back off; set restart_policy.max_attempts for a limit",
     "OnFailure": f"a scheduled job can use the label {labels.CRON_ON_FAILURE}",
     "RequiresMountsFor Condition* Assert*": "the service starts without this check",
@@ -126,7 +126,7 @@ def _definition(unit: Unit, zone: str) -> dict[str, Any]:
         "stop_grace_period": duration(stop_timeout or _DEFAULT_STOP_SECONDS),
         "oom_score_adj": systemd_process.oom_score(unit),
         "ulimits": systemd_process.ulimits(section),
-        "logging": systemd_process.logging(section),
+        "logging": systemd_logging.logging(unit),
         "deploy": {
             "mode": "replicated-job" if is_job else None,
             "labels": _schedule(unit, zone),

@@ -246,17 +246,3 @@ def _task_count(text: str) -> int | None:
     if text.endswith("%"):
         raise UnsupportedValueError("set deploy.resources.limits.pids to a number instead")
     return None if text == "infinity" else syntax.integer(text, 1)
-
-
-def logging(section: Section) -> dict[str, str]:
-    """Map the journal to the node's logs. Other destinations are left to be reported."""
-    output, errors = (
-        directives[-1].value if (directives := section.peek(key)) else ""
-        for key in ("StandardOutput", "StandardError")
-    )
-    if output == "null" and errors in ("", "inherit", "null"):
-        section.consume("StandardOutput", "StandardError")
-        return {"driver": "none"}
-    section.accept("StandardOutput", ("", "journal"))
-    section.accept("StandardError", ("", "journal", "inherit"))
-    return {}

@@ -171,7 +171,7 @@ def test_variable_is_split_at_unquoted_spaces_and_never_evaluated(convert):
         "ExecReload=kill -HUP $MAINPID",
         "ExecStartPre=+/bin/true",
         "StateDirectory=web",
-        "StandardOutput=append:/var/log/web",
+        "StandardOutput=tty",
         "SendSIGKILL=no",
         "KillMode=process",
         "Restart=on-abort",
