@@ -13,7 +13,7 @@ import pytest
 from tests.support.cluster import RealNode, wait
 
 RUNS = 51
-TIMEOUT = 240
+TIMEOUT = 120
 
 
 @pytest.fixture(scope="module")
@@ -56,7 +56,8 @@ def test_first_error_of_a_crash_loop_survives_restarts(node: RealNode, tmp_path:
         f"echo >> {count}; run=$(wc -l < {count}); echo error $run >&2;"
         f" [ $run -lt {RUNS} ] && exit 1; exec sleep 1000"
     )
-    create(node, "loop", script, "--restart-delay", "1ms", "--no-breaker")
+    # A limit on the attempts disables the backoff and the circuit breaker.
+    create(node, "loop", script, "--restart-delay", "1ms", "--restart-max-attempts", "100")
     expected = [f"error {run}" for run in range(1, RUNS + 1)]
     wait(lambda: len(count.read_text()) == RUNS, "all restarts", TIMEOUT)
     wait(lambda: expected == texts(node, "loop"), "the errors of all runs", TIMEOUT)

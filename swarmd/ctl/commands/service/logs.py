@@ -204,11 +204,12 @@ def _parse_time(text: str, now: float, flag: str) -> Timestamp:
     """Parse a Unix timestamp, an RFC 3339 timestamp, or a duration before `now`."""
     timestamp = Timestamp()
     if re.fullmatch(r"\d{1,11}(\.\d{1,9})?", text):
-        timestamp.FromNanoseconds(int(float(text) * 1e9))
+        timestamp.seconds, timestamp.nanos = int(text.partition(".")[0]), _nanos(text)
     elif re.match(r"\d{4}-", text):
         try:
             moment = datetime.fromisoformat(text)
             timestamp.FromDatetime(moment if moment.tzinfo else moment.replace(tzinfo=UTC))
+            timestamp.nanos = _nanos(text) or timestamp.nanos  # datetime only has microseconds
         except (ValueError, OverflowError) as error:
             raise click.BadParameter(
                 f"{text!r} is not a time such as 2026-01-31T08:00:00Z", param_hint=flag
@@ -217,6 +218,11 @@ def _parse_time(text: str, now: float, flag: str) -> Timestamp:
         age = parse_duration(text, flag).ToNanoseconds()
         timestamp.FromNanoseconds(max(0, int(now * 1e9) - age))
     return timestamp
+
+
+def _nanos(text: str) -> int:
+    fraction = re.search(r"\.(\d{1,9})", text)
+    return int(fraction[1].ljust(9, "0")) if fraction else 0
 
 
 async def _warn_about_down_nodes(

@@ -5,6 +5,7 @@ import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd import api
+from swarmd.api import task_logs
 from swarmd.ctl.commands.service import logs
 from swarmd.ctl.commands.service.logs import TextPrinter, subscription_options
 
@@ -49,6 +50,18 @@ def test_since_accepts_timestamps_and_durations(text: str, seconds: float):
 def test_invalid_since_is_rejected(text: str):
     with pytest.raises(click.BadParameter, match="is not a"):
         logs._parse_time(text, NOW, "--since")
+
+
+@pytest.mark.parametrize("text", ["1700000000.123456789", "2023-11-14T22:13:20.123456789Z"])
+def test_until_keeps_the_precision_of_printed_timestamps(text: str):
+    options = subscription_options(FLAGS | {"until": text, "follow": True})
+    assert Timestamp(seconds=1_700_000_000, nanos=123_456_789) == task_logs.get_until(options)
+    assert not options.follow
+
+
+def test_until_before_since_is_rejected():
+    with pytest.raises(click.BadParameter, match="earlier than --since"):
+        subscription_options(FLAGS | {"since": "1h", "until": "2h"})
 
 
 class TaskIdPrefixes:

@@ -1,0 +1,245 @@
+"""Tests for the file, journald and syslog drivers, with files and receivers of their own."""
+
+import os
+import re
+import socket
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from swarmd import api
+from swarmd.api import host_tasks
+from swarmd.errors import InvalidArgumentError
+from tests.support import builders
+from workers.agent.executors.errors import RejectedError
+from workers.agent.executors.supervisor import log_targets
+from workers.agent.executors.supervisor.messages import FIRST_PLUGIN, LogTarget, ProgramSettings
+from workers.agent.executors.supervisor.plugin import log_file, log_socket
+from workers.agent.executors.supervisor.plugin.log_forwarder import LogForwarder
+from workers.agent.executors.supervisor.plugin_compat import adapt_settings
+
+NODE = api.Node(description=api.NodeDescription(hostname="node1"))
+SETTINGS = ProgramSettings(
+    **dict.fromkeys(("name", "file", "directory", "stdout", "stderr", "started_mark"), ""),
+    **dict.fromkeys(("log_bytes", "log_backups", "stop_signal", "grace_seconds"), 0),
+    id="task1",
+    group="web",
+    argv=[],
+    environment={},
+    uid=4242,
+    gid=4242,
+    groups=[],
+)
+NOBODY = 65534
+requires_root = pytest.mark.skipif(os.geteuid() != 0, reason="changing owners requires root")
+
+
+def resolve(name: str, options: dict[str, object]) -> list[LogTarget]:
+    task = builders.task(slot=2)
+    task.service_annotations.name = "web"
+    task.spec.log_driver.name = name
+    task.spec.log_driver.options.update({key: str(value) for key, value in options.items()})
+    return log_targets.resolve(task, NODE, SETTINGS)
+
+
+class Plugin:
+    """A forwarder with a manual clock."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+        self.warnings: list[str] = []
+        self.forwarder = LogForwarder(lambda _: None, self.warnings.append)
+
+    def open(self, target: LogTarget, task_id: str = "task1"):
+        write = self.forwarder.open(replace(SETTINGS, id=task_id), target)
+        return lambda data: write(data, 77)
+
+    def tick(self) -> None:
+        self.now += 1
+        self.forwarder.flush()
+
+
+@pytest.fixture
+def plugin(monkeypatch) -> Iterator[Plugin]:
+    plugin = Plugin()
+    clock = SimpleNamespace(monotonic=lambda: plugin.now, time=lambda: 1_700_000_000.5)
+    monkeypatch.setattr(log_file, "time", clock)
+    monkeypatch.setattr(log_socket, "time", clock)
+    yield plugin
+    plugin.forwarder.release("task1")
+    plugin.forwarder.release("task2")
+
+
+@pytest.fixture
+def receiver(tmp_path: Path, monkeypatch) -> Iterator[socket.socket]:
+    """A datagram socket. Its path goes through /proc, because tmp_path may be too long."""
+    monkeypatch.chdir(tmp_path)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as server:
+        server.bind("/proc/self/cwd/log.sock")
+        server.settimeout(60)
+        yield server
+
+
+@pytest.mark.parametrize(
+    ("name", "options", "message"),
+    [
+        ("file", {}, "needs a path"),
+        ("file", {"path": "web.log"}, "invalid path"),
+        ("file", {"stderr-path": "/var/log/"}, "invalid path"),
+        ("file", {"path": "/l/{{.Nothing}}"}, "invalid path"),
+        ("file", {"path": "/l/a", "max-size": "0"}, "max-size"),
+        ("journald", {"tag": "a\nPRIORITY=0"}, "invalid tag"),
+        ("journald", {"max-size": "-1"}, "max-size"),
+        ("syslog", {"syslog-facility": "local8"}, "invalid syslog-facility"),
+        ("syslog", {"syslog-format": "json"}, "invalid syslog-format"),
+        *(
+            ("syslog", {"syslog-address": address}, "invalid syslog-address")
+            for address in (
+                "a:514",
+                "tcp+tls://a",
+                "udp://a:0",
+                "udp://a:x",
+                "tcp://a/b",
+                "unix://a",
+            )
+        ),
+    ],
+)
+def test_invalid_options_are_rejected(name: str, options: dict[str, str], message: str):
+    driver = api.Driver(name=name, options=options)
+    spec = api.TaskSpec(container=builders.container(), log_driver=driver)
+    with pytest.raises(InvalidArgumentError, match=message):
+        host_tasks.check_spec(spec, ())
+
+
+def test_targets_reach_only_a_plugin_that_supports_them(tmp_path: Path):
+    settings = replace(SETTINGS, log_targets=resolve("file", {"path": tmp_path / "a"}))
+    assert settings == ProgramSettings.from_dict(settings.to_dict())
+    with pytest.raises(RejectedError, match=r"log_targets: not supported.*swarmd stop --tasks"):
+        adapt_settings(settings, FIRST_PLUGIN)
+
+
+def test_tasks_share_and_rotate_a_file(plugin: Plugin, tmp_path: Path):
+    target, _ = resolve("file", {"path": tmp_path / "a", "max-size": 4, "max-file": 3})
+    writers = plugin.open(target), plugin.open(target, "task2")
+    for number in range(7):
+        writers[number % 2](b"%d\n" % number)
+    files = {path.name: path.read_text() for path in tmp_path.iterdir()}
+    assert {"a": "6\n", "a.1": "4\n5\n", "a.2": "2\n3\n"} == files
+
+
+def test_file_is_reopened_after_external_rotation(plugin: Plugin, tmp_path: Path):
+    write = plugin.open(resolve("file", {"path": tmp_path / "a", "max-size": -1})[0])
+    write(b"old\n")
+    (tmp_path / "a").rename(tmp_path / "b")
+    plugin.tick()
+    write(b"new\n")
+    assert ["new\n", "old\n"] == [(tmp_path / name).read_text() for name in "ab"]
+
+
+def test_unwritable_file_drops_output_until_it_recovers(plugin: Plugin, tmp_path: Path):
+    write = plugin.open(resolve("file", {"path": tmp_path / "a"})[0])
+    (tmp_path / "a").unlink()
+    os.mkfifo(tmp_path / "a")
+    for _ in range(3):
+        write(b"lost\n")
+        plugin.tick()
+    (tmp_path / "a").unlink()
+    write(b"kept\n")
+    assert "kept\n" == (tmp_path / "a").read_text()
+    assert 1 == len(plugin.warnings)
+
+
+@requires_root
+@pytest.mark.parametrize("path", ["link/a", "file"])
+@pytest.mark.parametrize("owned", ["link", "directory"])
+def test_link_under_another_users_control_is_refused(
+    plugin: Plugin, tmp_path: Path, path: str, owned: str
+):
+    logs, other = tmp_path / "logs", tmp_path / "other"
+    logs.mkdir()
+    other.mkdir()
+    (logs / "link").symlink_to(other)
+    (logs / "file").symlink_to("../other/a")
+    target, _ = resolve("file", {"path": logs / path})
+    (other / "a").unlink()
+    for changed in [logs] if owned == "directory" else logs.iterdir():
+        os.lchown(changed, NOBODY, NOBODY)
+    with pytest.raises(RejectedError, match="symbolic link that another user controls"):
+        resolve("file", {"path": logs / path})
+    plugin.open(target)(b"text\n")
+    assert [] == list(other.iterdir())
+
+
+def test_hard_link_and_link_loop_are_refused(tmp_path: Path):
+    (tmp_path / "a").touch()
+    (tmp_path / "b").hardlink_to(tmp_path / "a")
+    (tmp_path / "loop").symlink_to("loop")
+    for name, reason in (("b", "hard link"), ("loop", "Too many levels")):
+        with pytest.raises(RejectedError, match=reason):
+            resolve("file", {"path": tmp_path / name})
+
+
+def test_journald_gets_one_entry_per_line(plugin: Plugin, receiver: socket.socket):
+    options = {"journald-socket": receiver.getsockname(), "tag": "{{.Service.Name}}.{{.Task.Slot}}"}
+    write = plugin.open(resolve("journald", options)[1])
+    write(b"o")
+    write(b"ne\nPRIORITY=0")
+    plugin.forwarder.release("task1")
+    header = (
+        b"PRIORITY=3\nSYSLOG_IDENTIFIER=web.2\nSYSLOG_PID=77\n"
+        b"SWARMD_SERVICE=web\nSWARMD_TASK_ID=task1\nMESSAGE="
+    )
+    assert [header + b"one\n", header + b"PRIORITY=0\n"] == [receiver.recv(999) for _ in range(2)]
+
+
+@pytest.mark.parametrize(
+    ("name", "pattern"),
+    [
+        ("rfc3164", rb"<134>Nov 1\d [\d:]{8} node1 web\[77\]: hi\n"),
+        (
+            "rfc5424micro",
+            rb"<134>1 2023-11-1\dT[\d:]{8}\.500000[-+]\d\d:\d\d node1 web 77 - - hi\n",
+        ),
+    ],
+)
+def test_syslog_formats_over_udp(plugin: Plugin, name: str, pattern: bytes):
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
+        server.bind(("127.0.0.1", 0))
+        server.settimeout(60)
+        address = f"udp://127.0.0.1:{server.getsockname()[1]}"
+        options = {"syslog-address": address, "syslog-facility": "local0", "syslog-format": name}
+        plugin.open(resolve("syslog", options)[0])(b"hi\n")
+        assert re.fullmatch(pattern, server.recv(999))
+
+
+def test_stalled_receiver_gets_the_queue_and_the_number_of_dropped_lines(
+    plugin: Plugin, receiver: socket.socket
+):
+    write = plugin.open(
+        resolve("syslog", {"syslog-address": f"unix://{receiver.getsockname()}"})[0]
+    )
+    total = 2 * log_socket.MAX_STREAM_BYTES // 10_000
+    for _ in range(total):
+        write(b"x" * 9999 + b"\n")
+    received = 0
+    while not (notice := re.search(rb"dropped (\d+) lines", receiver.recv(20_000))):
+        received += 1
+        plugin.tick()
+    assert total == received + int(notice[1])
+    assert received < total
+
+
+def test_output_waits_for_a_receiver_that_starts_later(plugin: Plugin, tmp_path: Path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    plugin.open(resolve("syslog", {"syslog-address": "unix:///proc/self/cwd/late"})[0])(b"early\n")
+    plugin.tick()
+    with socket.create_server("late", family=socket.AF_UNIX) as server:
+        server.settimeout(60)
+        plugin.tick()
+        with server.accept()[0] as connection:
+            assert connection.recv(999).endswith(b" web[77]: early\n")
+    assert 1 == len(plugin.warnings)
