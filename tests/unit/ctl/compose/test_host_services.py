@@ -18,8 +18,10 @@ def check(service: str) -> None:
         ("image: host", "0.yml:3: services.web.command: a host process needs a command or args"),
         (
             "image: host\n    command: a\n    logging: {driver: gelf}",
-            "0.yml:5: services.web.logging: gelf is not supported for host processes; use one of"
-            " json-file, local, none, file, journald, syslog",
+            (
+                "0.yml:5: services.web.logging: gelf is not supported for host processes; use one of"
+                " json-file, local, none, file, journald, syslog"
+            ),
         ),
         (
             "image: host\n    command: a\n    volumes: ['/a:/b']",
