@@ -19,8 +19,8 @@ def check(service: str) -> None:
         (
             "image: host\n    command: a\n    logging: {driver: gelf}",
             (
-                "0.yml:5: services.web.logging: gelf is not supported for host processes; use one of"
-                " json-file, local, none, file, journald, syslog"
+                "0.yml:5: services.web.logging: gelf is not supported for host processes; use one"
+                " of json-file, local, none, file, journald, syslog"
             ),
         ),
         (
