@@ -53,7 +53,6 @@ class TaskOptions:
 
     def __init__(self, options: Any) -> None:
         self._options = options
-        self.fork: Callable[[], int] = options.fork
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._options, name)
@@ -267,6 +266,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         self.parent = os.getpid()
         self.config.options.fork = self._fork
         pid: int | None = super().spawn()
+        del self.config.options.fork  # Reference cycles would keep finished tasks in memory.
         if writer := self.pipes.pop("child_exec", None):
             os.close(writer)
         if pid is None:
@@ -381,6 +381,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
     def _close_channels(self) -> None:
         if self.exec_pipe:
             self.exec_pipe.close()
+            self.exec_pipe = None
         if self.notify:
             self.notify.close()
 
