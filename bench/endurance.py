@@ -2,8 +2,8 @@
 
 Three nodes run in network namespaces, and none of their processes is restarted. Services on an
 overlay network log continuously, crash in a loop and run on a schedule. Each round also replaces
-tasks, creates and removes a service, and reads logs. The memory and descriptors of every process,
-and the size of every state directory, are sampled after each round.
+tasks, creates and removes a service, and uses logs, signals, exec and stats. The memory and
+descriptors of every process, and the size of every state directory, are sampled after each round.
 """
 
 import contextlib
@@ -24,6 +24,7 @@ from tests.support.networks import NetNode, lan
 
 _MEBIBYTE = 1 << 20
 _PERIODS = 6
+_RETAINED_LOG_BYTES = 4 * _MEBIBYTE  # small enough to be reached early in the run
 _CREATE = ("service", "create", "--network=app", "--stop-grace-period=1s")
 _LOG_FOREVER = "while :; do seq 200; sleep 1; done"
 
@@ -70,6 +71,7 @@ def _cluster() -> Iterator[Sequence[NetNode]]:
         nodes = [stack.enter_context(NetNode(net.host())) for _ in range(3)]
         for node in nodes:
             node.environment["SWARMD_NETWORKS"] = "auto"
+            node.environment["SWARMD_MAX_RETAINED_LOG_BYTES"] = str(_RETAINED_LOG_BYTES)
             if node is not nodes[0]:
                 node.environment["SWARMD_JOIN_ADDR"] = nodes[0].address
                 node.environment["SWARMD_JOIN_TOKEN"] = nodes[0].worker_token
@@ -101,6 +103,9 @@ def _run_round(manager: NetNode, number: int) -> int:
         (*_CREATE, f"--name={name}", "--replicas=3", "host", "sh", "-c", _LOG_FOREVER),
         ("service", "logs", "--tail=100", "logger"),
         ("service", "logs", "--tail=100", "crasher"),
+        ("service", "signal", "CONT", "logger"),
+        ("exec", "web.1", "true"),
+        ("stats",),
         ("service", "rm", name),
     ]
     return _run(manager, commands)
@@ -109,7 +114,8 @@ def _run_round(manager: NetNode, number: int) -> int:
 def _run(manager: NetNode, commands: Sequence[Sequence[str]]) -> int:
     failures = 0
     for command in commands:
-        if (result := manager.ctl(*command)).returncode:
+        run = manager.ctl_process if command[0] == "exec" else manager.ctl  # exec needs real files
+        if (result := run(*command)).returncode:
             click.echo(f"{time.strftime('%T')} {' '.join(command)}: {result.stderr}", err=True)
             failures += 1
     return failures
