@@ -31,11 +31,31 @@ from swarmd.security.identity import WORKER
 
 _GENERATED_PACKAGE: Final = "swarmd.api.protos."
 _SERVED_PROTOS: Final = (
-    *("alerts", "artifacts", "settings"),
-    *("autolock", "backup", "ca", "condition", "control", "discovery", "dispatcher", "explain"),
-    *("governor", "health", "journal", "logbroker", "maintenance", "pages", "quorum", "raft"),
-    *("resource", "revisions"),
-    *("exec", "node_calls", "node_loss", "watch"),
+    "alerts",
+    "artifacts",
+    "autolock",
+    "backup",
+    "ca",
+    "condition",
+    "control",
+    "discovery",
+    "dispatcher",
+    "exec",
+    "explain",
+    "governor",
+    "health",
+    "journal",
+    "logbroker",
+    "maintenance",
+    "node_calls",
+    "node_loss",
+    "pages",
+    "quorum",
+    "raft",
+    "resource",
+    "revisions",
+    "settings",
+    "watch",
 )
 
 ServicerMethod = Callable[[Any, Any], Any]
