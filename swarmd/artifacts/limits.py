@@ -21,14 +21,14 @@ class ArtifactError(FailedPreconditionError):
     """An artifact cannot be transferred or unpacked."""
 
 
-def format_mib(size: int) -> str:
+def _format_size(size: int) -> str:
     """Format a number of bytes, as in "1.5 MiB"."""
-    return f"{size / _MIB:.1f} MiB"
+    return f"{size / _MIB:.1f} MiB" if size >= _MIB else f"{size} bytes"
 
 
 def format_progress(done: int, total: int) -> str:
     """Format the progress of a transfer. `total` is 0 if it is unknown."""
-    return f"{format_mib(done)} of {format_mib(total)}" if total else format_mib(done)
+    return f"{_format_size(done)} of {_format_size(total)}" if total else _format_size(done)
 
 
 def check_size(size: int) -> None:
@@ -42,8 +42,8 @@ def check_space(directory: Path, size: int) -> None:
     free = shutil.disk_usage(directory).free
     if free < size + RESERVED_BYTES:
         raise ArtifactError(
-            f"no space left on the disk of {directory}: {format_mib(free)} is free, but"
-            f" {format_mib(size)} is needed and {format_mib(RESERVED_BYTES)} must stay free"
+            f"no space left on the disk of {directory}: {_format_size(free)} is free, but"
+            f" {_format_size(size)} is needed and {_format_size(RESERVED_BYTES)} must stay free"
         )
 
 

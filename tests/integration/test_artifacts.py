@@ -244,3 +244,15 @@ services:
     assert expected == data_directories()
     ctl(node, "stack", "rm", "shop")
     assert "kept" == (min(expected) / "rows").read_text()
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="switching users requires root")
+def test_data_directory_is_not_taken_from_the_running_task(node, server):
+    artifact = f"--artifact={server.add('run', script('data'))}"
+    service = create(node, "owner", artifact, "--data-directory", "--user=nobody")
+    before = node.running(service)
+    result = node.ctl("service", "update", "--timeout=120", "--user=4242:4242", "owner")
+    assert "run chown -R 4242:4242" in result.stderr
+    assert before == node.running(service)
+    assert "nobody" == (dirs_of(node).data / "owner/1").owner()
+    ctl(node, "service", "rm", "owner")

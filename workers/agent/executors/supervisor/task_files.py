@@ -218,14 +218,14 @@ def _describe_failure(status: ProgramStatus) -> str:
 def _make_data_directory(path: Path, uid: int, gid: int) -> None:
     """Create a replica's directory. Its parents belong to the node, so it cannot be a task's link.
 
-    Existing data is never given to another user, because the previous task may still be using it.
+    It is never taken from another user, because the previous task may still be using it.
     """
     make_traversable(path.parent)
     path.mkdir(mode=PRIVATE_DIR, exist_ok=True)
     owner = path.stat().st_uid
     if uid in (0, owner):
         return
-    if any(path.iterdir()):
+    if owner != os.getuid() or any(path.iterdir()):
         raise RejectedError(
             f"data-directory: {path} belongs to user {owner}, but the task runs as user {uid};"
             f" run chown -R {uid}:{gid} on it"
