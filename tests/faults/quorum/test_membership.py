@@ -117,7 +117,8 @@ def test_demotion_that_loses_quorum_requires_force(three: Managers):
     assert get_node(first, name).spec.desired_role == api.NodeRole.MANAGER
 
     forced = first.ctl("node", "demote", "--force", name)
-    assert (0, True) == (forced.returncode, "the API is unavailable until then" in forced.stderr)
+    assert 0 == forced.returncode, forced.stderr
+    assert "the API is unavailable until then" in forced.stderr
     message = wait_quorum_error(first)
     assert "1 of the 2 managers cannot be reached" in message
     assert f"at {offline.remote}), and 2 must be running" in message

@@ -262,6 +262,10 @@ async def _update(
         request.node_version.CopyFrom(version)
         return await control.api.UpdateNode(request)
 
+    async def send_forced(version: api.Version) -> Any:
+        request.node_version.CopyFrom(version)
+        return await control.api.UpdateNode(request, metadata=(NO_RECEIVE_LIMIT, FORCE))
+
     async def read() -> Any:
         return (await control.api.GetNode(api.GetNodeRequest(node_id=changed.id))).node
 
@@ -270,7 +274,7 @@ async def _update(
     except grpc.aio.AioRpcError as error:
         if not force or error.code() is not grpc.StatusCode.FAILED_PRECONDITION:
             raise
-        await control.api.UpdateNode(request, metadata=(NO_RECEIVE_LIMIT, FORCE))
+        await send_update(send_forced, read, request.node_version, before)
         click.echo(
             f"Warning: demoting node {changed.id} leaves the cluster with no quorum. Restore"
             " another manager: the API is unavailable until then, but tasks keep running",
