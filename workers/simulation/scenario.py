@@ -216,7 +216,9 @@ class Scenario:
         differences: list[str] = []
         while self._loop.time() < deadline:
             await asyncio.sleep(_POLL_SECONDS)
-            running = {host.node_id: host.engine.running for host in faults.hosts.values()}
+            # A removal can be committed although the manager crashed before it responded.
+            members = filter(None, map(faults.hosts.get, checker.cluster.nodes))
+            running = {host.node_id: host.engine.running for host in members}
             store = faults.manager.store
             differences = [
                 *convergence.find_differences(checker.cluster, running),
