@@ -6,10 +6,14 @@ import re
 import signal
 import socket
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
+import docker
 import pytest
 
+from swarmd.api import options
+from swarmd.config import ENGINE_API_SOCKET
 from tests.support.cluster import RealNode, wait
 
 RUNS = 51
@@ -29,8 +33,9 @@ def ctl(node: RealNode, *args: str) -> str:
     return result.stdout
 
 
-def create(node: RealNode, name: str, script: str, *flags: str) -> None:
-    ctl(node, "service", "create", "--detach", "--name", name, *flags, "host", "sh", "-c", script)
+def create(node: RealNode, name: str, script: str, *flags: str) -> str:
+    command = ("service", "create", "--detach", "--name", name, *flags, "host", "sh", "-c", script)
+    return ctl(node, *command).strip()
 
 
 def records(node: RealNode, name: str, *flags: str) -> list[dict[str, str]]:
@@ -74,6 +79,24 @@ def test_first_error_of_a_crash_loop_survives_restarts(node: RealNode, tmp_path:
     assert expected[17:20] == texts(node, "loop", *window, "--tail", "3")
     first = node.ctl("service", "logs", "--details", "loop").stderr.splitlines()[0]
     assert re.fullmatch(r"loop\.1\.\w{12}@\S+ +\| error 1", first)
+
+    # The Docker CLI inspects the task of each line.
+    with closing(docker.APIClient(f"unix://{node.root / ENGINE_API_SOCKET}", "1.41")) as client:
+        text = b"".join(client.service_logs("loop", stderr=True, details=True)).decode()
+        assert expected == [line.partition(" ")[2] for line in text.splitlines()]
+        assert 1 == client.inspect_task(lines[0]["task_id"])["Slot"]
+
+
+def test_changed_limits_reach_running_tasks(node: RealNode):
+    service_id = create(node, "limited", "exec sleep 1000")
+    wait(lambda: node.running(service_id), "the task", TIMEOUT)
+    running = node.running(service_id)
+    ctl(node, "service", "update", "--detach", "--log-retention", "1h", "limited")
+
+    def retention() -> dict[str, float]:
+        return {task.id: options.of_task(task).log_retention for task in node.tasks(service_id)}
+
+    wait(lambda: dict.fromkeys(running, 3600) == retention(), "the new label", TIMEOUT)
 
 
 def test_file_driver_writes_a_fixed_path_and_keeps_service_logs(node: RealNode, tmp_path: Path):

@@ -93,6 +93,11 @@ class LogArchive:
         """Archive the logs of an exited task that is about to be removed. This is idempotent."""
         await self._loaded.wait()
         policy = self._index.policy_for(task)
+        service = self._index.services.get(task.service_id)
+        if service and service.policy != policy:  # This may be the service's last task here.
+            async with self._lock:
+                await self._update_policy(task.service_id, self._index.policy_for(task))
+                await self._evict([task.service_id])
         max_bytes = min(policy.max_bytes, self._max_bytes)
         if not (max_bytes and ID.fullmatch(task.service_id) and ID.fullmatch(task.id)):
             return

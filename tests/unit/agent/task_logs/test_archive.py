@@ -133,6 +133,7 @@ async def test_size_limit_deletes_the_oldest_tasks(node: Node):
 
 
 async def test_size_of_zero_retains_nothing(node: Node):
+    await node.remove("earlier")
     await node.remove("secret", log_retention_size="0")
     assert [] == node.directories()
 
