@@ -304,6 +304,8 @@ def _check_processes(
     cluster: ClusterModel, running: Mapping[str, Collection[str]]
 ) -> Iterator[str]:
     for node_id, processes in running.items():
+        if node_id not in cluster.nodes:
+            continue  # the response to its removal was lost, so its host was not powered off
         known = {
             task.id for task in cluster.tasks_on(node_id) if task.status.state == model.RUNNING
         }
