@@ -136,8 +136,10 @@ class Rollout:
             self._dirty[key] = occupants
             completed = all(task.status.state == api.TaskState.COMPLETE for task in occupants)
             (self.completed_slots.add if completed else self.completed_slots.discard)(key)
-        elif clean and len(occupants) > 1:
+        if clean and len(occupants) > 1:
             self._observe_surplus(key, occupants, clean)
+        elif len(occupants) > 1 and services.update_paused(self.service):
+            self._observe_interrupted(key, occupants)
 
     def step(self, now: float) -> Step:
         """Return the actions to take now."""
@@ -228,6 +230,16 @@ class Rollout:
             # The new task may come from a restart. Either way, the old one stops once it runs.
             self._settled.pop(key, None)
             self._in_progress.add(key)
+
+    def _observe_interrupted(self, key: Key, occupants: Slot) -> None:
+        """Keep one of the tasks that an earlier update left in a slot that the pause holds back."""
+        if moves.find_pair(occupants) is None:
+            previous = self.service.previous_spec_version
+            kept = max(
+                occupants,
+                key=lambda task: (tasks.is_running(task), task.spec_version == previous),
+            )
+            self._surplus[key] = [task for task in occupants if task is not kept]
 
     def _check_failures(self) -> Verdict | None:
         involved = len(self._dirty.keys() | self._in_progress | self._settled.keys())

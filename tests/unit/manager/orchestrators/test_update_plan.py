@@ -228,3 +228,14 @@ def test_rollout_completes_within_parallelism_limit(
     assert Update.COMPLETED == verdict.state
     versions = [[task.spec_version.index for task in slot] for slot in harness.slots.values()]
     assert all([1, 2] == history for history in versions)
+
+
+def test_paused_update_keeps_only_the_running_task_of_an_outdated_slot():
+    harness = UpdateHarness(1)
+    harness.replace(harness.slots[1])
+    old, starting = harness.slots[1]
+    old.desired_state = old.status.state = State.RUNNING
+    harness.service.spec_version.index += 1
+    harness.service.spec.task.force_update += 1
+    harness.service.update_status.state = Update.PAUSED
+    assert harness.rollout().step(harness.now).shut_down == [starting]
