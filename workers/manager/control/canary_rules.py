@@ -2,6 +2,7 @@
 
 from swarmd import api
 from swarmd.api import canaries, revisions, services, tasks, times
+from swarmd.api.moves import slot_of, source_id
 from swarmd.api.words import counted
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.store import WriteTx, by
@@ -28,10 +29,12 @@ def start(tx: WriteTx, service: api.Service, old: api.Service, count: int, now: 
     earlier = [
         task for task in current if canaries.is_active(old) and not canaries.excludes(old, task)
     ]
-    if any(
-        is_dirty(before, task, tx.nodes.get(task.node_id))
-        for task in current
-        if task not in earlier
+    others = [task for task in current if task not in earlier]
+    # The two tasks of a move count as one, because the mover stops the old one.
+    sources = set(map(source_id, others))
+    slots = [slot_of(task) for task in others if task.id not in sources]
+    if len(set(slots)) < len(slots) or any(
+        is_dirty(before, task, tx.nodes.get(task.node_id)) for task in others
     ):
         raise FailedPreconditionError(
             f"the last update of service {name} has not reached all replicas: wait for it, or run"
