@@ -4,6 +4,7 @@ Files are opened on first write. Many tasks stay silent for a long time and woul
 hold two descriptors.
 """
 
+import contextlib
 import os
 import time
 from typing import Any
@@ -30,6 +31,12 @@ class TaskOutput(POutputDispatcher):  # type: ignore[misc]
             for target in settings.log_targets:
                 if target.stream == self.channel:
                     self._forward = config.owner.log_forwarder.open(settings, target)
+
+    def close_log(self) -> None:
+        """Close the log and its index. Supervisor would leave that to the garbage collector."""
+        if self.normallog:
+            with contextlib.suppress(OSError):  # the disk is full
+                self.normallog.close()
 
     def _log(self, data: bytes) -> None:
         super()._log(data)
@@ -110,5 +117,5 @@ class TimedFile(RotatingFileHandler):  # type: ignore[misc]
         self._index.restart()
 
     def close(self) -> None:
-        super().close()
         self._index.close()
+        super().close()

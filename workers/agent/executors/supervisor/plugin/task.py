@@ -372,7 +372,10 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             return
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(self.pid, signal.SIGKILL)
+        outputs = [item for item in self.dispatchers.values() if isinstance(item, TaskOutput)]
         super().finish(self.pid, self.wait_status)
+        for output in outputs:
+            output.close_log()
         if self.state == ProcessStates.EXITED and not self.wait_status:
             self._fail_unready("before it exited")
         self._close_channels()
