@@ -10,7 +10,18 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from swarmd import api
-from swarmd.api import breakers, defaults, labels, moves, nodes, options, services, tasks, times
+from swarmd.api import (
+    breakers,
+    canaries,
+    defaults,
+    labels,
+    moves,
+    nodes,
+    options,
+    services,
+    tasks,
+    times,
+)
 from swarmd.api.moves import Reason
 from swarmd.store import ReadTx, by
 from workers.manager.orchestrators import recovery, restart_policy, slots, update_plan
@@ -98,7 +109,7 @@ class Planner:
                 step.cancel.append((move.old, "timed out waiting for the service's other tasks"))
             elif not recovery.needs_restart(self.tx, move.old):
                 queued.append(move)
-        step.begin = self._choose_batch(queued, service_slots) if queued else []
+        step.begin += self._choose_batch(queued, service_slots) if queued else []
         return step
 
     def _continue(self, step: Step, move: Move, new: api.Task, *, gives_up: bool) -> None:
@@ -127,7 +138,8 @@ class Planner:
         """Handle a slot in which an update is already replacing the task."""
         if tasks.is_running(new) or not (gives_up or no_room):
             return
-        if services.update_paused(self.service):  # the slot must stay on its version
+        # A canary that is still starting looks paused, but would replace the task again.
+        if services.update_paused(canaries.as_update(self.service)):  # keep the slot's version
             evicts = gives_up and move.reason is Reason.DRAIN
             (step.evict if evicts else step.begin).append(move)
         elif move.reason is Reason.DRAIN:

@@ -167,6 +167,22 @@ async def test_drain_during_a_paused_update_keeps_each_version(plane, order, ima
     assert [task.slot for task in plane.desired(svc)] == [1, 2, 3]
 
 
+async def test_drain_discards_the_stuck_task_of_a_paused_update(plane):
+    def oversized_release(spec):
+        next_release(spec)
+        spec.task.resources.reservations.memory_bytes = 1 << 60
+
+    svc = await plane.deploy(web())
+    await plane.update(svc, oversized_release)
+    await plane.change(svc, lambda stored: setattr(stored.update_status, "state", "PAUSED"))
+    await plane.connect("b")
+    await plane.set_availability("a", "DRAIN")
+    await plane.wait(5)
+    assert [(task.node_id, task.spec.container.dir) for task in plane.desired(svc)] == [
+        ("b", "/srv/v1")
+    ]
+
+
 @pytest.mark.parametrize("replicas", [2, None])
 @pytest.mark.parametrize(("order", "overlap"), [(START_FIRST, 2), (STOP_FIRST, 1)])
 async def test_restart_replaces_one_task_on_its_node(plane, replicas, order, overlap):
