@@ -29,6 +29,7 @@ from workers.agent.executors.errors import (
     AlreadyStartedError,
     ExecutorError,
     ExitError,
+    InProgressError,
     RejectedError,
 )
 from workers.agent.executors.supervisor import private_supervisord
@@ -183,6 +184,21 @@ async def test_env_file_is_read_as_root_at_start(any_engine: HostEngine, tmp_pat
     file.write_text("URL=postgres://db/shop?a=$b&c=5\n")
     await controller.start()
     assert await first_line(controller) == b"postgres://db/shop?a=$b&c=5\n"
+
+
+async def test_lease_is_checked_again_after_a_program_is_replaced(engine, tmp_path):
+    file = tmp_path / "env"
+    file.write_text("URL=old\n")
+    task = host_task("printenv", "URL", labels={"swarmd.env-file": str(file)})
+    task.service_annotations.labels["swarmd.node-loss"] = "at-most-one"
+    controller = engine.controller(task)
+    await controller.prepare()
+    file.write_text("URL=new\n")
+    with pytest.raises(InProgressError):
+        await controller.start()
+    assert await task_pid(controller) == 0
+    await controller.start()
+    assert await first_line(controller) == b"new\n"
 
 
 @needs("redis-server")

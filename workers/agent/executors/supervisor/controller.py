@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, options, tasks, times
+from swarmd.api import labels, node_loss, options, tasks, times
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
@@ -22,6 +22,7 @@ from workers.agent.executors.errors import (
     ExecutorError,
     ExitError,
     GoneError,
+    InProgressError,
     RejectedError,
     RestartRequestedError,
     TemporaryError,
@@ -116,6 +117,7 @@ class SupervisorController:
         if self._prepares_at_start:
             await self._prepare()
             self._prepares_at_start = False
+            self._require_lease_check()
         was_started = (await self._require_status()).started
         service = options.of_task(self._task)
         if not was_started:
@@ -234,6 +236,15 @@ class SupervisorController:
         if plan != self._plan:
             await self._link.release_id(self._task.id)
             await self._add_program(plan)
+            self._require_lease_check()
+
+    def _require_lease_check(self) -> None:
+        """Have the start repeated, and so the lease checked, after an at-most-one task is added.
+
+        The lease guard can cancel only a program that supervisord has when the lease expires.
+        """
+        if node_loss.lease_seconds(self._task):
+            raise InProgressError("checking the task's lease")
 
     async def _add_program(self, plan: _Plan) -> None:
         await self._credentials.write(plan.container, plan.context.account)
