@@ -66,10 +66,4 @@ async def _current_task(control: Control, replica: replicas.Selection) -> api.Ta
     if services.is_job(replica.service):
         raise FailedPreconditionError(f"{name} is a job: run it with `swarmctl service run {name}`")
     slot = await replicas.selected_tasks(control, replica)
-    current = next(filter(tasks.is_wanted, slot), None)
-    if current is None:
-        raise FailedPreconditionError(
-            f"{replica.name} has exited and its restart policy has given up: run"
-            f" `swarmctl service restart {name}`"
-        )
-    return current
+    return next(filter(tasks.is_wanted, slot), slot[-1])  # the restart policy may have given up
