@@ -57,7 +57,8 @@ class MaintenanceServicer:
     def ReplaceTasks(self, request, context):
         """Replaces tasks according to their service's update settings, without changing its spec. Returns
         once the request is stored. Returns NOT_FOUND for an unknown task, and FAILED_PRECONDITION for
-        a task that belongs to a job, was shut down or is on a node that is down.
+        a task that belongs to a job, was shut down or is on a node that is down. A task that its restart
+        policy has given up on gets a successor at once.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

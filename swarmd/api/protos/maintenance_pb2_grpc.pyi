@@ -34,7 +34,8 @@ class MaintenanceStub:
     ReplaceTasks: _grpc.UnaryUnaryMultiCallable[_maintenance_pb2.ReplaceTasksRequest, _maintenance_pb2.ReplaceTasksResponse]
     """Replaces tasks according to their service's update settings, without changing its spec. Returns
     once the request is stored. Returns NOT_FOUND for an unknown task, and FAILED_PRECONDITION for
-    a task that belongs to a job, was shut down or is on a node that is down.
+    a task that belongs to a job, was shut down or is on a node that is down. A task that its restart
+    policy has given up on gets a successor at once.
     """
     Rebalance: _grpc.UnaryUnaryMultiCallable[_maintenance_pb2.RebalanceRequest, _maintenance_pb2.RebalanceResponse]
     """Requests the fewest moves that spread services evenly. Returns NOT_FOUND for an unknown service."""
@@ -47,7 +48,8 @@ class MaintenanceAsyncStub(MaintenanceStub):
     ReplaceTasks: _aio.UnaryUnaryMultiCallable[_maintenance_pb2.ReplaceTasksRequest, _maintenance_pb2.ReplaceTasksResponse]  # type: ignore[assignment]
     """Replaces tasks according to their service's update settings, without changing its spec. Returns
     once the request is stored. Returns NOT_FOUND for an unknown task, and FAILED_PRECONDITION for
-    a task that belongs to a job, was shut down or is on a node that is down.
+    a task that belongs to a job, was shut down or is on a node that is down. A task that its restart
+    policy has given up on gets a successor at once.
     """
     Rebalance: _aio.UnaryUnaryMultiCallable[_maintenance_pb2.RebalanceRequest, _maintenance_pb2.RebalanceResponse]  # type: ignore[assignment]
     """Requests the fewest moves that spread services evenly. Returns NOT_FOUND for an unknown service."""
@@ -63,7 +65,8 @@ class MaintenanceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_maintenance_pb2.ReplaceTasksResponse, _abc.Awaitable[_maintenance_pb2.ReplaceTasksResponse]]:
         """Replaces tasks according to their service's update settings, without changing its spec. Returns
         once the request is stored. Returns NOT_FOUND for an unknown task, and FAILED_PRECONDITION for
-        a task that belongs to a job, was shut down or is on a node that is down.
+        a task that belongs to a job, was shut down or is on a node that is down. A task that its restart
+        policy has given up on gets a successor at once.
         """
 
     @_abc_1.abstractmethod

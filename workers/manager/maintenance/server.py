@@ -20,7 +20,7 @@ from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import Store, WriteTx
 from workers.manager.maintenance import forecast, rebalance
-from workers.manager.orchestrators import moves
+from workers.manager.orchestrators import exited_slots, moves
 
 MAX_REPLACED_TASKS: Final = 100  # per request, which is one transaction
 
@@ -42,7 +42,8 @@ class MaintenanceApi(MaintenanceServicer):
 
         def change(tx: WriteTx) -> None:
             for task_id in request.task_ids:
-                moves.request(tx, task_id, Reason.RESTART)
+                if not exited_slots.refill(tx, task_id, self._clock.now(), self._rng):
+                    moves.request(tx, task_id, Reason.RESTART)
 
         await self._store.update(change)
         return ReplaceTasksResponse()
