@@ -167,6 +167,31 @@ def test_restart_and_signal_address_one_replica(node: RealNode):
     ctl(node, "service rm single")
 
 
+@pytest.mark.parametrize("mode", ["replicated", "global"])
+def test_restart_revives_a_replica_that_has_exited(node: RealNode, mode: str):
+    flags = f"--name {mode} --mode {mode} --restart-condition none"
+    service_id = create(node, flags, "sleep", "1000")
+    before = node.wait_running(service_id, 1)
+    replica = f"{mode}.{1 if mode == 'replicated' else node.report['node_id']}"
+    ctl(node, f"service signal KILL {replica}")
+    shutdown = [api.TaskState.SHUTDOWN]
+    wait(lambda: [t.desired_state for t in node.tasks(service_id)] == shutdown, "the exit", SECONDS)
+    ctl(node, f"service restart {replica}")
+    node.wait_running(service_id, 1, exclude=before)
+
+
+def test_invalid_template_pauses_a_reload_and_keeps_the_tasks(node: RealNode):
+    service_id, output = create_server(node, "templated", "--reload-signal HUP")
+    before = node.running(service_id)
+    ctl(node, "config create --template-driver golang broken", write(node, '{{secret "none"}}'))
+    change = "--config-rm templated --config-add source=broken,target=conf/site"
+    result = node.ctl("service", "update", *change.split(), "templated")
+    assert (1, True) == (result.returncode, "template expansion failed" in result.stderr)
+    assert api.UpdateStatus.UpdateState.PAUSED == update_state(node, service_id)
+    assert (before, ["one"] * 2) == (node.running(service_id), lines(output))
+    ctl(node, "service rm templated")
+
+
 def test_config_change_reloads_tasks_in_place(node: RealNode):
     service_id, output = create_server(node, "site", "--reload-signal HUP")
     before = node.running(service_id)

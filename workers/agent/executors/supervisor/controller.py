@@ -54,6 +54,7 @@ log = get_logger(__name__)
 
 _PRIVATE_MODE: Final = 0o700
 _CHECK_RETRY_SECONDS: Final = 1.0
+_STOP_STATES: Final = ("STOPPING", "STOPPED")
 
 Expand = Callable[[api.Task, int], api.ContainerSpec]
 
@@ -352,6 +353,8 @@ class SupervisorController:
         return initial
 
     async def _probe(self, check: HealthCheck) -> health.Result:
+        # Skip checks while an operator stops the task: a failure would cancel a restart.
+        await self._link.wait(self._task.id, lambda s: s.ended or s.state not in _STOP_STATES)
         while True:
             status = await self._require_status()
             try:
