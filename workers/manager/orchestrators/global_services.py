@@ -205,13 +205,13 @@ def _partition(
     tx: ReadTx, occupants: Slot, service: api.Service, node: api.Node
 ) -> tuple[Slot, Slot]:
     """Split a slot into the up-to-date task to keep, if any, and the tasks to shut down."""
-    if find_pair(occupants):
-        return occupants, []  # the mover stops the old task
     dirty = [
         task
         for task in occupants
         if is_dirty(service, task, node) and not start_order.keeps_version(tx, service, task)
     ]
+    if (pair := find_pair(occupants)) and pair[1] not in dirty:
+        return occupants, []  # the mover stops the old task
     clean = [task for task in occupants if task not in dirty]
     # An old task that runs until its replacement is prepared is stopped by DelayedStarts.
     replaced_id = clean[0].annotations.labels.get(labels.REPLACES) if clean else None
