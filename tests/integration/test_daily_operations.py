@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -97,24 +98,33 @@ def running(manager: NetNode) -> dict[str, str]:
     return {f"{task.service_annotations.name}.{task.slot}": task.id for task in tasks}
 
 
+def has_changed(
+    manager: NetNode, before: dict[str, str], affected: set[str], remaining: set[str]
+) -> bool:
+    """Return whether exactly the affected replicas changed, and the remaining ones are running."""
+    after = running(manager)
+    changed = {name for name in before | after if before.get(name) != after.get(name)}
+    return (changed, set(after)) == (affected, remaining)
+
+
 def wait_nginx(worker: NetNode) -> None:
     """Wait for a response, which shows that nginx has installed its signal handlers."""
     command = worker.host.enter(sys.executable, "-c", CLIENT.partition("sys.exit")[0])
-    wait(lambda: not subprocess.run(command, capture_output=True, check=False).returncode, "nginx")
+    request = partial(subprocess.run, command, capture_output=True, check=False)
+    wait(lambda: not request().returncode, "nginx", SECONDS)
 
 
-def change_config_under_load(manager: NetNode, worker: NetNode, line: str) -> str:
+def change_config_under_load(manager: NetNode, worker: NetNode, line: str) -> None:
     (manager.root / "nginx.conf").write_text(NGINX_CONF.replace("VERSION", "two"))
     command = worker.host.enter(sys.executable, "-c", CLIENT)
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as client:
         try:
             assert client.stdout is not None
             assert "one\n" == client.stdout.readline()
-            output = run(manager, line)
+            run(manager, line)
             assert 0 == client.wait(SECONDS)
         finally:
             client.kill()
-    return output
 
 
 def test_documented_commands_work(nodes: tuple[NetNode, NetNode]):
@@ -123,29 +133,27 @@ def test_documented_commands_work(nodes: tuple[NetNode, NetNode]):
     (manager.root / "shop.yml").write_text(json.dumps(shop(worker.root)))
     run(manager, "swarmctl stack deploy --detach=false -c shop.yml shop")
     everything = set(running(manager))
-    changed: dict[str, set[str]] = {}
+    workers = {f"shop_worker.{slot}" for slot in (1, 2, 3)}
+    effects = {
+        "swarmctl service stop shop_worker": workers,
+        "swarmctl service start shop_worker": workers,
+        "swarmctl stack stop shop": everything,
+        "swarmctl stack start shop": everything,
+        "swarmctl service restart shop_web": {"shop_web.1", "shop_web.2"},
+        "swarmctl service restart shop_web.2": {"shop_web.2"},
+        "swarmctl service update --restart-memory 512m shop_worker": workers,
+    }
+    assert effects.keys() <= set(COMMANDS)
     for line in COMMANDS:
-        before = running(manager)
+        before, affected = running(manager), effects.get(line, set())
         if " signal " in line:
             wait_nginx(worker)
         if line.startswith("swarmctl config update"):
             change_config_under_load(manager, worker, line)
         else:
             run(manager, line)
-        after = running(manager)
-        if replaced := {name for name in everything if before.get(name) != after.get(name)}:
-            changed[line.removeprefix("swarmctl ")] = replaced
-    workers = {f"shop_worker.{slot}" for slot in (1, 2, 3)}
-    assert everything == set(running(manager))
-    assert changed == {
-        "service stop shop_worker": workers,
-        "service start shop_worker": workers,
-        "stack stop shop": everything,
-        "stack start shop": everything,
-        "service restart shop_web": {"shop_web.1", "shop_web.2"},
-        "service restart shop_web.2": {"shop_web.2"},
-        "service update --restart-memory 512m shop_worker": workers,
-    }
+        remaining = everything - affected if " stop " in line else everything
+        wait(partial(has_changed, manager, before, affected, remaining), line, SECONDS)
 
 
 def test_replica_above_its_memory_threshold_is_replaced(nodes: tuple[NetNode, NetNode]):

@@ -185,9 +185,11 @@ def test_invalid_template_pauses_a_reload_and_keeps_the_tasks(node: RealNode):
     before = node.running(service_id)
     ctl(node, "config create --template-driver golang broken", write(node, '{{secret "none"}}'))
     change = "--config-rm templated --config-add source=broken,target=conf/site"
-    result = node.ctl("service", "update", *change.split(), "templated")
-    assert (1, True) == (result.returncode, "template expansion failed" in result.stderr)
-    assert api.UpdateStatus.UpdateState.PAUSED == update_state(node, service_id)
+    ctl(node, f"service update -d {change} templated")
+    paused = api.UpdateStatus.UpdateState.PAUSED
+    wait(lambda: update_state(node, service_id) == paused, "the pause", SECONDS)
+    errors = {task.status.err for task in node.tasks(service_id)}
+    assert {"", "reload failed: configs: broken: template expansion failed"} == errors
     assert (before, ["one"] * 2) == (node.running(service_id), lines(output))
     ctl(node, "service rm templated")
 
@@ -201,7 +203,7 @@ def test_config_change_reloads_tasks_in_place(node: RealNode):
     wait(lambda: lines(output)[4:] == ["one"] * 2, "the rollback", SECONDS)
     assert before == node.running(service_id)
     ctl(node, "service update --env-add A=1 site")
-    assert before.keys().isdisjoint(node.running(service_id))
+    node.wait_running(service_id, 2, exclude=before)
     ctl(node, "service rm site")
 
 
@@ -233,8 +235,10 @@ def test_supervisorctl_restart_runs_the_same_tasks_again(node: RealNode):
 
 def test_supervisorctl_status_succeeds_after_updates_and_jobs(node: RealNode):
     ctl(node, "service create -q --name once --mode replicated-job host true")
-    create(node, "--name steady", "sleep", "1000")
+    service_id = create(node, "--name steady", "sleep", "1000")
+    before = node.running(service_id)
     ctl(node, "service restart steady")
+    node.wait_running(service_id, 1, exclude=before)
     result = supervisorctl(node, "status")
     assert (0, 1) == (result.returncode, result.stdout.count("steady:")), result.stdout
     tasks = json.loads(node.swarmd("status", "--json").stdout)["tasks"]
