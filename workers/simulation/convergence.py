@@ -55,6 +55,12 @@ def _check_service(cluster: ClusterModel, service: api.Service) -> Iterator[str]
         if model.is_desired(task) and task.status.state <= model.RUNNING
     ]
     blocked = [task for task in live if _is_blocked(cluster, task)]
+    if blocked:  # an earlier update's prepared task stays until the blocked update reaches its slot
+        blocked += [
+            task
+            for task in live
+            if cluster.is_standby(task) and task.spec_version != service.spec_version
+        ]
     mode = service.spec.WhichOneof("mode")
     for task in live:
         if task.status.state != model.RUNNING and task not in blocked:
@@ -150,7 +156,11 @@ def _check_global(
         if live and not (fits and model.keeps_tasks(node)):
             yield f"node {node.id[:6]} has a task but is not eligible"
         abandoned = limits_restarts or any(_may_be_final(service, task) for task in node_tasks)
-        if not live and not abandoned and fits and model.takes_tasks(node):
+        # A task that is rejected while it waits for a dependency is replaced once that is met.
+        waits = _has_unmet_dependency(cluster, service) and any(
+            task.desired_state == model.READY for task in node_tasks
+        )
+        if not (live or abandoned or waits) and fits and model.takes_tasks(node):
             yield f"node {node.id[:6]} has no task"
 
 

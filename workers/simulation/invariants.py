@@ -315,7 +315,8 @@ def _check_assignment(cluster: ClusterModel, task: api.Task) -> Violations:
         yield "addresses", f"{describe_task(task)}: {node.id} has no address on its network"
     others = cluster.competitors(node.id, task)
     resource = model.insufficient_resource(node, others, task)
-    if resource:
+    # A prepared replacement may overcommit a node, which still takes tasks that reserve nothing.
+    if resource and task.spec.resources.reservations.ByteSize():
         yield "room", f"{describe_task(task)}: {node.id} has insufficient {resource}"
     names = set(model.assigned_names(task))
     for other in others:
