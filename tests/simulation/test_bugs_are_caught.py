@@ -38,7 +38,7 @@ def first_violation(plan=Plan(), first=0):  # noqa: B008  Plan is frozen
 @pytest.mark.timeout(120)
 def test_scheduler_that_ignores_reservations(monkeypatch):
     monkeypatch.setattr(filters, "_resources", lambda demand: None)
-    assert "room" == first_violation(first=7)
+    assert "room" == first_violation(first=11)
 
 
 @pytest.mark.timeout(120)
@@ -104,7 +104,7 @@ def test_update_that_never_completes(monkeypatch):
 @pytest.mark.timeout(120)
 def test_job_that_ignores_max_concurrent(monkeypatch):
     monkeypatch.setattr(job_plan, "_is_active", lambda task: False)
-    assert "job" == first_violation(Plan(faults=("tasks",), nodes=5, services=5), first=28)
+    assert "job" == first_violation(Plan(faults=("tasks",), nodes=5, services=5), first=38)
 
 
 @pytest.mark.timeout(120)
