@@ -27,6 +27,12 @@ def base_name(one: Any) -> str:
     return str(annotations.labels.get(VERSION_OF, annotations.name))
 
 
+def is_version_name(name: str, base: str) -> bool:
+    """Return whether `name` has the form of a later version of `base`, as `site.2` has."""
+    match = _NUMBERED.fullmatch(name)
+    return match is not None and match[1].lower() == base.lower()
+
+
 def next_version(spec: Any, last: Any, taken: Iterable[str]) -> Any:
     """Return a copy of the spec, named as the first unused version after `last`."""
     result, name = type(spec)(), base_name(last)

@@ -7,6 +7,7 @@ import click
 
 from swarmd import api, registry_login
 from swarmd.api import images
+from swarmd.api.payload_versions import is_version_name
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import resolve
@@ -55,6 +56,10 @@ def _matching_ids(references: Iterable[Any], kind: str, name_or_id: str) -> set[
         object_id for object_id, name in names.items() if name.lower() == name_or_id.lower()
     }:
         return by_name
+    if versions := {
+        object_id for object_id, name in names.items() if is_version_name(name, name_or_id)
+    }:
+        return versions
     by_prefix = {
         object_id for object_id in names if name_or_id and object_id.startswith(name_or_id)
     }

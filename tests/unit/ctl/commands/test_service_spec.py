@@ -311,6 +311,14 @@ def test_secret_is_removed_by_name_id_or_prefix(reference: str):
     assert ["new"] == [secret.secret_name for secret in spec.task.container.secrets]
 
 
+def test_later_version_is_removed_by_its_base_name():
+    spec = create_host_spec()
+    for name in ("site.2", "site.conf"):
+        spec.task.container.configs.add(config_id=f"idof{name}", config_name=name)
+    remove_references(spec, "config", [("site",)])
+    assert ["site.conf"] == [config.config_name for config in spec.task.container.configs]
+
+
 def test_ambiguous_secret_prefix_is_rejected():
     spec = create_host_spec()
     for name in ("old", "new"):
