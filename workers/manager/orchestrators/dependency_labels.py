@@ -72,7 +72,7 @@ def _is_stale(tx: ReadTx, task: api.Task) -> bool:
 def _copy_labels(tx: WriteTx, task_id: str) -> None:
     task = tx.tasks.get(task_id)
     service = tx.services.get(task.service_id) if task is not None else None
-    if service is None:
+    if task is None or service is None or not _is_stale(tx, task):
         return
     task = tx.tasks.copy(task_id)
     for label, value in zip(_LABELS, _values(service.spec.annotations), strict=True):

@@ -29,7 +29,7 @@ from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.restarts import build_replacement, slot_tasks
 from workers.manager.orchestrators.slots import Slot
 from workers.manager.orchestrators.update_plan import Key, Rollout, Step, UpdateState, Verdict
-from workers.manager.placement import fit
+from workers.manager.placement import affinity, fit
 
 log = get_logger(__name__)
 _DEPENDENCY_POLL_SECONDS: Final = 1.0
@@ -214,6 +214,8 @@ def replace(
     replacement.desired_state = api.TaskState.READY
     new_task.mark_update(replacement, service)
     kept = _task_to_keep(slot) if update_plan.starts_first(service) else ""
+    if not old.node_id and affinity.has_pins(service):
+        kept = ""  # the replica has no node yet, so its two tasks could get different ones
     if not kept and _prepares_first(old, replacement):
         kept = replacement.annotations.labels[labels.REPLACES] = old.id
     for task_id in desired - {kept}:
