@@ -14,6 +14,7 @@ from swarmd.api import (
     dependencies,
     labels,
     network_addresses,
+    nodes,
     runs,
     tasks,
     times,
@@ -210,6 +211,7 @@ def check_first_batch(cluster: ClusterModel, task: api.Task, now: float) -> Viol
         other.status.state > model.RUNNING
         or not model.is_desired(other)
         or tasks.is_unreachable(other)
+        or _left_update(cluster, other)
         or (other.status.state == model.RUNNING and uptime(other) >= defaults.MONITOR_SECONDS)
         for other in others
     ):
@@ -217,6 +219,11 @@ def check_first_batch(cluster: ClusterModel, task: api.Task, now: float) -> Viol
             "first-batch",
             f"{describe_task(task)} is created while {describe_task(others[0])} is monitored",
         )
+
+
+def _left_update(cluster: ClusterModel, task: api.Task) -> bool:
+    """Return whether a global task's node was paused, so that another node is monitored instead."""
+    return task.service_id in cluster.per_node and nodes.is_paused(cluster.nodes.get(task.node_id))
 
 
 def check_start(cluster: ClusterModel, task: api.Task, now: float, since: float) -> Violations:
