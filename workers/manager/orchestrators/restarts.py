@@ -229,8 +229,10 @@ class DelayedStarts(TimedLoop):
         prepared, self._prepared = self._prepared, []
         changes: list[Change] = [partial(_stop_replaced, task_id=task_id) for task_id in prepared]
         changes += [partial(start_unless_held, task_id=task_id, now=now) for task_id in due]
-        if changes:
-            await self.commit(changes)
+        results = (await self.commit(changes))[len(prepared) :] if changes else []
+        if held := [key for key, result in zip(due, results, strict=True) if result is None]:
+            self._to_check.update(held)  # to find out what they wait for now
+            self.wake()
 
     def _is_relevant(self, event: Any) -> bool:
         task: api.Task = event.object
@@ -259,12 +261,7 @@ class DelayedStarts(TimedLoop):
             return False
         if breakers.suspends(tx.breakers.get(service.id), service):
             return False  # rechecked when the breaker changes
-        resumes_elsewhere = labels.START_REASON in task.annotations.labels and _cannot_start(
-            tx, task
-        )
-        if not resumes_elsewhere and (
-            unmet := start_order.blocking_dependencies(tx, service, task)
-        ):
+        if unmet := _awaited_dependencies(tx, service, task):
             for name in unmet:
                 self._dependents[name].add(task_id)
             return False  # rechecked when a dependency changes
@@ -332,12 +329,19 @@ def stopping_tasks(tx: ReadTx, service: api.Service, task: api.Task) -> list[api
     ]
 
 
+def _awaited_dependencies(tx: ReadTx, service: api.Service, task: api.Task) -> list[str]:
+    resumes_elsewhere = labels.START_REASON in task.annotations.labels and _cannot_start(tx, task)
+    return [] if resumes_elsewhere else start_order.blocking_dependencies(tx, service, task)
+
+
 def start_unless_held(tx: WriteTx, task_id: str, now: float) -> api.Task | None:
-    """Start a task, unless the service's circuit breaker has opened in the meantime."""
+    """Start a task, unless its circuit breaker or a dependency has changed in the meantime."""
     task = tx.tasks.get(task_id)
     service = tx.services.get(task.service_id) if task is not None else None
     if service is not None and breakers.suspends(tx.breakers.get(service.id), service):
         return None  # rechecked when the breaker changes
+    if task is not None and service is not None and _awaited_dependencies(tx, service, task):
+        return None
     return start(tx, task_id, now)
 
 
