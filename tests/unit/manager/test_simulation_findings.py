@@ -8,7 +8,7 @@ from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders, store_helpers
 from tests.unit.manager.control_plane import ControlPlane, next_release, service
-from workers.manager.orchestrators import dependency_labels, new_task
+from workers.manager.orchestrators import dependency_labels, new_task, restarts
 
 
 async def test_start_first_update_gives_an_unplaced_pinned_replica_one_task():
@@ -33,3 +33,13 @@ async def test_labels_are_copied_once_to_a_task_that_is_queued_twice():
             return len(tx.events)
 
         assert await store.batch([partial(copy_and_count_writes, task_id=task.id)] * 2) == [1, 1]
+
+
+async def test_task_does_not_start_if_a_dependency_is_unmet_at_commit_time():
+    db, web = builders.service("db"), builders.service("web", labels={labels.DEPENDS_ON: "db"})
+    task = new_task.from_template(new_task.template(web, None, 0), "task", slot=1)
+    task.desired_state = api.TaskState.READY
+    async with Store(MemoryBackend(), FakeClock()) as store:
+        await store_helpers.add(store, db, web, task)
+        await store.update(partial(restarts.start_unless_held, task_id=task.id, now=0))
+        assert store.view().tasks.get(task.id).desired_state == api.TaskState.READY
