@@ -56,8 +56,8 @@ def cluster() -> Iterator[PartitionCluster]:
             assert isinstance(first, NetNode)
             worker.join(first.address, first.worker_token)
             cluster.lan, cluster.worker = net, worker
-            # Avoid rescheduling tasks because of late heartbeats on a busy machine.
-            first.set_heartbeat_period(15)
+            # No partition may mark a node down, and the longest takes a minute on a busy machine.
+            first.set_heartbeat_period(45)
             cluster.service = first.create_service("sleep", "10000", replicas=8)
             first.wait_running(cluster.service, 8)
             yield cluster

@@ -145,6 +145,7 @@ def test_long_partition_replaces_tasks_and_stops_originals(cluster):
     before = cluster.wait_converged()
     partitioned = {cluster.worker.id, cluster.docker.node_id}
     lost = {task for task, node in before.items() if node in partitioned}
+    cluster.ctl("cluster", "update", "--mass-failure-threshold=100")  # two of three would pause
     with cluster.net.partition(cluster.worker.host), cluster.net.partition(cluster.docker.host):
         for node_id in partitioned:
             cluster.manager.wait_state(node_id, DOWN)
@@ -153,9 +154,9 @@ def test_long_partition_replaces_tasks_and_stops_originals(cluster):
         )
         assert lost < cluster.processes()
     after = cluster.wait_converged()
-    # A global host process cannot move to another node, so it keeps running.
+    # Global tasks cannot move to another node, so they keep running.
     services = {task.id: task.service_annotations.name for task in cluster.manager.tasks()}
-    assert [services[task_id] for task_id in lost & after.keys()] == ["watcher"]
+    assert sorted(services[task_id] for task_id in lost & after.keys()) == ["probe", "watcher"]
 
 
 def test_each_node_can_be_drained_and_activated(cluster):

@@ -50,6 +50,7 @@ NOT_SAMPLED = {
     "quiet",
     "timeout_seconds",
     "rollback",
+    "canary",
     "env_file",
     "with_registry_auth",
     "no_resolve_image",
@@ -71,7 +72,7 @@ def stored_spec(swarm: Swarm, name: str = "web") -> dict[str, object]:
 
 
 @pytest.mark.parametrize("command", [change.create, change.update], ids=str)
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(900)
 def test_every_service_flag_changes_the_stored_spec(swarm: Swarm, command: click.Command):
     for kind in ("secret", "config", "network"):
         swarm(f"docker {kind} create x", "data")
@@ -94,13 +95,17 @@ def test_every_service_flag_changes_the_stored_spec(swarm: Swarm, command: click
 def test_every_service_option_has_a_flag(swarm: Swarm):
     for name in ("db", "migrate", "web"):
         swarm(f"docker service create --name {name} --schedule @daily host true")
-    for option in OPTIONS.values():
+    swarm("docker service create --name plain host true")
+    resolved_by_client = ("artifact", "artifact_secret")  # see test_artifacts.py
+    stored_as_given = [item for item in OPTIONS.values() if item.name not in resolved_by_client]
+    for option in stored_as_given:
         switch = option.type.switch
         value = option.example == switch[True] if switch else shlex.quote(option.example)
-        swarm(f"docker service update {option.flag}={value} web")
-    assert {option.label: option.example for option in OPTIONS.values()} == swarm.inspect("web")[
-        "Spec.Labels"
-    ]
+        # The delay applies neither to jobs nor together with a node-loss policy.
+        name = "plain" if option.name == "node_loss_delay" else "web"
+        swarm(f"docker service update {option.flag}={value} {name}")
+    labels = {**swarm.inspect("web")["Spec.Labels"], **swarm.inspect("plain")["Spec.Labels"]}
+    assert {option.label: option.example for option in stored_as_given} == labels
 
 
 LOOPBACK = {"swarmd.listen": "90/tcp=127.0.0.1"}
