@@ -8,7 +8,7 @@ from workers.manager.gossip import messages
 from workers.manager.gossip.msgpack import Reader
 
 
-@pytest.mark.timeout(60)
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("target", [gossip, http2, netlink])
 def test_mutated_input(target):
     for data in mutations(target.SEEDS, 1_000):

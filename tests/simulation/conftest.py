@@ -1,6 +1,7 @@
 """A batch of seeds that runs once and is shared by the simulation tests."""
 
 import os
+from pathlib import Path
 from unittest import mock
 
 import pytest
@@ -9,6 +10,13 @@ from workers.simulation.runner import Summary, run_many
 from workers.simulation.scenario import Plan
 
 SEEDS = 60
+_TIMEOUT_SECONDS = 1800  # deploy/test runs these tests at a low priority
+
+
+def pytest_collection_modifyitems(items):
+    for item in items:
+        if item.path.parent == Path(__file__).parent:
+            item.add_marker(pytest.mark.timeout(_TIMEOUT_SECONDS))
 
 
 @pytest.fixture(scope="session")

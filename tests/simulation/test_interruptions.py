@@ -82,7 +82,6 @@ def collect_outcomes(case: Change, interruption: Action, first: int, stride: int
     raise AssertionError
 
 
-@pytest.mark.timeout(120)
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("case", CASES)
 def test_fault_at_any_commit_does_not_change_outcome(case: str, fault: str) -> None:
@@ -93,14 +92,12 @@ def test_fault_at_any_commit_does_not_change_outcome(case: str, fault: str) -> N
     assert {change.expected} == set(outcomes)
 
 
-@pytest.mark.timeout(120)
 @pytest.mark.parametrize("case", CASES)
 def test_service_can_be_removed_at_any_commit(case: str) -> None:
     outcomes = collect_outcomes(CASES[case], CHANGES["the service is removed"], 1, STRIDES[case])
     assert outcomes[0] is None
 
 
-@pytest.mark.timeout(120)
 @pytest.mark.parametrize("case", CASES)
 @pytest.mark.parametrize("change", ["the service is updated again", "the service is rolled back"])
 def test_second_change_at_any_commit_completes(case: str, change: str) -> None:

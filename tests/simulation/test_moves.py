@@ -67,7 +67,6 @@ class RebalanceScenario(MoveScenario):
 CASES = {"drain": (MoveScenario, (0, 4)), "rebalance": (RebalanceScenario, (2, 2))}
 
 
-@pytest.mark.timeout(120)
 @pytest.mark.parametrize("order", [START_FIRST, STOP_FIRST])
 @pytest.mark.parametrize("operation", CASES)
 def test_leader_change_does_not_change_the_outcome(operation, order):

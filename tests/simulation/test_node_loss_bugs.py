@@ -1,15 +1,11 @@
 """The simulation detects injected bugs in leases, node-loss policies and the pause."""
 
-import pytest
-
 from swarmd.api import node_loss
 from tests.simulation.test_bugs_are_caught import first_violation
 from workers.manager.placement import loss_policy
 from workers.simulation import node_loss as simulated
 from workers.simulation.guard import SimulatedGuard
 from workers.simulation.scenario import Plan
-
-pytestmark = pytest.mark.timeout(120)
 
 
 def use_policy(monkeypatch, labels):

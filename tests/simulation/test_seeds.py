@@ -24,7 +24,6 @@ def chaos(*arguments, **environment):
     return result
 
 
-@pytest.mark.timeout(300)
 def test_seeds_violate_no_invariant(summary):
     replays = [
         f"{violation}: {replay_command(seed, Plan())}" for seed, violation in summary.violations
@@ -33,14 +32,12 @@ def test_seeds_violate_no_invariant(summary):
     assert summary.manager_starts > summary.seeds  # some managers crashed and restarted
 
 
-@pytest.mark.timeout(120)
 def test_seed_is_reproducible_across_processes():
     runs = {chaos("--seed", "7", "--trace", PYTHONHASHSEED=seed).stdout for seed in ("1", "2")}
     (trace,) = runs
     assert "faults stopped: waiting for convergence" in trace
 
 
-@pytest.mark.timeout(120)
 def test_successful_run_prints_summary_and_exits_zero():
     result = chaos("--seeds", "2", "--jobs", "1", "--duration", "10s", "--faults", "none")
     assert (0, True) == (result.returncode, result.stdout.startswith("2 seeds in "))

@@ -1,7 +1,5 @@
 """Every simulated task transition is in SwarmKit's model or is a documented extension."""
 
-import pytest
-
 from swarmd import api
 from tests.simulation.transitions import (
     AGENT,
@@ -20,14 +18,12 @@ def observed_transitions(summary):
     return {entry for entry in seen if entry[0] != "unknown"}  # actor lost in a crash
 
 
-@pytest.mark.timeout(300)
 def test_every_observed_transition_is_allowed_for_its_actor(summary):
     extensions = {(before, after) for actor, before, after in EXTENSIONS if actor == "agent"}
     agents = {("agent", *pair) for pair in transitive_closure(frozenset(AGENT | extensions))}
     assert set() == observed_transitions(summary) - MODEL - EXTENSIONS.keys() - agents
 
 
-@pytest.mark.timeout(300)
 def test_every_reachable_transition_is_observed(summary):
     seen = observed_transitions(summary)
     steps = {(before, after) for actor, before, after in seen if actor == "agent"}

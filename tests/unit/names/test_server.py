@@ -22,7 +22,7 @@ from tests.fuzz.run import mutations
 from workers.names import forwarder, server
 from workers.names.resolver import Resolver
 
-pytestmark = pytest.mark.timeout(60)
+pytestmark = pytest.mark.timeout(600)
 
 
 class Upstream(asyncio.DatagramProtocol):

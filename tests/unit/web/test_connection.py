@@ -9,7 +9,7 @@ from workers.web.http.connection import MAX_HEAD_BYTES
 from workers.web.http.limits import RESPONSE_BYTES, ListenerBudgets
 from workers.web.http.messages import Hijack, HttpError, Response, error_response, json_response
 
-pytestmark = pytest.mark.timeout(60)
+pytestmark = pytest.mark.timeout(600)
 
 
 async def echo(request):

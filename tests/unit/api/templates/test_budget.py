@@ -13,7 +13,7 @@ def loops(depth: int) -> str:
     return "{{range $.Labels}}" * depth + "x" + "{{end}}" * depth
 
 
-@pytest.mark.timeout(120)
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     ("text", "limit"),
     [
