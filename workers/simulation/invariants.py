@@ -120,15 +120,18 @@ def check_version(new: Any, old: Any) -> Violations:
 def _is_same_transaction(new: Any, old: Any) -> bool:
     """Return whether one transaction legitimately wrote the object twice at the same version.
 
-    This happens when a new task moves directly to PENDING, or a node gets addresses for several
-    tasks.
+    This happens when a new task moves directly to PENDING, a node gets addresses for several
+    tasks, or the move of a task that is kept on a down node is cancelled.
     """
     if new.meta.version.index != old.meta.version.index:
         return False
     if isinstance(new, api.Node):
         return len(new.attachments) > len(old.attachments)
-    states = (api.TaskState.NEW, api.TaskState.PENDING)
-    return isinstance(new, api.Task) and states == (old.status.state, new.status.state)
+    if not isinstance(new, api.Task):
+        return False
+    if labels.MOVE in old.annotations.labels and labels.MOVE_ERROR in new.annotations.labels:
+        return True
+    return (old.status.state, new.status.state) == (api.TaskState.NEW, api.TaskState.PENDING)
 
 
 def check_service_change(actor: str, new: api.Service, old: api.Service) -> Violations:
@@ -322,7 +325,6 @@ def _check_assignment(cluster: ClusterModel, task: api.Task) -> Violations:
         yield "addresses", f"{describe_task(task)}: {node.id} has no address on its network"
     others = cluster.competitors(node.id, task)
     resource = model.insufficient_resource(node, others, task)
-    # A prepared replacement may overcommit a node, which still takes tasks that reserve nothing.
     if resource and task.spec.resources.reservations.ByteSize():
         yield "room", f"{describe_task(task)}: {node.id} has insufficient {resource}"
     names = set(model.assigned_names(task))

@@ -211,9 +211,11 @@ def insufficient_resource(node: api.Node, others: Iterable[api.Task], task: api.
     total = node.description.resources
     all_tasks = [*others, task]
     requests = [other.spec.resources.reservations for other in all_tasks]
-    if sum(request.nano_cpus for request in requests) > total.nano_cpus:
+    # A prepared replacement may overcommit a node, which still takes tasks that reserve nothing.
+    own = task.spec.resources.reservations
+    if own.nano_cpus and sum(request.nano_cpus for request in requests) > total.nano_cpus:
         return "CPUs"
-    if sum(request.memory_bytes for request in requests) > total.memory_bytes:
+    if own.memory_bytes and sum(request.memory_bytes for request in requests) > total.memory_bytes:
         return "memory"
     return _insufficient_generic(total.generic, [requested_generic(other) for other in all_tasks])
 
