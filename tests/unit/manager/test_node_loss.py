@@ -9,7 +9,14 @@ from swarmd.api import nodes, option_support, tasks
 from swarmd.api.protos.node_loss_pb2 import RenewLeasesRequest, ResumeReschedulingRequest
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.store import by
-from tests.unit.manager.control_plane import Condition, ControlPlane, State, job, service
+from tests.unit.manager.control_plane import (
+    Condition,
+    ControlPlane,
+    State,
+    job,
+    next_release,
+    service,
+)
 from workers.manager.control.server import ControlServicer
 from workers.manager.dispatcher.mass_failure import is_mass_failure
 from workers.simulation.leader import NoMembers
@@ -58,6 +65,17 @@ def is_paused(plane):
 
 
 # Policies
+
+
+async def test_standby_of_an_update_is_not_started_next_to_a_kept_task(plane):
+    db = await deploy_on_a(plane, {"swarmd.node-loss": "never"})
+    del plane.agents["a"]  # it never prepares the new task
+    await plane.update(db, next_release)
+    assert ["a", "a"] == [task.node_id for task in plane.desired(db)]
+    await plane.change(plane.node("a"), lambda node: setattr(node.status, "state", "DOWN"))
+    await plane.wait(10)
+    allowed_to_run = [task for task in plane.desired(db) if task.desired_state == State.RUNNING]
+    assert 1 == len(allowed_to_run)
 
 
 @pytest.mark.parametrize("new_leader", [False, True])

@@ -1,7 +1,7 @@
 """The reasons to keep a task on a node that is down, apart from pins."""
 
 from swarmd import api
-from swarmd.api import node_loss, options, services, times
+from swarmd.api import labels, node_loss, options, services, tasks, times
 from swarmd.api.option_types import NodeLoss
 from swarmd.store import ReadTx
 
@@ -16,7 +16,9 @@ def reason_to_keep(
     tx: ReadTx, service: api.Service, task: api.Task, *, delay_passed: bool = False
 ) -> str:
     """Return why an assigned task of a down node is not replaced yet, or "" if it is."""
-    if task.desired_state <= api.TaskState.READY:
+    replaced = tx.tasks.get(task.annotations.labels.get(labels.REPLACES, ""))
+    is_standby = replaced is not None and tasks.is_wanted(replaced)
+    if task.desired_state <= api.TaskState.READY or is_standby:
         return ""  # it was never allowed to start
     if node_loss.lease_seconds(task):
         lease = tx.leases.get(node_loss.lease_id(service, task))
