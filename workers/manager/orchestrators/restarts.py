@@ -12,7 +12,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import breakers, defaults, labels, nodes, runs, services, tasks
+from swarmd.api import breakers, canaries, defaults, labels, nodes, runs, services, tasks
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.restarts import MAX_BACKOFF_SECONDS
 from swarmd.clock import Clock
@@ -92,6 +92,8 @@ def _is_superseded(task: api.Task, service: api.Service, slot: Iterable[api.Task
     others = [other for other in slot if other.id != task.id and tasks.is_wanted(other)]
     if any(other.annotations.labels.get(labels.REPLACES) == task.id for other in others):
         return True
+    if not canaries.excludes(service, task):  # a canary update only looks paused
+        service = canaries.as_update(service)
     return services.update_paused(service) and not all(map(tasks.is_terminal, others))
 
 

@@ -158,6 +158,14 @@ async def test_failed_canary_follows_the_failure_action(plane):
     assert not plane.service().HasField("canary")
 
 
+async def test_failed_canary_is_restarted_if_the_update_continues(plane):
+    plane.behaviour = fail_version_2
+    await start(plane, replicas=3, update={"failure_action": "CONTINUE", "order": "START_FIRST"})
+    plane.behaviour = lambda _: State.RUNNING
+    await plane.wait(120)
+    assert [2, 1, 1] == plane.versions()
+
+
 async def test_secret_of_the_other_replicas_cannot_be_removed(plane):
     secret, old = builders.secret("key"), spec(replicas=2)
     old.task.container.secrets.add(secret_id=secret.id, secret_name="key", file={"name": "key"})
