@@ -77,6 +77,9 @@ class ChangeChecker:
             return
         if services.is_per_node(service) or not fit.satisfies(service.spec.task, node):
             return
+        replaced = tx.tasks.get(task.annotations.labels.get(labels.REPLACES, ""))
+        if replaced is not None and tasks.is_wanted(replaced):
+            return  # an update's standby has never run, and updates are not held back
         if len(tx.pauses):
             yield "paused", f"{describe_task(task)} is replaced during a pause"
         values = options.of_service(service.spec)
