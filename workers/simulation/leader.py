@@ -164,7 +164,6 @@ class SimulatedManager:
             self.store = store
             dispatcher = Dispatcher(store, self.clock, self._rng)
             self._network.server = Server(dispatcher)
-            self.store = store
             self.control = ControlServicer(store, self.clock, self._rng, NoMembers())
             leadership = Leadership(store, partial(self._components, store, dispatcher))
             async with asyncio.TaskGroup() as group:
