@@ -82,10 +82,14 @@ class Workload:
         """The IDs of services whose tasks all fail the same way shortly after starting."""
         self.healed = asyncio.Event()
 
+    def apply_outage(self, process: Process) -> None:
+        """Make a starting process fail if its service is broken now, whenever it was prepared."""
+        if process.task.service_id in self.broken:
+            seconds = self._rng.uniform(0, 1)
+            process.behaviour = Behaviour(runs_for=seconds, exits_with=_BROKEN_EXIT_CODE)
+
     def choose_behaviour(self, task: api.Task) -> Behaviour:
         rng = self._rng
-        if task.service_id in self.broken:
-            return Behaviour(runs_for=rng.uniform(0, 1), exits_with=_BROKEN_EXIT_CODE)
         duration = rng.uniform(*_JOB_SECONDS) if task.HasField("job_iteration") else None
         if rng.random() >= self.fault_probability:
             return Behaviour(runs_for=duration)
@@ -138,6 +142,7 @@ class Engine:
     def start(self, task_id: str) -> None:
         process = self.processes[task_id]
         process.started = True
+        self.workload.apply_outage(process)
         self.on_start(process.task)
         self._observer.process_started(self.node_id, task_id)
         behaviour = process.behaviour
