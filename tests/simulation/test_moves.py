@@ -1,11 +1,12 @@
 """Drains and rebalancing finish even if the leader changes, and their invariants detect bugs."""
 
+import asyncio
 from itertools import count
 
 import pytest
 
 from swarmd import api
-from swarmd.api import tasks
+from swarmd.api import moves, tasks
 from swarmd.api.protos.maintenance_pb2 import RebalanceRequest
 from tests.simulation.interrupted import FAULTS, START_FIRST, InterruptedScenario, spec
 from workers.manager.maintenance.server import MaintenanceApi
@@ -77,6 +78,30 @@ def test_leader_change_does_not_change_the_outcome(operation, order):
         if not run.reached:
             break
     assert at > 3 * STRIDE
+
+
+class UnreachableTargetScenario(MoveScenario):
+    """A drain whose only destination loses power just before the drain begins."""
+
+    def __init__(self):
+        super().__init__("drain", START_FIRST, FAULTS["the manager crashes"], at=10_000)
+        self._initial_spec.annotations.labels["swarmd.node-loss"] = "never"
+
+    async def drain(self, faults, service_id):
+        target = list(faults.hosts.values())[1]
+        target.lose_power()
+        await super().drain(faults, service_id)
+        await asyncio.sleep(30)
+        self.wanted_on_target = [
+            task for task in self._checker.cluster.tasks_on(target.node_id) if tasks.is_wanted(task)
+        ]
+        target.start()
+
+
+def test_node_loss_policy_keeps_replicas_but_not_unfinished_replacements():
+    run = UnreachableTargetScenario()
+    assert (run.run().violation, run.counts) == (None, (0, 4))
+    assert [moves.source_id(task) for task in run.wanted_on_target] == ["", ""]
 
 
 @pytest.mark.parametrize(

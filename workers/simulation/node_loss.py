@@ -6,7 +6,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, node_loss, nodes, options, services, tasks
+from swarmd.api import labels, moves, node_loss, nodes, options, services, tasks
 from swarmd.api.option_types import NodeLoss
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.store import Created, ReadTx, Updated
@@ -77,9 +77,9 @@ class ChangeChecker:
             return
         if services.is_per_node(service) or not fit.satisfies(service.spec.task, node):
             return
-        replaced = tx.tasks.get(task.annotations.labels.get(labels.REPLACES, ""))
-        if replaced is not None and tasks.is_wanted(replaced):
-            return  # an update's standby has never run, and updates are not held back
+        replaced_id = task.annotations.labels.get(labels.REPLACES) or moves.source_id(task)
+        if (replaced := tx.tasks.get(replaced_id)) is not None and tasks.is_wanted(replaced):
+            return  # the old task of an update or move is still the replica that the policy keeps
         if len(tx.pauses):
             yield "paused", f"{describe_task(task)} is replaced during a pause"
         values = options.of_service(service.spec)
