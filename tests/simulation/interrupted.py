@@ -178,6 +178,13 @@ async def kill_manager_at_commit(faults: Faults, _: str, *, durable: bool) -> No
     faults.manager.start()
 
 
+async def fill_disk(faults: Faults, _: str) -> None:
+    """Fail all commits for a while."""
+    faults.disk.free_commits = 0
+    await asyncio.sleep(_RESTART_SECONDS)
+    faults.disk.free_commits = None
+
+
 FAULTS: Final[Mapping[str, Action]] = {
     "the manager crashes": kill_manager,
     "the manager crashes before a commit is durable": partial(
@@ -185,6 +192,7 @@ FAULTS: Final[Mapping[str, Action]] = {
     ),
     "the manager crashes after a commit is durable": partial(kill_manager_at_commit, durable=True),
     "a node is lost": lose_node,
+    "the disk is full": fill_disk,
 }
 CHANGES: Final[Mapping[str, Action]] = {
     "the service is removed": remove,

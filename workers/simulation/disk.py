@@ -39,7 +39,8 @@ class Disk:
     crash_in: int = 0
     """The number of commits until the manager crashes, or 0 for no crash."""
     crash_is_durable: bool = False
-    full: bool = False
+    free_commits: int | None = None
+    """The number of commits that still fit on the disk, or None if there is no limit."""
     slow: bool = False
 
     def commit_latency(self) -> float:
@@ -64,8 +65,10 @@ class SimulatedBackend(MemoryBackend):
         disk = self._disk
         await asyncio.sleep(disk.commit_latency())
         self._raise_if_crashed()
-        if disk.full:
+        if disk.free_commits == 0:
             raise ResourceExhaustedError("the disk is full: free some space")
+        if disk.free_commits is not None:
+            disk.free_commits -= 1
         crashes = self._crashes_now()
         if not crashes or disk.crash_is_durable:
             self._write(version, rows)

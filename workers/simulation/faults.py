@@ -59,7 +59,7 @@ class Faults:
 
     async def heal(self) -> None:
         """Clear disk, network and task faults, and start the manager and all hosts."""
-        self.disk.crash_in, self.disk.full, self.disk.slow = 0, False, False
+        self.disk.crash_in, self.disk.free_commits, self.disk.slow = 0, None, False
         self.conditions.loss_rate = self.conditions.duplicate_rate = 0.0
         self.conditions.max_delay = NetworkConditions().max_delay
         self.workload.fault_probability = 0.0
@@ -239,10 +239,11 @@ async def removal(faults: Faults) -> None:
 
 
 async def full_disk(faults: Faults) -> None:
-    faults.trace("fault: the manager's disk is full")
-    faults.disk.full = True
-    await asyncio.sleep(faults.rng.uniform(*_SHORT))
-    faults.disk.full = False
+    """Fill the manager's disk after a few commits, which can be in the middle of an operation."""
+    faults.disk.free_commits = faults.rng.randint(0, 7)
+    faults.trace(f"fault: the manager's disk will be full in {faults.disk.free_commits} commits")
+    await faults.sleep_randomly()
+    faults.disk.free_commits = None
 
 
 async def slow_disk(faults: Faults) -> None:

@@ -37,6 +37,7 @@ from workers.manager.allocator.ports import (
 )
 from workers.manager.ipam import drivers, subnets
 from workers.manager.ipam.address_pool import AddressPool, NoAddressError
+from workers.manager.write_retry import WriteRetry
 
 log = get_logger(__name__)
 
@@ -58,6 +59,7 @@ class Allocator:
         self._rng = rng
         self._addresses = addresses or AddressPool()
         self._ports: PortPool = PortPool()
+        self._retry = WriteRetry("allocator", clock, rng)
         self._waiting: dict[str, str] = {}
         """The reason why each service has no endpoint yet, by service ID."""
         self._needs_repair: set[str] = set()
@@ -75,7 +77,10 @@ class Allocator:
 
     async def _follow(self, watcher: Watcher) -> None:
         await self.allocate_existing()
-        async for events in watcher:
+        while True:
+            while await self._retry.back_off():
+                await self.allocate_existing()
+            events = await watcher.next()
             await self._observe([event for event in events if not isinstance(event, Committed)])
 
     async def allocate_existing(self) -> None:
@@ -102,10 +107,9 @@ class Allocator:
         for name in networks.PREDEFINED_DRIVERS:
             if any(map(api_networks.is_predefined, tx.networks.find(by.name(name)))):
                 continue
-            try:
-                network = networks.build_predefined(new_id(self._rng), name)
-                await self._store.update(partial(_create, network=network))
-            except NameConflictError:
+            network = networks.build_predefined(new_id(self._rng), name)
+            (result,) = await self._write([partial(_create, network=network)])
+            if isinstance(result, NameConflictError):
                 log.warning(
                     "cannot create a predefined network because its name is in use: remove the"
                     " conflicting network",
@@ -186,9 +190,7 @@ class Allocator:
             for network in networks.find_unallocated(tx)
             if not drivers.unavailable_reason(tx, network.spec)
         ]
-        results = await self._store.batch(
-            [partial(_allocate_subnet, network_id=n.id) for n in waiting]
-        )
+        results = await self._write([partial(_allocate_subnet, network_id=n.id) for n in waiting])
         for network, result in zip(waiting, results, strict=True):
             if isinstance(result, SwarmError):
                 details = fields(network=network.spec.annotations.name, reason=result)
@@ -261,17 +263,23 @@ class Allocator:
         full = self._addresses.full
         return bool(task.status.err and full) and any(n.target in full for n in task.spec.networks)
 
+    async def _write(self, changes: list[Change]) -> list[SwarmError | None]:
+        """Commit the changes. If the store fails, `_follow` allocates everything again."""
+        results = await self._store.batch(changes)
+        self._retry.record(results)
+        return results
+
     async def _commit(self, changes: list[Change]) -> None:
-        for result in await self._store.batch(changes):
+        for result in await self._write(changes):
             if isinstance(result, NoAddressError):
                 log.warning("failed to allocate address", extra=fields(reason=result))
             elif isinstance(result, SwarmError):
-                # The object was changed or removed concurrently, so another event is queued.
-                log.debug("skipped outdated allocation", extra=fields(reason=result))
+                # Either a concurrent change has queued another event, or a retry follows.
+                log.debug("skipped allocation", extra=fields(reason=result))
 
     async def _allocate_endpoints(self, services: Iterable[api.Service]) -> None:
         changes = list(self._plan_endpoints(services))
-        results = await self._store.batch([change for _, change in changes])
+        results = await self._write([change for _, change in changes])
         for (service, _), result in zip(changes, results, strict=True):
             if isinstance(result, NoAddressError):
                 self._mark_waiting(service, result)

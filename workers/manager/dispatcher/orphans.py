@@ -8,8 +8,10 @@ from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.store import Store, WriteTx, by
 from workers.manager.dispatcher.heartbeats import Deadlines
+from workers.manager.write_retry import is_store_failure
 
 ORPHANED_AFTER_SECONDS: Final = 24 * 3600.0
+_RETRY_SECONDS: Final = 60.0
 
 log = get_logger(__name__)
 
@@ -43,7 +45,11 @@ class Orphans:
 
     async def _orphan_tasks(self, node_id: str) -> None:
         tasks = self._store.view().tasks.find(by.node(node_id))
-        await self._store.batch([_orphan(task.id) for task in tasks if _may_run(task)])
+        changes = [_orphan(task.id) for task in tasks if _may_run(task)]
+        # Set the timer first, so that a node that reconnects during the write cancels it.
+        self._deadlines.set(node_id, _RETRY_SECONDS)
+        if not any(map(is_store_failure, await self._store.batch(changes))):
+            self._deadlines.drop(node_id)
 
 
 def _may_run(task: api.Task) -> bool:

@@ -25,7 +25,7 @@ NEARLY_FULL: Final = 0.8
 
 
 class NoAddressError(ResourceExhaustedError):
-    """The requested address is unavailable, or the network has no free address."""
+    """The requested address is unavailable, or no address, subnet or VXLAN ID is free."""
 
 
 class _Candidate(NamedTuple):

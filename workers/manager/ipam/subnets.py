@@ -12,10 +12,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import addresses, networks
-from swarmd.errors import InvalidArgumentError, ResourceExhaustedError
+from swarmd.errors import InvalidArgumentError
 from swarmd.rpc.sockets import split_host_port
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.ipam import drivers
+from workers.manager.ipam.address_pool import NoAddressError
 
 VXLAN_IDS: Final = "com.docker.network.driver.overlay.vxlanid_list"
 DEFAULT_POOL: Final = "10.0.0.0/8"
@@ -36,7 +37,7 @@ def allocate(
 
     The subnets and IDs of `recently_removed` networks are avoided unless they are requested or no
     other subnet is free. Raises InvalidArgumentError for an invalid or conflicting request, and
-    ResourceExhaustedError if the pools are exhausted.
+    NoAddressError if the pools are exhausted.
     """
     if networks.is_local(network):
         _copy_local_config(network)
@@ -94,7 +95,7 @@ def find_movable(tx: ReadTx) -> list[str]:
 
 
 def move(tx: WriteTx, network_id: str) -> None:
-    """Give an unused network a new subnet and detach its nodes. Raises ResourceExhaustedError."""
+    """Give an unused network a new subnet and detach its nodes. Raises NoAddressError."""
     network = tx.networks.copy(network_id)
     if not _can_move(tx, network):
         return
@@ -214,7 +215,7 @@ def _find_free_subnet(
     is_default_pool = pools == [IPv4Network(DEFAULT_POOL)]
     if is_default_pool and (block := first_free(_FALLBACK_POOLS, preferred, [*taken, *recent])):
         return block
-    raise ResourceExhaustedError(
+    raise NoAddressError(
         f"no subnet of size /{size} is left in {', '.join(map(str, pools))}: remove unused"
         " networks or specify a subnet. Ranges that a node has a route to are not used"
     )
@@ -286,7 +287,7 @@ def _allocate_vxlan_ids(
     )
     ids = [vxlan_id for vxlan_id, _ in zip(free, range(count), strict=False)]
     if len(ids) < count:
-        raise ResourceExhaustedError("no VXLAN ID is available: remove unused networks")
+        raise NoAddressError("no VXLAN ID is available: remove unused networks")
     return ids
 
 

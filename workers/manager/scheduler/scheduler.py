@@ -21,6 +21,7 @@ from workers.manager.scheduler.decisions import Decision
 from workers.manager.scheduler.node_info import MAX_FAILURES, NodeInfo, group_key, is_desired
 from workers.manager.scheduler.node_set import NodeSet
 from workers.manager.scheduler.placement import Placement, place, place_on_node
+from workers.manager.write_retry import WriteRetry
 
 _PENDING: Final = api.TaskState.PENDING
 _RUNNING: Final = api.TaskState.RUNNING
@@ -42,6 +43,7 @@ class Scheduler:
         self._store = store
         self._clock = clock
         self._addresses = addresses or AddressPool()
+        self._retry = WriteRetry("scheduler", clock, rng)
         self._reset()
 
     async def run(self) -> None:
@@ -64,7 +66,11 @@ class Scheduler:
         await self._load(self._store.view())
         while True:
             await self._schedule()
-            if self._out_of_addresses:
+            if await self._retry.back_off():
+                self._retry_all()
+                if not watcher.has_pending:
+                    continue
+            elif self._out_of_addresses:
                 continue  # retry now: other nodes may already be attached to the full network
             for event in await watcher.next():
                 self._observe(event)
@@ -93,6 +99,7 @@ class Scheduler:
             return 0.0
         started = self._clock.monotonic()
         results = await self._store.batch([decision.change for decision in batch])
+        self._retry.record(results)
         for decision, result in zip(batch, results, strict=True):
             if isinstance(result, SwarmError):
                 self._out_of_addresses |= isinstance(result, NoAddressError)

@@ -9,6 +9,7 @@ from swarmd import api
 from swarmd.api import networks
 from swarmd.store import MemoryBackend, Store, by
 from tests.fakes.clock import FakeClock
+from tests.fakes.full_disk import FullDisk
 from tests.support import builders, store_helpers
 from workers.manager.allocator.allocator import Allocator
 from workers.manager.startup.bootstrap import ingress_network
@@ -64,6 +65,22 @@ async def test_task_with_host_port_becomes_pending():
     web = service_with_port(api.PortConfig.PublishMode.HOST)
     async with run_allocator(ingress_network("i"), web, task := builders.task(web)) as store:
         assert State.PENDING == store.view().tasks.get(task.id).status.state
+
+
+async def test_allocator_that_starts_on_a_full_disk_finishes_once_there_is_space():
+    clock, disk, web = FakeClock(), FullDisk(), builders.service()
+    async with Store(disk, clock) as store:
+        await store_helpers.add(store, web, task := builders.task(web))
+        disk.full = True
+        running = asyncio.create_task(Allocator(store, clock, Random(0)).run())
+        await settle()
+        assert State.NEW == store.view().tasks.get(task.id).status.state
+        disk.full = False
+        clock.advance(seconds=1)
+        await settle()
+        assert State.PENDING == store.view().tasks.get(task.id).status.state
+        assert networks.is_predefined(find_network(store, "host"))
+        running.cancel()
 
 
 async def test_predefined_networks_are_usable():

@@ -4,6 +4,10 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
+from swarmd.store import Store
+from tests.fakes.clock import FakeClock
+from tests.fakes.full_disk import FullDisk
+from tests.support import builders
 from tests.unit.manager.dispatcher.agents import (
     DOWN,
     READY,
@@ -130,6 +134,25 @@ async def test_tasks_are_orphaned_after_one_day(idle: Cluster) -> None:
     idle.clock.advance(seconds=1)
     await idle.wait(lambda: idle.task(running).status.state == api.TaskState.ORPHANED)
     assert api.TaskState.FAILED == idle.task(finished).status.state
+
+
+async def test_orphaning_is_retried_after_a_failed_write() -> None:
+    clock, disk = FakeClock(), FullDisk()
+    async with Store(disk, clock) as store:
+        cluster = Cluster(store, clock)
+        await cluster.create("clusters", builders.cluster())
+        await cluster.agent(state=DOWN)
+        await cluster.create("tasks", task := assigned(state=RUNNING))
+        await cluster.start()
+        await run_pending()
+        disk.full = True
+        clock.advance(seconds=24 * 3600)
+        await run_pending()
+        assert RUNNING == cluster.task(task).status.state
+        disk.full = False
+        clock.advance(seconds=60)
+        await cluster.wait(lambda: cluster.task(task).status.state == api.TaskState.ORPHANED)
+        await cluster.stop()
 
 
 async def test_reconnected_node_keeps_tasks(idle: Cluster) -> None:

@@ -1,17 +1,17 @@
 """Tests for task, node and volume reports from agents."""
 
 import asyncio
-from collections.abc import Sequence
 
 import pytest
 
 from swarmd import api
 from swarmd.api import vitals
 from swarmd.api.vitals import Vitals
-from swarmd.errors import InvalidArgumentError, PermissionDeniedError, ResourceExhaustedError
-from swarmd.store import MemoryBackend, Row, Store
+from swarmd.errors import InvalidArgumentError, PermissionDeniedError
+from swarmd.store import Store
 from swarmd.store.transaction import MAX_BYTES
 from tests.fakes.clock import FakeClock
+from tests.fakes.full_disk import FullDisk
 from tests.support import builders
 from tests.unit.manager.dispatcher.agents import (
     ASSIGNED,
@@ -145,17 +145,6 @@ async def test_oversized_description_is_rejected(cluster: Cluster) -> None:
     engine = api.EngineDescription(labels={"a": "x" * 600_000})
     with pytest.raises(InvalidArgumentError, match="too large: the maximum is 524288"):
         await agent.register(engine=engine)
-
-
-class FullDisk(MemoryBackend):
-    """A backend that rejects commits while `full` is set."""
-
-    full = False
-
-    async def commit(self, version: int, rows: Sequence[Row]) -> None:
-        if self.full:
-            raise ResourceExhaustedError("the disk is full")
-        await super().commit(version, rows)
 
 
 async def test_failed_status_write_is_retried() -> None:
