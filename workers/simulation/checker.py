@@ -23,6 +23,7 @@ _EXIT_STATES: Final = frozenset(
 )
 _UNASSIGNED_STATES: Final = frozenset({api.TaskState.NEW, api.TaskState.PENDING})
 _MISSING_DEPENDENCY: Final = "not assigned to this node: "  # from the agent's error message
+_WRITE_RETRY_SECONDS: Final = 10.0  # the longest delay before a failed write is repeated
 _KINDS: Final = (api.Task, api.Service, api.Node, api.Network, Breaker, Pin)
 Transition = tuple[str, int, int]
 
@@ -159,6 +160,7 @@ class Checker:
         if isinstance(event, Deleted):
             self.cluster.services.pop(service.id, None)
             return
+        self.cluster.runs.mark_unstable(self._disk.last_full_at, _WRITE_RETRY_SECONDS)
         self._report_all(self.cluster.runs.observe(service, getattr(event, "old", None), self.now))
         if isinstance(event, Updated):
             self._report_all(invariants.check_service_change(actor, service, event.old))

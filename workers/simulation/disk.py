@@ -5,6 +5,7 @@ but before it is acknowledged. `Disk.crash_in` and `Disk.crash_is_durable` selec
 """
 
 import asyncio
+import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -41,6 +42,8 @@ class Disk:
     crash_is_durable: bool = False
     free_commits: int | None = None
     """The number of commits that still fit on the disk, or None if there is no limit."""
+    last_full_at: float = -math.inf
+    """The simulated time of the last commit that did not fit."""
     slow: bool = False
 
     def commit_latency(self) -> float:
@@ -66,6 +69,7 @@ class SimulatedBackend(MemoryBackend):
         await asyncio.sleep(disk.commit_latency())
         self._raise_if_crashed()
         if disk.free_commits == 0:
+            disk.last_full_at = asyncio.get_running_loop().time()
             raise ResourceExhaustedError("the disk is full: free some space")
         if disk.free_commits is not None:
             disk.free_commits -= 1

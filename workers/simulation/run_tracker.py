@@ -33,7 +33,7 @@ class RunTracker:
 
     jobs: dict[str, _Progress] = field(default_factory=dict)
     stable_since: float = 0.0
-    """The simulated time since which there has been no leader change or clock jump."""
+    """The simulated time since which there has been no leader change, clock jump or full disk."""
     _clock_offset: float = 0.0
 
     def mark_unstable(self, now: float, seconds: float = 0.0) -> None:
