@@ -20,10 +20,11 @@ from swarmd.errors import NotLeaderError, SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
 from swarmd.store.backend import Backend, Change, CompactedError, Lease, Row, Snapshot
 from swarmd.store.group_commit import CommitGroup, Failure, WriteRequest
+from swarmd.store.history import History
 from swarmd.store.quota import UNLIMITED, QuotaUsage
 from swarmd.store.rows import Contents
 from swarmd.store.transaction import ReadTx, WriteTx
-from swarmd.store.watch import History, Select, Transaction, Watcher, Watchers, WatchOverflowError
+from swarmd.store.watch import Select, Transaction, Watcher, Watchers, WatchOverflowError
 
 log = get_logger(__name__)
 T = TypeVar("T")

@@ -1,11 +1,10 @@
-"""Watchers with bounded queues, and the history from which a watch can resume.
+"""Watchers with bounded queues.
 
 Watchers are indexed by object kind, so a task change costs node watchers nothing. A watcher that
 falls behind loses its queue, gets WatchOverflowError and must read the store again.
 """
 
 import asyncio
-from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
@@ -18,8 +17,6 @@ from swarmd.store.tables import M
 
 MAX_QUEUE_EVENTS: Final = 20_000
 MAX_QUEUE_BYTES: Final = 64 << 20
-MAX_HISTORY_CHANGES: Final = 10_000
-MAX_HISTORY_BYTES: Final = 32 << 20
 
 
 class WatchOverflowError(SwarmError):
@@ -53,40 +50,6 @@ class Transaction:
     time: float = 0.0
 
 
-class History:
-    """Recent transactions, limited by their number of changes and total size."""
-
-    def __init__(self, version: int = 0) -> None:
-        self.start = version  # every transaction after this one is kept
-        self._transactions: deque[Transaction] = deque()
-        self._changes = 0
-        self._bytes = 0
-
-    def add(self, transaction: Transaction) -> None:
-        self._transactions.append(transaction)
-        self._adjust_totals(transaction, 1)
-        while self._changes > MAX_HISTORY_CHANGES or self._bytes > MAX_HISTORY_BYTES:
-            oldest = self._transactions.popleft()
-            self._adjust_totals(oldest, -1)
-            self.start = oldest.version
-
-    def since(self, version: int, latest: int) -> list[Transaction]:
-        """Return the transactions after `version`, or raise SwarmError if they are unavailable."""
-        if version > latest:
-            message = "versions are out of order"  # the same message as SwarmKit
-            raise SwarmError(message)
-        if version < self.start:
-            message = (
-                f"the changes since version {version} are no longer kept: read the store again"
-            )
-            raise SwarmError(message)
-        return [transaction for transaction in self._transactions if transaction.version > version]
-
-    def _adjust_totals(self, transaction: Transaction, sign: int) -> None:
-        self._changes += sign * len(transaction.events)
-        self._bytes += sign * transaction.size
-
-
 class Watcher:
     """A subscription to store events, active inside its `async with` block."""
 
@@ -114,6 +77,7 @@ class Watcher:
             for event in transaction.events:
                 self.offer(event)
             self.commit(transaction)
+        self._replay = ()
         self._watchers.add(self)
         return self
 

@@ -19,6 +19,7 @@ from swarmd.store import (
     Watcher,
     WatchOverflowError,
     WriteTx,
+    history,
     watch,
 )
 from tests.fakes.clock import FakeClock
@@ -255,6 +256,23 @@ async def test_resume_replays_later_commits(store: Store) -> None:
     ] == (await resume(store, first.meta.version.index))[:4]
 
 
+async def test_replayed_events_equal_the_original_ones(store: Store) -> None:
+    def change(tx: WriteTx) -> None:
+        tx.tasks.update(tx.tasks.copy(first.id), reason="moved")
+        tx.nodes.create(builders.node())
+        tx.tasks.delete(second.id)
+
+    selects = Select(api.Task), Select(api.Node)
+    async with store.watch(*selects) as watcher:
+        first, second = await add_task(store), await add_task(store)
+        await store.update(change)
+        original = await watcher.next()
+    async with store.watch(*selects, resume_from=0) as watcher:
+        replayed = await watcher.next()
+    assert (8, original) == (len(replayed), replayed)
+    assert original[-1].time == replayed[-1].time
+
+
 async def test_resume_from_zero_replays_all_commits(store: Store) -> None:
     await add_task(store)
     assert 4 == len(await resume(store, 0))
@@ -276,7 +294,7 @@ async def test_resume_from_evicted_version_is_rejected(
     store: Store, monkeypatch: pytest.MonkeyPatch, bound: str
 ) -> None:
     size = {"MAX_HISTORY_CHANGES": 3, "MAX_HISTORY_BYTES": 3 * 140}[bound]
-    monkeypatch.setattr(watch, bound, size)
+    monkeypatch.setattr(history, bound, size)
     for _ in range(6):
         await add_task(store)
     assert 4 <= len(await resume(store, 4))
