@@ -28,7 +28,7 @@ class GroupKey(NamedTuple):
     task_id: str = ""  # set for a task without a spec version, which forms its own group
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, weakref_slot=True)
 class Demand:
     """The resources that each task of a group needs."""
 

@@ -4,6 +4,7 @@ from collections.abc import Hashable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import contextmanager
 from typing import Final
+from weakref import WeakValueDictionary
 
 from swarmd import api
 from workers.manager.scheduler.filters import Filter, Rejected, apply_filters
@@ -28,7 +29,7 @@ class NodeSet:
         self.volumes = VolumeSet()
         self.full_networks = full_networks
         self._nodes: dict[str, NodeInfo] = {}
-        self._demands: dict[GroupKey, Demand] = {}
+        self._demands: WeakValueDictionary[GroupKey, Demand] = WeakValueDictionary()
         self._filter_cache: dict[Hashable, tuple[Sequence[NodeInfo], list[Rejected]]] = {}
 
     def __iter__(self) -> Iterator[NodeInfo]:
@@ -104,16 +105,9 @@ class NodeSet:
             info.add_task(task_id, reservation)
 
     def demand(self, task: api.Task) -> Demand:
-        """Return the task's demand, cached per group."""
+        """Return the task's demand, which its group shares for as long as a node holds it."""
         group = group_key(task)
         demand = self._demands.get(group)
         if demand is None:
-            demand = task_demand(task)
-            if not group.task_id:
-                self._demands[group] = demand
+            demand = self._demands[group] = task_demand(task)
         return demand
-
-    def evict_service(self, service_id: str) -> None:
-        """Discard the cached demands of a removed service."""
-        for group in [group for group in self._demands if group.service_id == service_id]:
-            del self._demands[group]

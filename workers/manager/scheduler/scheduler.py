@@ -52,7 +52,6 @@ class Scheduler:
             self._follow,
             Select(api.Task),
             Select(api.Node),
-            Select(api.Service, actions={Deleted}),
             Select(api.Service, actions={Updated}, where=_releases_pins),
             Select(api.Volume, where=_is_relevant_volume_event),
         )
@@ -218,8 +217,6 @@ class Scheduler:
                 self._remove_task(task)
             case Deleted(api.Node() as node):
                 self._nodes.drop(node.id)
-            case Deleted(api.Service() as service):
-                self._nodes.evict_service(service.id)
             case Updated(api.Service()):
                 self._retry_all()
             case Deleted(api.Volume() as volume):

@@ -1,5 +1,6 @@
 """Placement of task groups, and the reasons reported for tasks that do not fit."""
 
+import weakref
 from typing import Any
 
 import pytest
@@ -335,3 +336,13 @@ def with_generic(name: str, *resources: api.GenericResource) -> api.Node:
     result = node(name)
     result.description.resources.generic.extend(resources)
     return result
+
+
+def test_demand_is_shared_by_a_group_and_freed_with_its_last_task() -> None:
+    nodes, group = node_set(node("a")), tasks(2)
+    place(nodes, group, 0.0)
+    demand = weakref.ref(nodes.demand(group[0]))
+    nodes.remove_task(group[0].id, "a")
+    assert demand() is nodes.demand(group[1])
+    nodes.remove_task(group[1].id, "a")
+    assert demand() is None
