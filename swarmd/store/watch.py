@@ -17,6 +17,7 @@ from swarmd.store.tables import M
 
 MAX_QUEUE_EVENTS: Final = 20_000
 MAX_QUEUE_BYTES: Final = 64 << 20
+_EventKey = tuple[type, type]
 
 
 class WatchOverflowError(SwarmError):
@@ -36,9 +37,6 @@ class Select(Generic[M]):
     actions: AbstractSet[type] = CHANGES
     where: Callable[[Change[M]], bool] | None = None
 
-    def accepts(self, event: AnyChange) -> bool:
-        return type(event) in self.actions and (self.where is None or self.where(event))
-
 
 @dataclass(frozen=True, slots=True)
 class Transaction:
@@ -49,6 +47,10 @@ class Transaction:
     size: int
     time: float = 0.0
 
+    def keyed_events(self) -> list[tuple[_EventKey, AnyChange]]:
+        """Return each event with its object's kind and its action."""
+        return [((type(event.object), type(event)), event) for event in self.events]
+
 
 class Watcher:
     """A subscription to store events, active inside its `async with` block."""
@@ -58,25 +60,21 @@ class Watcher:
     ) -> None:
         self._watchers = watchers
         self._replay = replay
-        self._selects: dict[type, list[Select[Any]]] = {}
+        self.kinds: set[type] = set()
+        self._filters: dict[_EventKey, list[Callable[[AnyChange], bool] | None]] = {}
         for select in selects:
-            self._selects.setdefault(select.kind, []).append(select)
+            self.kinds.add(select.kind)
+            for action in select.actions:
+                self._filters.setdefault((select.kind, action), []).append(select.where)
         self._events: list[Event] = []
         self._bytes = 0  # the approximate size of the queued events
         self._error: Exception | None = None
         self._waiter: asyncio.Future[None] | None = None
-        self._matched = 0  # events of the current transaction that were queued
-
-    @property
-    def kinds(self) -> Iterable[type]:
-        return self._selects
 
     async def __aenter__(self) -> Self:
         # This must not await, or a commit could occur between the caller's view and the watch.
         for transaction in self._replay:
-            for event in transaction.events:
-                self.offer(event)
-            self.commit(transaction)
+            self.offer(transaction, transaction.keyed_events())
         self._replay = ()
         self._watchers.add(self)
         return self
@@ -116,29 +114,31 @@ class Watcher:
         events, self._events, self._bytes = self._events, [], 0
         return events
 
-    def offer(self, event: AnyChange) -> bool:
-        """Queue the event if it matches a filter, and return whether it did."""
+    def offer(self, transaction: Transaction, events: list[tuple[_EventKey, AnyChange]]) -> None:
+        """Queue the transaction's matching events and `Committed`, and wake the reader."""
         if self._error is not None:
-            return False
+            return
         try:
-            for select in self._selects.get(type(event.object), ()):
-                if select.accepts(event):
-                    self._events.append(event)
-                    self._matched += 1
-                    return True
+            matches = self._match(events)
         except Exception as error:  # noqa: BLE001 - a broken filter fails only its own watcher
             self.fail(error)
-        return False
-
-    def commit(self, transaction: Transaction) -> None:
-        """Queue `Committed` and wake the reader if the transaction matched this watcher."""
-        if self._error is None and (self._matched or Committed in self._selects):
+            return
+        if matches or Committed in self.kinds:
+            self._events += matches
             self._events.append(Committed(transaction.version, transaction.time))
-            self._bytes += transaction.size * self._matched // max(1, len(transaction.events))
+            self._bytes += transaction.size * len(matches) // max(1, len(events))
             if len(self._events) > MAX_QUEUE_EVENTS or self._bytes > MAX_QUEUE_BYTES:
                 self.fail(WatchOverflowError())
             self._wake()
-        self._matched = 0
+
+    def _match(self, events: list[tuple[_EventKey, AnyChange]]) -> list[AnyChange]:
+        matches = []
+        for key, event in events:
+            for where in self._filters.get(key, ()):
+                if where is None or where(event):
+                    matches.append(event)
+                    break
+        return matches
 
     def fail(self, error: Exception) -> None:
         """Discard queued events and make `next` raise the error."""
@@ -169,13 +169,12 @@ class Watchers:
             self._by_kind.get(kind, {}).pop(watcher, None)
 
     def publish(self, transaction: Transaction) -> None:
-        notified = dict(self._by_kind.get(Committed, {}))
-        for event in transaction.events:
-            for watcher in self._by_kind.get(type(event.object), ()):
-                if watcher.offer(event):
-                    notified[watcher] = None
-        for watcher in notified:
-            watcher.commit(transaction)
+        events = transaction.keyed_events()
+        watchers = dict(self._by_kind.get(Committed, {}))
+        for kind in dict.fromkeys(kind for (kind, _), _ in events):
+            watchers |= self._by_kind.get(kind, {})
+        for watcher in watchers:
+            watcher.offer(transaction, events)
 
     def close(self) -> None:
         """Fail all current and future watchers with UnavailableError."""
