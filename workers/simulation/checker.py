@@ -55,6 +55,7 @@ class Checker:
         self._trace = trace
         self._actors: dict[tuple[str, int], str] = {}
         self._written: dict[str, api.Task] = {}
+        self._changed: set[tuple[type, str]] = set()  # by the current transaction
         self._starts: dict[str, None] = {}
         self._allocated: dict[str, None] = {}
         self._started: set[str] = set()
@@ -132,8 +133,9 @@ class Checker:
         after = None if isinstance(event, Deleted) else obj
         self.cluster.update_addresses(before, after)
         self._allocated.update(dict.fromkeys(addresses(after)))
-        if isinstance(event, Updated):
+        if isinstance(event, Updated) and (type(obj), obj.id) not in self._changed:
             self._report_all(invariants.check_version(obj, event.old))
+        self._changed.add((type(obj), obj.id))
         if isinstance(obj, api.Task):
             self._check_move(after, before, actor)
             self._apply_task(event, obj, actor)
@@ -251,6 +253,7 @@ class Checker:
         If `observed` is False, the changes may span several commits, so the circuit breaker state
         at the time of each start is unknown.
         """
+        self._changed.clear()
         written, self._written = self._written, {}
         allocated, self._allocated = self._allocated, {}
         self._report_all(invariants.check_addresses(self.cluster, allocated))

@@ -29,7 +29,7 @@ _VXLAN_IDS: Final = "com.docker.network.driver.overlay.vxlanid_list"
 DESCRIPTIONS: Final[Mapping[str, str]] = {
     "forward": "a task's state and desired state never move backward",
     "same-task": "a task's service, slot, spec, job iteration and assigned node never change",
-    "versions": "every write increases the object's version",
+    "versions": "every transaction increases the version of the objects that it changes",
     "durable": "every acknowledged write survives a crash",
     "one-per-slot": "a slot has one desired task (two in a start-first update), and a task starts"
     " only after its predecessors on reachable nodes have stopped or exceeded their grace period"
@@ -113,25 +113,8 @@ def check_addresses(cluster: ClusterModel, keys: Iterable[str]) -> Violations:
 
 
 def check_version(new: Any, old: Any) -> Violations:
-    if new.meta.version.index <= old.meta.version.index and not _is_same_transaction(new, old):
+    if new.meta.version.index <= old.meta.version.index:
         yield "versions", f"{new.id} stays at version {new.meta.version.index}"
-
-
-def _is_same_transaction(new: Any, old: Any) -> bool:
-    """Return whether one transaction legitimately wrote the object twice at the same version.
-
-    This happens when a new task moves directly to PENDING, a node gets addresses for several
-    tasks, or the move of a task that is kept on a down node is cancelled.
-    """
-    if new.meta.version.index != old.meta.version.index:
-        return False
-    if isinstance(new, api.Node):
-        return len(new.attachments) > len(old.attachments)
-    if not isinstance(new, api.Task):
-        return False
-    if labels.MOVE in old.annotations.labels and labels.MOVE_ERROR in new.annotations.labels:
-        return True
-    return (old.status.state, new.status.state) == (api.TaskState.NEW, api.TaskState.PENDING)
 
 
 def check_service_change(actor: str, new: api.Service, old: api.Service) -> Violations:
@@ -315,6 +298,8 @@ def _slots_end(cluster: ClusterModel, service_id: str) -> int:
 
 def _check_assignment(cluster: ClusterModel, task: api.Task) -> Violations:
     node = cluster.nodes.get(task.node_id)
+    if node is not None and node.meta.version.index > task.meta.version.index:
+        return  # a crash hid the node's state at the time of the assignment
     if node is None or not model.takes_tasks(node):
         yield "placed", f"{describe_task(task)}: its node {task.node_id} is not available"
         return
