@@ -72,7 +72,7 @@ def find_moves(tx: ReadTx, service_slots: Iterable[Slot]) -> list[Move]:
     found = []
     for slot in service_slots:
         pair = moves.find_pair(slot) if len(slot) > 1 else None
-        for task in pair[:1] if pair else sorted(slot, key=tasks.created):
+        for task in pair[:1] if pair else slots.oldest_first(slot):
             reason = moves.reason(task, tx.nodes.get(task.node_id))
             if reason or pair:
                 found.append(Move(task, reason, slot))

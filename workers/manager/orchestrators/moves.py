@@ -33,7 +33,7 @@ def request(tx: WriteTx, task_id: str, reason: Reason, node_id: str = "") -> Non
         problem = "it has been shut down"
     elif nodes.is_down(tx.nodes.get(task.node_id)):
         problem = "its node is down"
-    elif task != min(slots.desired(restarts.slot_tasks(tx, service, task)), key=tasks.created):
+    elif task != slots.oldest_first(slots.desired(restarts.slot_tasks(tx, service, task)))[0]:
         problem = "it is still taking over from an older task"
     if problem:
         raise FailedPreconditionError(f"cannot replace task {tasks.name(task)}: {problem}")

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import count, islice
 
 from swarmd import api
-from swarmd.api import tasks
+from swarmd.api import labels, moves, tasks
 
 Slot = list[api.Task]
 
@@ -36,6 +36,17 @@ def desired(slot: Sequence[api.Task]) -> Slot:
 
 def newest(slot: Sequence[api.Task]) -> api.Task:
     return max(slot, key=lambda task: (tasks.created(task), tasks.since(task)))
+
+
+def oldest_first(slot: Sequence[api.Task]) -> Slot:
+    """Sort tasks by age. A replacement follows its old task even if the clock was set back."""
+    ids = {task.id for task in slot}
+
+    def age(task: api.Task) -> tuple[bool, float]:
+        replaced_id = task.annotations.labels.get(labels.REPLACES) or moves.source_id(task)
+        return replaced_id in ids, tasks.created(task)
+
+    return sorted(slot, key=age)
 
 
 def free_numbers(taken: Mapping[int, object], limit: int, first: int = 1) -> list[int]:

@@ -183,6 +183,19 @@ async def test_drain_discards_the_stuck_task_of_a_paused_update(plane):
     ]
 
 
+@pytest.mark.parametrize("clock_step", [0, -3600])
+async def test_unfinished_replacement_cannot_be_restarted(plane, clock_step):
+    svc = await plane.deploy(web(START_FIRST))
+    (old,) = plane.running(svc)
+    await plane.wait(5)
+    plane.clock.set(seconds=clock_step)
+    plane.behaviour = lambda task: State.RUNNING if task.id == old.id else State.PREPARING
+    await plane.replace(old)
+    (new,) = (task for task in plane.desired(svc) if task.id != old.id)
+    with pytest.raises(FailedPreconditionError, match="still taking over"):
+        await plane.replace(new)
+
+
 @pytest.mark.parametrize("replicas", [2, None])
 @pytest.mark.parametrize(("order", "overlap"), [(START_FIRST, 2), (STOP_FIRST, 1)])
 async def test_restart_replaces_one_task_on_its_node(plane, replicas, order, overlap):
