@@ -24,8 +24,9 @@ from tests.support.networks import NetNode, lan
 
 _MEBIBYTE = 1 << 20
 _PERIODS = 6
-_RETAINED_LOG_BYTES = 4 * _MEBIBYTE  # small enough to be reached early in the run
-_CREATE = ("service", "create", "--network=app", "--stop-grace-period=1s")
+# The default limits would take days to reach, which would hide whether they are enforced.
+_LOG_LIMITS = ("--log-retention=5m", "--log-driver=json-file", "--log-opt=max-size=64k")
+_CREATE = ("service", "create", "--network=app", "--stop-grace-period=1s", *_LOG_LIMITS)
 _LOG_FOREVER = "while :; do seq 200; sleep 1; done"
 
 Sample = dict[tuple[str, str], float]
@@ -71,7 +72,6 @@ def _cluster() -> Iterator[Sequence[NetNode]]:
         nodes = [stack.enter_context(NetNode(net.host())) for _ in range(3)]
         for node in nodes:
             node.environment["SWARMD_NETWORKS"] = "auto"
-            node.environment["SWARMD_MAX_RETAINED_LOG_BYTES"] = str(_RETAINED_LOG_BYTES)
             if node is not nodes[0]:
                 node.environment["SWARMD_JOIN_ADDR"] = nodes[0].address
                 node.environment["SWARMD_JOIN_TOKEN"] = nodes[0].worker_token
