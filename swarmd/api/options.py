@@ -547,14 +547,12 @@ def set_option(spec: api.ServiceSpec, option: Option, text: str) -> None:
 
 def errors(spec: api.ServiceSpec) -> Iterator[InvalidOptionError]:
     """Yield an error for each label with an invalid value."""
-    for option in OPTIONS.values():
-        sources = [spec.annotations.labels]
-        if option.scope is Scope.PROCESS:
-            sources.append(spec.task.container.labels)
-        for source in sources:
-            if option.label in source:
+    service, container = dict(spec.annotations.labels), dict(spec.task.container.labels)
+    for label, option in BY_LABEL.items():
+        for source in (service, container) if option.scope is Scope.PROCESS else (service,):
+            if label in source:
                 try:
-                    option.parse(source[option.label])
+                    option.parse(source[label])
                 except InvalidOptionError as error:
                     yield error
 

@@ -7,7 +7,7 @@ ones, and a change that raises is rolled back.
 
 from collections.abc import Callable, Iterable, Mapping
 from types import CoroutineType
-from typing import Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from swarmd import api
 from swarmd.api import defaults, kinds
@@ -257,8 +257,17 @@ class ReadTx:
     pins: ReadTable[Pin]
 
     def __init__(self, tables: Mapping[str, Table[Any]]) -> None:
-        for table in tables.values():
-            setattr(self, table.kind.table, self._wrap_table(table))
+        self._tables = tables
+
+    if not TYPE_CHECKING:  # let mypy reject unknown tables
+
+        def __getattr__(self, name: str) -> ReadTable[Any]:
+            """Wrap a table on first use, because most transactions need only a few."""
+            for table in self._tables.values():
+                if table.kind.table == name:
+                    setattr(self, name, wrapped := self._wrap_table(table))
+                    return wrapped
+            raise AttributeError(name)
 
     def _wrap_table(self, table: Table[Any]) -> ReadTable[Any]:
         return ReadTable(table)
