@@ -41,7 +41,9 @@ def has_prefix(value: str, prefixes: Collection[str]) -> bool:
 
 def has_labels(labels: Mapping[str, str], required: Mapping[str, str]) -> bool:
     """Return whether all required labels are present. An empty value matches any value."""
-    return all(key in labels and value in ("", labels[key]) for key, value in required.items())
+    return not required or all(
+        key in labels and value in ("", labels[key]) for key, value in required.items()
+    )
 
 
 def runtime(spec: api.TaskSpec) -> str | None:

@@ -82,7 +82,20 @@ async def _task_counts(cluster: Cluster, services: list[api.Service]) -> dict[st
     """Return the JSON of each service's status, by service ID."""
     request = api.ListServiceStatusesRequest(services=[service.id for service in services])
     reply = await cluster.call("ListServiceStatuses", request)
-    return {status.service_id: encode_json(to_json(STATUS, status)) for status in reply.statuses}
+    return {
+        status.service_id: _encode_status(
+            status.running_tasks, status.desired_tasks, status.completed_tasks
+        )
+        for status in reply.statuses
+    }
+
+
+@functools.lru_cache(maxsize=256)  # many services have the same counts
+def _encode_status(running: int, desired: int, completed: int) -> bytes:
+    status = api.ListServiceStatusesResponse.ServiceStatus(
+        running_tasks=running, desired_tasks=desired, completed_tasks=completed
+    )
+    return encode_json(to_json(STATUS, status))
 
 
 async def inspect(call: Call) -> Response:
