@@ -153,6 +153,8 @@ def is_ahead(service: api.Service, schedule: Schedule, now: float) -> bool:
     with a fixed time then does not run twice, and a job that runs every minute keeps running.
     """
     until = _processed_until(service)
+    if schedule.overlap is Overlap.SKIP:  # runs that are due before the last one ended are skipped
+        until = max(until, times.seconds(service.update_status.completed_at))
     if until <= now or until > now + CLOCK_JUMP_SECONDS:
         return until > now
     first = schedule.next_after(now)

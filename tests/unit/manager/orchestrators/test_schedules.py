@@ -290,6 +290,18 @@ async def test_frequent_job_continues_after_clock_is_set_back(minutes):
         assert 3 <= run_number(cluster, backup) <= 4
 
 
+@pytest.mark.parametrize("hours", [1, 24 * 365])
+async def test_frequent_job_continues_after_a_run_ended_with_the_clock_ahead(hours):
+    async with Cluster() as cluster:
+        await begin(cluster, backup := job())
+        await cluster.advance(MINUTE)
+        cluster.behaviour = lambda task: State.COMPLETE
+        end = cluster.clock.now() + hours * HOUR
+        await cluster.change(backup, lambda updated: runs.end(updated, end))
+        await cluster.advance(3 * MINUTE)
+        assert 3 <= run_number(cluster, backup) <= 4
+
+
 async def test_run_started_before_schedule_was_added_completes():
     """The run's tasks do not have the schedule label."""
     async with Cluster() as cluster:
