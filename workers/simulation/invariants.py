@@ -208,8 +208,10 @@ def check_first_batch(cluster: ClusterModel, task: api.Task, now: float) -> Viol
 
 
 def _left_update(cluster: ClusterModel, task: api.Task) -> bool:
-    """Return whether a global task's node was paused, so that another node is monitored instead."""
-    return task.service_id in cluster.per_node and nodes.is_paused(cluster.nodes.get(task.node_id))
+    """Return whether a global task's node is paused or shutting down, so another is monitored."""
+    node = cluster.nodes.get(task.node_id)
+    is_excluded = nodes.is_paused(node) or nodes.announced_shutdown(node)
+    return task.service_id in cluster.per_node and is_excluded
 
 
 def check_start(cluster: ClusterModel, task: api.Task, now: float, since: float) -> Violations:
