@@ -11,7 +11,6 @@ from workers.manager.orchestrators import (
     job_plan,
     restart_breaker,
     restart_governor,
-    restarts,
     run_plan,
     start_order,
     update_plan,
@@ -44,7 +43,7 @@ def test_scheduler_that_ignores_constraints(monkeypatch):
 
 
 def test_restart_that_does_not_wait_for_old_task(monkeypatch):
-    monkeypatch.setattr(restarts, "_may_be_running", lambda task, tx: False)
+    monkeypatch.setattr(start_order, "may_be_running", lambda tx, task: False)
     assert "one-per-slot" == first_violation(first=6)
 
 

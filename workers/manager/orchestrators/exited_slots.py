@@ -23,7 +23,7 @@ def refill(tx: WriteTx, task_id: str, now: float, rng: Random) -> bool:
         ids.new_id(rng),
         task.slot,
         task.node_id if services.is_global(service) else "",
-        waits=restarts.any_stopping(tx, history),
+        after=history,
         history=history,
     )
     return True

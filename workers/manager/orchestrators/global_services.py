@@ -133,7 +133,7 @@ def plan_service(tx: ReadTx, service: api.Service, now: float, rng: Random) -> l
         if not nodes.can_keep_tasks(node) or not fit.satisfies(service.spec.task, node):
             changes += [partial(_evict, task_id=task.id) for task in slots.desired(slot)]
         elif not slot and fit.accepts_updates(service.spec.task, node):
-            changes.append(_plan_task(tx, template, node, node_tasks, rng))
+            changes.append(_plan_task(template, node, node_tasks, rng))
     for orphans in grouped.values():
         changes += _plan_shutdown(orphans)
     return changes
@@ -160,7 +160,7 @@ def plan_node(
             changes += _plan_shutdown(superseded)
             if not clean:
                 template = new_task.template(service, get_cluster(tx), now)
-                add = _plan_task(tx, template, node, slot, rng)
+                add = _plan_task(template, node, slot, rng)
                 known = frozenset(task.id for task in slot)
                 changes.append(
                     partial(add_unless_replaced, add=add, template=template, node=node, known=known)
@@ -218,16 +218,14 @@ def _partition(
     return clean[:1], [task for task in dirty if task.id != replaced_id] + clean[1:]
 
 
-def _plan_task(
-    tx: ReadTx, template: api.Task, node: api.Node, history: Slot, rng: Random
-) -> Change:
+def _plan_task(template: api.Task, node: api.Node, history: Slot, rng: Random) -> Change:
     """Return a change that creates a task on the node, to start after its predecessors stop."""
     return partial(
         new_task.create,
         template=template,
         task_id=ids.new_id(rng),
         node_id=node.id,
-        waits=restarts.any_stopping(tx, history),
+        after=history,
         history=history,
     )
 

@@ -90,7 +90,7 @@ def plan_changes(tx: ReadTx, service: api.Service, now: float, rng: Random) -> I
     plan = job_plan.plan(service, job_tasks, tx.nodes)
     template = new_task.template(service, get_cluster(tx), now)
     restart = partial(restarts.restart, now=now, rng=rng)
-    yield from _plan_new_tasks(tx, plan, template, job_tasks, rng)
+    yield from _plan_new_tasks(plan, template, job_tasks, rng)
     yield from map(_shut_down, plan.shut_down)
     due = (task for task in plan.restart if not _is_paused(tx, task))
     yield from (partial(restart, task_id=task.id) for task in due)
@@ -113,7 +113,7 @@ def _shut_down(task: api.Task) -> Change:
 
 
 def _plan_new_tasks(
-    tx: ReadTx, plan: JobPlan, template: api.Task, job_tasks: Sequence[api.Task], rng: Random
+    plan: JobPlan, template: api.Task, job_tasks: Sequence[api.Task], rng: Random
 ) -> Iterator[Change]:
     """Yield changes that create tasks, each to start after its slot's earlier tasks stop.
 
@@ -123,15 +123,14 @@ def _plan_new_tasks(
     numbered, on_node = slots.by_number(job_tasks), slots.by_node(job_tasks)
 
     def plan_task(history: slots.Slot, **location: Any) -> Change:
-        blocking = (
+        blocking = [
             task for task in history if scheduled or task.job_iteration == template.job_iteration
-        )
-        waits = restarts.any_stopping(tx, blocking)
+        ]
         return partial(
             new_task.create,
             template=template,
             task_id=ids.new_id(rng),
-            waits=waits,
+            after=blocking,
             history=history,
             **location,
         )

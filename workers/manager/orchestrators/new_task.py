@@ -58,13 +58,13 @@ def create(
     slot: int = 0,
     node_id: str = "",
     *,
-    waits: bool = False,
+    after: Sequence[api.Task] = (),
     history: Sequence[api.Task] = (),
 ) -> api.Task | None:
     """Create a task, unless its service has been removed.
 
-    The task gets desired state READY if `waits` is set or the circuit breaker has suspended the
-    service. `history` contains the earlier tasks of the slot.
+    The task gets desired state READY if a task in `after` may still be running, or the circuit
+    breaker has suspended the service. `history` contains the earlier tasks of the slot.
     """
     service = tx.services.get(template.service_id)
     if service is None:
@@ -74,6 +74,8 @@ def create(
         task = _with_previous_spec(tx, task, service)
     if history:
         inherit(tx, task, _predecessor(tx, service, history), service)
+    # Read them again, because the scheduler may have assigned one since the caller saw it.
+    waits = any(start_order.may_be_running(tx, tx.tasks.get(old.id)) for old in after)
     if waits or breakers.suspends(tx.breakers.get(service.id), service):
         task.desired_state = api.TaskState.READY
     return put(tx, task, service)

@@ -223,6 +223,6 @@ def _plan_new_tasks(
             template=template,
             task_id=ids.new_id(rng),
             slot=number,
-            waits=restarts.any_stopping(tx, history),
+            after=history,
             history=history,
         )

@@ -80,7 +80,7 @@ def restart(tx: WriteTx, task_id: str, now: float, rng: Random) -> api.Task | No
     if (
         details.delay_seconds
         or hold_reason
-        or _may_be_running(task, tx)
+        or start_order.may_be_running(tx, task)
         or stopping_tasks(tx, service, replacement)
     ):
         replacement.desired_state = _READY
@@ -145,19 +145,6 @@ def build_replacement(
     )
     new_task.inherit(tx, replacement, task, service)
     return replacement
-
-
-def any_stopping(tx: ReadTx, slot: Iterable[api.Task]) -> bool:
-    """Return whether a new task must wait for one of the slot's old tasks to stop."""
-    return any(_may_be_running(task, tx) for task in slot)
-
-
-def _may_be_running(task: api.Task, tx: ReadTx) -> bool:
-    """Return whether the task may be running on a node that can report its exit."""
-    if tasks.is_terminal(task) or task.status.state < api.TaskState.ASSIGNED:
-        return False
-    node = tx.nodes.get(task.node_id)
-    return node is not None and not nodes.is_down(node)
 
 
 class DelayedStarts(TimedLoop):
@@ -327,7 +314,7 @@ def stopping_tasks(tx: ReadTx, service: api.Service, task: api.Task) -> list[api
         if other.id != task.id
         and not tasks.is_wanted_job(other)
         and (other.job_iteration == task.job_iteration or runs.has_schedule(service))
-        and _may_be_running(other, tx)
+        and start_order.may_be_running(tx, other)
     ]
 
 

@@ -1,10 +1,10 @@
-"""Start and update ordering for services with `swarmd.depends-on`."""
+"""Start and update ordering: after dependencies, and after the earlier tasks of a slot."""
 
 from collections.abc import Iterable
 from typing import Final
 
 from swarmd import api
-from swarmd.api import canaries, dependencies, labels, services, tasks
+from swarmd.api import canaries, dependencies, labels, nodes, services, tasks
 from swarmd.api.dependencies import Condition
 from swarmd.store import ReadTx, by
 from workers.manager.placement import dirty
@@ -154,3 +154,11 @@ def _is_updating(tx: ReadTx, service: api.Service) -> bool:
         and dirty.is_dirty(service, task, tx.nodes.get(task.node_id))
         for task in tx.tasks.find(by.service(service.id))
     )
+
+
+def may_be_running(tx: ReadTx, task: api.Task | None) -> bool:
+    """Return whether the task may be running on a node that can report its exit."""
+    if task is None or tasks.is_terminal(task) or task.status.state < api.TaskState.ASSIGNED:
+        return False
+    node = tx.nodes.get(task.node_id)
+    return node is not None and not nodes.is_down(node)

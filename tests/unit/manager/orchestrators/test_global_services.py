@@ -1,13 +1,14 @@
 """The orchestrator for global services."""
 
 from functools import partial
+from random import Random
 
 from swarmd import api
 from swarmd.api import times
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from workers.manager.orchestrators import new_task
-from workers.manager.orchestrators.global_services import add_unless_replaced
+from workers.manager.orchestrators.global_services import add_unless_replaced, plan_node
 
 Availability = api.NodeSpec.Availability
 NodeState = api.NodeStatus.State
@@ -249,3 +250,21 @@ async def test_node_change_does_not_duplicate_updated_task():
         change = partial(add_unless_replaced, add=add, template=template, node=node, known={old.id})
         assert await cluster.store.update(change) is None
         assert [new.id] == [task.id for task in cluster.desired(web)]
+
+
+async def test_replacement_waits_for_a_task_that_was_assigned_after_planning():
+    async with Cluster() as cluster:
+        web, node = builders.service(replicas=None), builders.node(id="a")
+        old = builders.task(web, slot=0, node_id="a", state=State.PENDING)
+        old.spec.container.args.append("old")
+        old.spec_version.index = 1000
+        await cluster.create(web, node, old)
+        changes = plan_node(cluster.store.view(), node, [web], cluster.clock.now(), Random(0))
+
+        def assign(tx):
+            task = tx.tasks.copy(old.id)
+            task.status.state = State.ASSIGNED
+            tx.tasks.update(task)
+
+        await cluster.store.batch([assign, *changes])
+        assert [State.READY] == [task.desired_state for task in cluster.desired(web)]
