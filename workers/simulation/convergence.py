@@ -126,7 +126,10 @@ def _check_replicated(
     }
     too_few = len(filled) + len(abandoned) < replicas
     # An abandoned slot may have been reaped if little history is kept.
-    if len(filled) > replicas or (too_few and not _limits_restarts(service.spec.task)):
+    specs = [service.spec.task]
+    if service.update_status.state in _BUSY:  # the update has not reached every slot
+        specs.append(service.previous_spec.task)
+    if len(filled) > replicas or (too_few and not any(map(_limits_restarts, specs))):
         yield f"{len(filled)} slots are filled, {len(abandoned)} abandoned, expected {replicas}"
     if len(live) > len(filled) and not _may_overlap(cluster, service, live):
         yield "a slot has two tasks"
