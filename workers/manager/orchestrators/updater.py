@@ -103,14 +103,14 @@ class Updater(TimedLoop):
         by_slot = _group_by_slot(tx, service)
         # Changes that arrive during this scan are queued as events.
         async for key in iter_cooperatively(update_plan.sort_keys(by_slot)):
-            _observe_slot(tx, rollout, key, by_slot[key])
+            _observe_slot(tx, rollout, key, by_slot[key], self.clock.now())
 
     def _observe_slots(self, tx: ReadTx, service_id: str, keys: set[Key]) -> None:
         rollout = self._rollouts.get(service_id)
         if rollout is None:
             return
         for key in update_plan.sort_keys(keys):
-            _observe_slot(tx, rollout, key, _slot(tx, rollout.service, key))
+            _observe_slot(tx, rollout, key, _slot(tx, rollout.service, key), self.clock.now())
 
     async def _advance(self, rollout: Rollout, now: float) -> None:
         service = rollout.service
@@ -297,7 +297,7 @@ def _key(service: api.Service, task: api.Task) -> Key:
     return task.node_id if services.is_global(service) else task.slot
 
 
-def _observe_slot(tx: ReadTx, rollout: Rollout, key: Key, slot: Slot) -> None:
+def _observe_slot(tx: ReadTx, rollout: Rollout, key: Key, slot: Slot, now: float) -> None:
     spec = rollout.service.spec.task
     if services.is_global(rollout.service) and not fit.accepts_updates(
         spec, tx.nodes.get(str(key))
@@ -305,4 +305,12 @@ def _observe_slot(tx: ReadTx, rollout: Rollout, key: Key, slot: Slot) -> None:
         slot = []  # a paused node keeps its task; the orchestrator clears other nodes
     if canaries.is_active(rollout.service) and not canaries.includes(rollout.service, key):
         slot = []
+    if services.rolling_back(rollout.service):
+        slot = [task for task in slot if not _predates_clock_correction(task, rollout.service, now)]
     rollout.observe(key, slot, tx.nodes.get)
+
+
+def _predates_clock_correction(task: api.Task, service: api.Service, now: float) -> bool:
+    """Return whether a finished task only looks newer than the rollback, whose version it has."""
+    started_at = times.seconds(service.update_status.started_at)
+    return tasks.is_terminal(task) and started_at <= now < tasks.created(task)

@@ -243,6 +243,26 @@ async def test_rollback_uses_rollback_config():
         assert 1 == stored.spec_version.index
 
 
+async def test_rollback_ignores_old_failures_from_before_the_clock_was_set_back():
+    async with Cluster() as cluster:
+        await begin(cluster, web := service(2, config(parallelism=0, monitor=5)))
+        await cluster.update(web, image("good"))
+        await cluster.advance(10)
+        for task in cluster.running(web):
+            await cluster.report(task, State.FAILED)
+        await cluster.advance(10)
+        cluster.clock.set(seconds=-13 * 3600)
+
+        def release(spec):
+            image("bad")(spec)
+            spec.update.failure_action = Action.ROLLBACK
+
+        await cluster.update(web, release)
+        await cluster.report(cluster.running(web)[0], State.FAILED)
+        await cluster.advance(60)
+        assert ["good", "good"] == images(cluster.running(web))
+
+
 async def test_rollback_message_names_failed_task():
     async with Cluster() as cluster:
         web = service(2, config(failure_action=Action.ROLLBACK), config(monitor=60))
