@@ -24,6 +24,7 @@ RECORDED_CALLS = [
     for line in Path(__file__).with_name("recorded_calls.jsonl").read_text().splitlines()
 ]
 _PLACEHOLDER = re.compile(r"<([^<>]+)>")
+_TASK_ID = re.compile(r"swarm\.task\.id=(\w+)")
 _REGISTRY = "127.0.0.1:1/"  # unreachable, so that tests never pull from the internet
 _TIMEOUT = 20.0
 _VERSION_CONFLICT = "update out of sequence"  # the manager updated the object concurrently
@@ -118,13 +119,23 @@ class Replay:
             if len(expected) != len(actual):
                 yield f"{location} has {len(actual)} entries, not {len(expected)}"
             for index, (expected_item, actual_item) in enumerate(
-                zip(_sort_items(expected), _sort_items(actual), strict=False)
+                zip(self._sort(expected), self._sort(actual), strict=False)
             ):
                 yield from self._compare(expected_item, actual_item, f"{location}[{index}]")
         elif isinstance(expected, str) and _PLACEHOLDER.search(expected):
             yield from self._bind(expected, actual, location)
         elif expected != actual:
             yield f"{location} is {actual!r}, not {expected!r}"
+
+    def _sort(self, items: list[Any]) -> list[Any]:
+        """Sort a list of objects, because the API does not guarantee an order."""
+        if not all(isinstance(item, dict) for item in items):
+            return items
+
+        def task_ids(item: dict[str, Any]) -> list[str]:  # either replica can log first
+            return _TASK_ID.findall(self._substitute(item.get("text", ""), ""))
+
+        return sorted(items, key=lambda item: (_sort_key(item), task_ids(item)))
 
     def _bind(self, expected: str, actual: Any, location: str) -> Iterator[str]:
         names = _PLACEHOLDER.findall(expected)
@@ -160,13 +171,6 @@ def _parse_frames(data: bytes) -> list[dict[str, Any]]:
         frames.append({"stream": stream, "text": data[8 : 8 + length].decode()})
         data = data[8 + length :]
     return frames
-
-
-def _sort_items(items: list[Any]) -> list[Any]:
-    """Sort a list of objects, because the API does not guarantee an order."""
-    if all(isinstance(item, dict) for item in items):
-        return sorted(items, key=_sort_key)
-    return items
 
 
 def _sort_key(item: dict[str, Any]) -> tuple[Any, ...]:
