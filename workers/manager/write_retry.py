@@ -4,13 +4,13 @@ A write that conflicts with another change needs no retry, because that change c
 A write that the store cannot perform, for example on a full disk or without a quorum, causes none.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from random import Random
 from typing import Final
 
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
-from swarmd.errors import ResourceExhaustedError, SwarmError, TooLargeError, UnavailableError
+from swarmd.errors import ResourceExhaustedError, TooLargeError, UnavailableError
 from swarmd.logs import fields, get_logger
 from workers.manager.ipam.address_pool import NoAddressError
 
@@ -26,28 +26,30 @@ def is_store_failure(result: object) -> bool:
 
 
 class WriteRetry:
-    """The store failures of one component, and the delay before it tries again."""
+    """The failed changes of one loop, and the delay before it tries again."""
 
-    def __init__(self, component: str, clock: Clock, rng: Random) -> None:
-        self._component = component
+    def __init__(self, loop: object, clock: Clock, rng: Random) -> None:
+        self._loop = loop  # identifies it in the log
         self._clock = clock
         self._backoff = Backoff(_FIRST_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
-        self._error: SwarmError | None = None
+        self._errors: list[object] = []
 
-    def record(self, results: Iterable[object]) -> None:
-        """Remember whether the store failed any change of a batch."""
-        for result in results:
-            if isinstance(result, SwarmError) and is_store_failure(result):
-                self._error = result
+    def record(
+        self, results: Iterable[object], needs_retry: Callable[[object], bool] = is_store_failure
+    ) -> None:
+        """Remember the results of a batch that need another attempt."""
+        self._errors += filter(needs_retry, results)
 
     async def back_off(self) -> bool:
         """Wait and return True if a failure was recorded since the last call."""
-        error, self._error = self._error, None
-        if error is None:
+        errors, self._errors = self._errors, []
+        if not errors:
             self._backoff.reset()
             return False
         seconds = self._backoff.next()
-        details = fields(component=self._component, reason=error, retry_seconds=seconds)
+        details = fields(
+            loop=self._loop, changes=len(errors), reason=errors[0], retry_seconds=seconds
+        )
         log.warning("failed to commit changes; retrying", extra=details)
         await self._clock.sleep(seconds)
         return True

@@ -11,16 +11,12 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any, Final
 
-from swarmd.backoff import Backoff
 from swarmd.clock import Clock, wait_event
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.store import Event, Select, Store, Watcher, WriteTx
+from workers.manager.write_retry import WriteRetry
 
-log = get_logger(__name__)
 Change = Callable[[WriteTx], Any]
-_FIRST_RETRY_SECONDS: Final = 0.1
-_MAX_RETRY_SECONDS: Final = 10.0
 _MIN_CLOCK_JUMP_SECONDS: Final = 1.0
 _MAX_SLEEP_SECONDS: Final = 20.0  # bounds the time to detect a clock jump
 
@@ -32,7 +28,7 @@ class Loop(ABC):
         self.store = store
         self.clock = clock
         self.rng = rng
-        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
+        self._retry = WriteRetry(self, clock, rng)
         self._woken = False
 
     async def run(self) -> None:
@@ -55,16 +51,10 @@ class Loop(ABC):
     async def commit(self, changes: Sequence[Change]) -> list[Any]:
         """Commit changes and return their results. If any fails, back off and resync."""
         results = await self.store.batch(changes) if changes else []
-        errors = [result for result in results if isinstance(result, SwarmError)]
-        if not errors:
-            self._backoff.reset()
-            return results
-        seconds = self._backoff.next()
-        details = fields(loop=self, changes=len(errors), reason=errors[0], retry_seconds=seconds)
-        log.warning("failed to commit changes; retrying", extra=details)
-        await self.clock.sleep(seconds)
-        await self.resync()
-        self.wake()
+        self._retry.record(results, lambda result: isinstance(result, SwarmError))
+        if await self._retry.back_off():
+            await self.resync()
+            self.wake()
         return results
 
     def wake(self) -> None:
