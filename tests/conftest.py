@@ -12,6 +12,8 @@ import pytest
 from hypothesis import HealthCheck, settings
 from xdist.scheduler import LoadFileScheduling
 
+from tests.support import node_logs
+
 # Property tests are seeded, and must not fail because the machine is busy.
 settings.register_profile(
     "swarmd", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
@@ -59,10 +61,19 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
+def pytest_runtest_logstart() -> None:
+    node_logs.clear_finished()
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item):
-    """Turn skips into failures, so that a broken Docker or etcd installation cannot pass CI."""
+    """Add the logs of real nodes to failures, and turn skips into failures.
+
+    With skips, a broken Docker or etcd installation would pass CI.
+    """
     report = yield
+    if report.failed:
+        report.sections.extend(node_logs.report_sections())
     if report.skipped and item.config.getoption("--require-programs"):
         _, _, reason = report.longrepr
         if not _UNAVOIDABLE_SKIP.search(reason):

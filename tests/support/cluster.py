@@ -41,7 +41,7 @@ from swarmd.ctl.main import main as swarmctl
 from swarmd.rpc.channel import fetch_server_certificate
 from swarmd.state.state_dir import supervisord_socket
 from tests.fakes.running_node import is_alive
-from tests.support import builders, fork_client
+from tests.support import builders, fork_client, node_logs
 from tests.support.paths import ROOT
 
 READY_SECONDS = 60.0  # startup takes about a second, but much longer under load
@@ -116,10 +116,12 @@ class RealNode:
         self._connect_lock = threading.Lock()
 
     def __enter__(self) -> Self:
+        node_logs.add(self.root.name, lambda: self.log)
         return self
 
     def __exit__(self, *_: object) -> None:
         self._connection.close()
+        node_logs.finish(self.root.name)
         self.kill_all()
         shutil.rmtree(self.root, ignore_errors=True)
 

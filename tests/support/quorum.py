@@ -90,12 +90,7 @@ class Managers:
             if not node.report:
                 node.spawn()
         wait(lambda: all(node.is_ready() for node in self.nodes), "every node ready", 120)
-        try:
-            wait(self._is_healthy, "a healthy quorum", 120)
-        except AssertionError as failure:
-            for node in self.nodes:  # teardown deletes the logs
-                failure.add_note(f"--- {node_id(node)}\n{node.log[-4000:]}")
-            raise
+        wait(self._is_healthy, "a healthy quorum", 120)
 
     def _is_healthy(self) -> bool:
         reachable, ready = api.RaftMemberStatus.Reachability.REACHABLE, api.NodeStatus.State.READY
