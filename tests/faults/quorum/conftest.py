@@ -8,6 +8,7 @@ from typing import Final
 
 import pytest
 
+from tests.fakes.running_node import is_alive
 from tests.support.cluster import RealNode, wait
 from tests.support.disks import tmpfs_mounts
 from tests.support.quorum import Managers, manager_cluster, skip_reason
@@ -23,6 +24,21 @@ class QuorumCluster(Managers):
     """Managers that each have an adjustable clock and a small disk, if the host supports it."""
 
     clocks: dict[RealNode, ShiftedClock]
+
+    def wait_tasks(self) -> dict[str, int]:
+        """Wait until every task of the service has a live process, and return their PIDs.
+
+        After a restart, the store lists killed tasks as running until their agents report them.
+        """
+        pids: dict[str, int] = {}
+
+        def are_all_alive() -> bool:
+            nonlocal pids
+            pids = self.nodes[0].running(self.service)
+            return len(pids) == TASKS and all(map(is_alive, pids.values()))
+
+        wait(are_all_alive, f"{TASKS} live tasks")
+        return pids
 
 
 @pytest.fixture(scope="package")
@@ -61,7 +77,7 @@ def three(cluster: QuorumCluster) -> QuorumCluster:
 @pytest.fixture
 def managers(three: QuorumCluster) -> Iterator[QuorumCluster]:
     """Provide the cluster, and check afterwards that the test restarted no task."""
-    before = three.nodes[0].wait_running(three.service, TASKS)
+    before = three.wait_tasks()
     yield three
     three.wait_healthy()
     wait(lambda: three.nodes[0].running(three.service) == before, "the original tasks")
