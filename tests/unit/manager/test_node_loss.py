@@ -334,6 +334,39 @@ async def test_operator_resumes_services_and_jobs(plane):
     assert not is_paused(plane)
 
 
+async def lose_nodes_until_paused(plane):
+    """Disconnect five of seven nodes, and return while only the first one is down."""
+    await plane.connect(*"abcdefg")
+    del plane.agents["a"]
+    await plane.wait(10)
+    for name in "bcde":
+        del plane.agents[name]
+    await plane.wait(5)
+    await plane.advance(2)
+    assert is_paused(plane)
+    assert not nodes.is_down(plane.node("b"))
+
+
+@pytest.mark.parametrize("new_leader", [False, True])
+async def test_same_nodes_do_not_cause_a_second_pause(plane, new_leader):
+    await lose_nodes_until_paused(plane)
+    if new_leader:
+        await change_leader(plane)
+    await plane.dispatcher.node_loss.ResumeRescheduling(ResumeReschedulingRequest(), None)
+    await plane.wait(40)
+    assert all(nodes.is_down(plane.node(name)) for name in "abcde")
+    assert not is_paused(plane)
+
+
+async def test_nodes_that_returned_can_cause_another_pause(plane):
+    await lose_nodes_until_paused(plane)
+    await plane.connect(*"abcde")
+    await plane.wait(5)
+    assert not is_paused(plane)
+    await lose_nodes_until_paused(plane)
+    assert list("abcde") == plane.store.view().pauses.find()[0].node_ids
+
+
 async def test_clean_shutdowns_and_one_loss_do_not_pause(plane):
     db = await deploy_on_a(plane, {})
     await plane.shut_down("b")

@@ -54,6 +54,7 @@ class MassFailure:
         self._silent = silent
         self._clock = clock
         self._lost_at: dict[str, float] = {}
+        self._paused_at: dict[str, float] = {}  # nodes that have not returned since their pause
         self._overdue: list[str] = []
         self._scanned_at = -math.inf
         self._started = asyncio.Event()
@@ -61,6 +62,7 @@ class MassFailure:
     async def run(self) -> None:
         """End each pause when its nodes return or it times out, until cancelled."""
         self._lost_at.clear()
+        self._paused_at.clear()
         for pause in self._store.view().pauses.find():
             await self._supervise(pause, is_inherited=True)
         while True:
@@ -83,7 +85,6 @@ class MassFailure:
             else:
                 log.warning(node_loss.describe_pause(pause, self._clock.now()))
         if len(self._store.view().pauses):
-            self._lost_at.clear()  # the same nodes must not cause a second pause
             self._started.set()
 
     def _evaluate(self, expired: Collection[str]) -> Pause | None:
@@ -100,7 +101,13 @@ class MassFailure:
         if now - self._scanned_at >= _POLL_SECONDS:  # not once for every node that goes down
             self._overdue, self._scanned_at = sessions.overdue(), now
         overdue = (node_id for node_id in self._overdue if not sessions.is_responsive(node_id))
+        self._paused_at = {
+            node_id: paused_at
+            for node_id, paused_at in self._paused_at.items()
+            if view.nodes.get(node_id) and sessions.last_call(node_id) <= paused_at
+        }
         lost = set(filter(view.nodes.get, (*self._lost_at, *overdue, *self._silent())))
+        lost -= self._paused_at.keys()
         total = len(sessions) + sum(node_id not in sessions for node_id in lost)
         settings = cluster_settings.read(view)
         if not is_mass_failure(len(lost), total, settings.mass_failure_threshold):
@@ -114,6 +121,9 @@ class MassFailure:
 
     async def _supervise(self, pause: Pause, *, is_inherited: bool) -> None:
         """Wait until the pause has ended. The time under earlier leaders counts."""
+        # The same nodes must not cause a second pause, even if this one ends before they are down.
+        self._lost_at.clear()
+        self._paused_at |= dict.fromkeys(pause.node_ids, self._clock.monotonic())
         age = max(0.0, self._clock.now() - times.seconds(pause.meta.created_at))
         severe_at = self._clock.monotonic()
         deadline = severe_at - age + pause.timeout_seconds
