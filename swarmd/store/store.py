@@ -135,6 +135,14 @@ class Store:
                     async with self._write_lock:
                         pass  # finish the current commit before following another leader
 
+    async def step_down(self) -> None:
+        """Give up leadership between two commits, so that no write has an unknown outcome.
+
+        Queued writes fail with NotLeaderError, which makes the server send them to the next leader.
+        """
+        async with self._write_lock:
+            self.lease.step_down()
+
     async def _catch_up(self) -> None:
         """Wait until all earlier leaders' commits are applied, or the lease is lost."""
         latest = await self._backend.latest_version()

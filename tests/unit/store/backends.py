@@ -48,6 +48,9 @@ class LosableLease(AlwaysHeld):
     def held(self) -> bool:
         return self.is_held
 
+    def step_down(self) -> None:
+        self.is_held = False
+
 
 class PowerCutError(Exception):
     """A simulated power loss. It is not a SwarmError, because no handler would run."""

@@ -226,6 +226,20 @@ async def test_queued_changes_are_rejected_after_losing_lease(clock: FakeClock) 
     assert [NotLeaderError] * 700 == [type(result) for result in batch.result()[200:]]
 
 
+async def test_step_down_waits_for_the_current_commit(clock: FakeClock) -> None:
+    backend = GatedBackend()
+    backend.lease = lease = LosableLease()
+    async with Store(backend, clock) as store, asyncio.TaskGroup() as group:
+        batch = group.create_task(store.batch([create(builders.task()) for _ in range(900)]))
+        await backend.commit_started.wait()
+        group.create_task(store.step_down())
+        await asyncio.sleep(0)
+        was_held = lease.held
+        backend.open.set()
+    assert was_held
+    assert [api.Task] * 200 + [NotLeaderError] * 700 == list(map(type, batch.result()))
+
+
 async def test_retired_store_rejects_all_writes(clock: FakeClock) -> None:
     async with Store(MemoryBackend(), clock) as store:
         async with store.lead(), store.freeze() as snapshot:

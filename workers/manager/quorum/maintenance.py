@@ -163,7 +163,7 @@ class EtcdMaintenance:
         if self._store.is_writable and await self._has_peers():
             if self._waited >= _LEADER_WAIT_POLLS:
                 log.info("handing over leadership to defragment etcd's database")
-                self._store.lease.step_down()
+                await self._store.step_down()
             return
         lease = await self._client.grant(_DEFRAG_TIMEOUT_SECONDS)
         try:

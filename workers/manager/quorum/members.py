@@ -229,7 +229,7 @@ class MemberReconciler:
             node.id for node in self._store.view().nodes.find(by.role(api.NodeRole.MANAGER))
         }
         if self._own_id not in managers and len(members) > 1:
-            self._store.lease.step_down()  # forcibly demoted; the next leader removes it
+            await self._store.step_down()  # forcibly demoted; the next leader removes it
             return
         for member in members.values():
             if member.node_id not in managers and member.node_id != self._own_id:

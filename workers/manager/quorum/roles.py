@@ -86,7 +86,7 @@ class RoleManager:
             if node.spec.desired_role == _WORKER and node_id in members:
                 check_removable(members, node_id, self._reachable())
                 if node_id == self._own_id:
-                    self._store.lease.step_down()
+                    await self._store.step_down()
                     return
                 await self._membership.remove(members[node_id])
         elif node_id == self._own_id:
