@@ -179,6 +179,22 @@ def wait_quorum_error(node: RealNode) -> str:
     return errors[-1]
 
 
+def remove_config(node: RealNode, config_id: str) -> None:
+    """Remove a config. On a busy host, the leader can lose its lease during the call."""
+
+    def is_removed() -> bool:
+        try:
+            node.call("RemoveConfig", api.RemoveConfigRequest(config_id=config_id))
+        except grpc.RpcError as error:
+            code = error.code()  # type: ignore[attr-defined]
+            if code not in {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.NOT_FOUND}:
+                raise
+            return code is grpc.StatusCode.NOT_FOUND
+        return True
+
+    wait(is_removed, "removal of a config")
+
+
 def get_node(manager: RealNode, node: str) -> api.Node:
     """Fetch a node from the manager by ID."""
     return manager.call("GetNode", api.GetNodeRequest(node_id=node)).node

@@ -10,7 +10,7 @@ import pytest
 from swarmd import api
 from tests.support.cluster import RealNode, wait
 from tests.support.disks import fill
-from tests.support.quorum import Managers
+from tests.support.quorum import Managers, remove_config
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
@@ -38,7 +38,7 @@ def check_writes_continue(managers: Managers, full: Sequence[RealNode]) -> None:
 
 def remove(managers: Managers, configs: Sequence[str | None]) -> None:
     for config_id in filter(None, configs):
-        managers.leader.call("RemoveConfig", api.RemoveConfigRequest(config_id=config_id))
+        remove_config(managers.leader, config_id)
 
 
 def check_writes_fail(managers: Managers, full: Sequence[RealNode]) -> None:

@@ -25,7 +25,7 @@ from swarmd.store.etcd import keys
 from swarmd.store.etcd.key_record import KeyRecord
 from tests.faults.quorum.conftest import QUOTA, TASKS
 from tests.support.cluster import RealNode, wait
-from tests.support.quorum import Managers, host_pids, is_raft_leader, signal_all
+from tests.support.quorum import Managers, host_pids, is_raft_leader, remove_config, signal_all
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
@@ -38,7 +38,7 @@ _DEFRAGMENTED = re.compile(r"^(\S+) .*defragmented etcd's database.* seconds=(\S
 def test_writes_are_rejected_near_quota_until_objects_are_removed(three: Managers):
     leader = three.leader
     before = compact_and_measure(leader)
-    with leader.control() as control, temporary_configs(control) as config_ids:
+    with leader.control() as control, temporary_configs(leader) as config_ids:
         errors = (write(control, config_ids) for _ in range(200))
         message = next(error for error in errors if error and "leader" not in error)
         assert "the store is nearly full" in message
@@ -48,7 +48,7 @@ def test_writes_are_rejected_near_quota_until_objects_are_removed(three: Manager
         check_task_is_replaced(three)
         assert_stored(three.followers[0], config_ids)
         for _ in range(12):
-            remove(control, config_ids.pop())
+            remove_config(leader, config_ids.pop())
         wait(lambda: not write(control, config_ids), "a successful write")
         wait(lambda: not quorum_status(leader)["etcd alarms"], "the alarm to clear")
         assert_stored(three.followers[0], config_ids)
@@ -66,7 +66,7 @@ def test_cluster_recovers_from_quota_exhausted_by_foreign_keys(three: Managers):
     before = three.nodes[0].running(three.service)
     with ballast(leader) as error:
         assert "database space exceeded" in error
-    with leader.control() as control, temporary_configs(control) as config_ids:
+    with leader.control() as control, temporary_configs(leader) as config_ids:
         wait(lambda: not write(control, config_ids), "a successful write")
         wait(lambda: not any(alarms(node) for node in three.nodes), "the alarms to clear")
     assert before == three.nodes[0].running(three.service)
@@ -120,14 +120,14 @@ def compact_and_measure(node: RealNode) -> int:
 
 
 @contextlib.contextmanager
-def temporary_configs(control: Any) -> Iterator[list[str]]:
+def temporary_configs(node: RealNode) -> Iterator[list[str]]:
     """Yield a list for `write` to append config IDs to, and remove the configs on exit."""
     config_ids: list[str] = []
     try:
         yield config_ids
     finally:
         for config_id in config_ids:
-            remove(control, config_id)
+            remove_config(node, config_id)
 
 
 @contextlib.contextmanager
@@ -153,10 +153,6 @@ def write(control: Any, config_ids: list[str]) -> str:
         return str(error.details())  # type: ignore[attr-defined]
     config_ids.append(reply.config.id)
     return ""
-
-
-def remove(control: Any, config_id: str) -> None:
-    control.RemoveConfig(api.RemoveConfigRequest(config_id=config_id), timeout=30)
 
 
 def assert_stored(node: RealNode, config_ids: list[str]) -> None:
