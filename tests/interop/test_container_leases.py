@@ -1,6 +1,7 @@
 """The lease guard stops a container without help from the agent."""
 
 import asyncio
+import fcntl
 
 import pytest
 
@@ -9,6 +10,7 @@ from tests.fakes.running_node import is_alive
 from tests.support.cluster import wait
 from tests.support.docker_engine import busybox_tar, container_task, docker_daemon
 from workers.agent.leases.guard_client import GuardClient
+from workers.agent.leases.lease_file import LOCK_NAME
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -36,11 +38,20 @@ def task(client):
     return task
 
 
-def guard(daemon, task, directory, seconds):
-    client = GuardClient(directory, lambda _: daemon.address)
-    client.add(task, client.now() + seconds)
-    asyncio.run(client.ensure_running())
-    return client
+@pytest.fixture
+def guard(daemon, task, tmp_path):
+    """Provide a function that guards the task with a lease of the given number of seconds."""
+    client = GuardClient(tmp_path, lambda _: daemon.address)
+
+    def add_lease(seconds):
+        client.add(task, client.now() + seconds)
+        asyncio.run(client.ensure_running())
+
+    yield add_lease
+    # Until the lease is released, the guard waits for an engine that may be gone.
+    client.remove(task.id)
+    with (tmp_path / LOCK_NAME).open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # blocks until the guard has finished
 
 
 def start(client, task) -> int:
@@ -48,13 +59,13 @@ def start(client, task) -> int:
     return client.inspect_container(tasks.name(task))["State"]["Pid"]
 
 
-def test_container_is_killed_at_the_deadline(daemon, client, task, tmp_path):
+def test_container_is_killed_at_the_deadline(client, task, guard):
     pid = start(client, task)
-    guard(daemon, task, tmp_path, 3)
+    guard(3)
     wait(lambda: not is_alive(pid), "the container to exit")
 
 
-def test_container_cannot_start_after_the_deadline(daemon, client, task, tmp_path):
-    guard(daemon, task, tmp_path, 0)
+def test_container_cannot_start_after_the_deadline(client, task, guard):
+    guard(0)
     filters = {"name": tasks.name(task)}
     wait(lambda: not client.containers(all=True, filters=filters), "the container to be removed")
