@@ -48,6 +48,7 @@ _MAX_REJECTED_RETRY_SECONDS: Final = 60.0
 _FIRST_DESCRIBE_SECONDS: Final = 0.5
 _DESCRIBE_SECONDS: Final = 20.0
 _EXPIRY_MARGIN_SECONDS: Final = 3 * _DESCRIBE_SECONDS  # Reconnect before the manager disconnects.
+_SESSION_EXPIRED: Final = "node not registered"  # The response to a node that was marked down.
 # Maps a fragment of the manager's error to the message to log.
 _REJECTIONS: Final = {
     "is a copy": "another host already runs as this node: run `swarmd leave`, then `swarmd join`",
@@ -249,7 +250,7 @@ class Agent:
                 self._tasks.contact.is_rejected = True
         self.last_error = f"{remote.addr}: {error}"
         quick = self._quick_retries > 0 and isinstance(error, UnavailableError)
-        rejected = isinstance(error, NotFoundError | PermissionDeniedError | UnauthenticatedError)
+        rejected = _is_rejection(error)
         if quick:
             self._quick_retries -= 1
         # A removed node may keep retrying for days before an operator notices.
@@ -353,10 +354,17 @@ async def _diagnose_clock_skew(error: SwarmError, remote: Remote) -> SwarmError:
     return error
 
 
+def _is_rejection(error: SwarmError) -> bool:
+    """Return whether the manager refuses this node, so that retrying soon is pointless."""
+    if isinstance(error, NotFoundError):
+        return _SESSION_EXPIRED not in str(error)
+    return isinstance(error, PermissionDeniedError | UnauthenticatedError)
+
+
 def _summarize(error: SwarmError) -> str:
     """Return the log message for a session failure."""
     message = str(error).lower()
-    if isinstance(error, NotFoundError):
+    if isinstance(error, NotFoundError) and _is_rejection(error):
         return "the manager does not know this node; if it was removed, run `swarmd leave`"
     if isinstance(error, PermissionDeniedError | UnauthenticatedError):
         summaries = (summary for keyword, summary in _REJECTIONS.items() if keyword in message)

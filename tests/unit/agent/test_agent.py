@@ -11,15 +11,18 @@ from swarmd import api
 from swarmd.errors import (
     NotFoundError,
     PermissionDeniedError,
+    Status,
     SwarmError,
     UnauthenticatedError,
     UnavailableError,
 )
+from swarmd.rpc.errors import from_status
 from tests.fakes.clock import FakeClock
 from workers.agent.agent import Agent
 from workers.agent.session.manager_contact import ManagerContact
 from workers.agent.session.remotes import Remote, Remotes
 from workers.agent.session.reporter import Reporter
+from workers.manager.dispatcher.sessions import NodeNotRegisteredError
 
 
 class Managers:
@@ -105,6 +108,13 @@ async def test_rejected_node_warns_once_and_retries_slowly(
     delays = await measure_delays(Managers(clock, error), remotes, 600, tmp_path / "s")
     assert all(30 <= delay <= 60 for delay in delays[7:])
     assert 1 == sum(expected in record.message for record in caplog.records)
+
+
+async def test_expired_session_is_not_reported_as_a_removal(clock, remotes, tmp_path, caplog):
+    managers = Managers(clock, from_status(Status.NOT_FOUND, str(NodeNotRegisteredError())))
+    delays = await measure_delays(managers, remotes, 60, tmp_path / "s")
+    assert delays[0] <= 0.2
+    assert {"no session with the manager"} == {record.message for record in caplog.records}
 
 
 async def test_every_manager_is_tried(clock, tmp_path) -> None:
