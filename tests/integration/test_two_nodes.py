@@ -128,21 +128,23 @@ def test_manager_restart_keeps_worker_tasks(manager, worker, service):
     assert processes == worker.task_processes()
 
 
-def test_short_partition_keeps_tasks(net, manager, worker, service):
+def test_short_partition_keeps_tasks(net, manager, worker, service, slow_heartbeats):
     before, processes = manager.tasks_by_node(service), worker.task_processes()
     with net.partition(worker.host):
-        time.sleep(GRACE_SECONDS / 3)
-    manager.wait_state(worker.id, READY)
-    time.sleep(GRACE_SECONDS)
+        time.sleep(2)
+        constraint = {"placement": api.Placement(constraints=[f"node.id=={worker.id}"])}
+        marker = manager.create_service("sleep", "1000", task=constraint)
+    manager.wait_running(marker, 1)  # the worker is in contact again
+    manager.remove_service(marker)
+    wait(lambda: processes == worker.task_processes(), "only the original processes")
     assert READY == manager.node(worker.id).status.state
     assert before == manager.tasks_by_node(service)
-    assert processes == worker.task_processes()
 
 
 def test_long_partition_replaces_tasks_and_stops_originals(net, manager, worker, service):
     lost = manager.tasks_by_node(service)[worker.id]
     with net.partition(worker.host):
-        manager.wait_state(worker.id, DOWN, GRACE_SECONDS * 2)
+        manager.wait_state(worker.id, DOWN)
         wait(lambda: {manager.id: 4} == manager.task_counts(service), "replacements")
         time.sleep(GRACE_SECONDS * 2)
         assert 2 == len(worker.task_processes())

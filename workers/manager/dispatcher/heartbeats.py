@@ -12,7 +12,8 @@ from workers.manager.dispatcher.serving_clock import ServingClock
 
 DEFAULT_PERIOD_SECONDS: Final = 5.0
 MIN_PERIOD_SECONDS: Final = 0.25  # a shorter period would overload nodes and mark them down
-_JITTER_SECONDS: Final = 0.5
+_MAX_JITTER_SECONDS: Final = 0.5
+_JITTER_FRACTION: Final = 0.1  # the timeout is a multiple of the jittered period
 _TICK_SECONDS: Final = 0.1
 GRACE_PERIODS: Final = 3
 _LOOKAHEAD_SECONDS: Final = 0.5
@@ -36,7 +37,7 @@ def add_jitter(period_seconds: float, rng: Random, now: float) -> float:
     Waking an idle manager costs more than handling a heartbeat. Heartbeats that arrive on the same
     tick share that cost.
     """
-    jitter = min(_JITTER_SECONDS, period_seconds / 2)
+    jitter = min(_MAX_JITTER_SECONDS, _JITTER_FRACTION * period_seconds)
     tick = min(_TICK_SECONDS, jitter)
     seconds = period_seconds + rng.uniform(tick - jitter, jitter)
     return seconds - (now + seconds) % tick

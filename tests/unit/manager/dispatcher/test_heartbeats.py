@@ -111,10 +111,9 @@ def test_each_key_expires_once_at_latest_deadline(steps) -> None:
 
 
 @given(period=st.floats(0.1, 60), seed=st.integers(0, 99))
-def test_jitter_is_bounded_and_period_stays_positive(period, seed) -> None:
+def test_jitter_is_at_most_a_tenth_of_the_period_or_half_a_second(period, seed) -> None:
     jittered = add_jitter(period, Random(seed), now=seed / 7)
-    assert abs(jittered - period) <= 0.5
-    assert jittered > 0
+    assert abs(jittered - period) <= min(0.5, period / 10) + 1e-9
 
 
 def test_heartbeats_of_many_nodes_arrive_in_a_few_batches() -> None:
