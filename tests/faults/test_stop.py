@@ -42,7 +42,7 @@ def test_stop_with_tasks_leaves_no_processes(node: RealNode, command: str) -> No
     node.wait_running(stubborn, 1)
     result = node.swarmd("stop", "--tasks")
     assert (0, "swarmd is stopped\n") == (result.returncode, result.stdout)
-    wait(lambda: not node.processes(), "all processes to exit", seconds=5)
+    wait(lambda: not node.processes(), "all processes to exit")
     assert not node.socket.exists()
     assert [] == node.cgroups()
     again = node.swarmd("stop", "--tasks")

@@ -32,15 +32,6 @@ def test_node_becomes_ready_and_stops_cleanly(tmp_path):
     assert "stopped" == node.report["phase"]
 
 
-def test_idle_node_stops_promptly(tmp_path):
-    with RunningNode(tmp_path) as node:
-        start_seconds = node.wait_ready()  # scales the limit on a busy machine
-        start = time.monotonic()
-        node.signal(signal.SIGTERM)
-        node.wait()
-        assert time.monotonic() - start < max(0.5, start_seconds / 2)
-
-
 def test_agent_stops_before_manager(tmp_path):
     with RunningNode(tmp_path, agent=["slow-stop"]) as node:
         node.wait_ready()

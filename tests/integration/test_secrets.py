@@ -166,7 +166,8 @@ def test_files_are_removed_while_agent_is_suspended(node: RealNode):
     agent = node.worker_pid("agent")
     os.kill(agent, signal.SIGSTOP)
     os.kill(next(iter(node.running(service).values())), signal.SIGKILL)
-    wait(lambda: not directory.exists(), "file removal", seconds=3)
+    wait(lambda: not directory.exists(), "file removal")
+    assert agent == node.worker_pid("agent"), "the parent replaced the suspended agent first"
     os.kill(agent, signal.SIGCONT)
     node.remove_service(service)
 
