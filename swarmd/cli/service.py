@@ -31,6 +31,7 @@ from swarmd.config import NodeConfig
 from swarmd.errors import ExitStatus
 from swarmd.ipc.messages import MANAGER
 from swarmd.state.state_dir import StateDir, make_private, supervisord_socket
+from swarmd.timeouts import Timeout
 
 
 def shutdown_deadline(timeout: float) -> float:
@@ -42,11 +43,11 @@ def shutdown_deadline(timeout: float) -> float:
 def timeout_option(seconds: float, condition: str) -> Callable[[Any], Any]:
     return click.option(
         "--timeout",
-        type=click.FloatRange(min=0, min_open=True),
+        type=Timeout(),
         callback=lambda _ctx, _param, value: min(lifecycle.NO_TIMEOUT, value),
         default=seconds,
         show_default=True,
-        help=f"Seconds to wait until {condition}.",
+        help=f"Seconds, or a duration such as 5m, to wait until {condition}.",
     )
 
 

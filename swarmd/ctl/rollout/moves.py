@@ -3,9 +3,9 @@
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 
 import click
 
@@ -23,15 +23,6 @@ from swarmd.rpc.lists import get_status_name
 _POLL_SECONDS: Final = 0.5
 _CONFIRM_SECONDS: Final = 3.0  # the scheduler may still use the room that the old task left
 _TRANSIENT_STATUSES: Final = ("UNAVAILABLE", "DEADLINE_EXCEEDED")
-
-
-def timeout_option(command: Callable[..., Any]) -> Callable[..., Any]:
-    return click.option(
-        "--timeout",
-        "timeout_seconds",
-        type=click.FloatRange(min=0, min_open=True),
-        help="Maximum time to wait, in seconds (default: no limit)",
-    )(command)
 
 
 async def follow(

@@ -29,6 +29,7 @@ from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
 from swarmd.ctl.output.table import printable
+from swarmd.timeouts import Timeout
 
 _PORT: Final = 4791
 _RETRY_SECONDS: Final = 0.5
@@ -139,9 +140,10 @@ def describe_failures(
 )
 @click.option(
     *("--timeout", "timeout_seconds"),
+    type=Timeout(),
     default=60.0,
     show_default=True,
-    help="Maximum time to wait for connectivity, in seconds",
+    help="Maximum time to wait for connectivity, such as 90 (seconds) or 5m",
 )
 @with_control
 async def check(control: Control, image: str, timeout_seconds: float) -> int:

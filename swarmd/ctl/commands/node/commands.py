@@ -49,6 +49,7 @@ from swarmd.ctl.output.task_table import ps_options, show_ps
 from swarmd.ctl.values import PairStrings, flatten, parse_options
 from swarmd.errors import SwarmError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
+from swarmd.timeouts import Timeout
 
 _Availability = api.NodeSpec.Availability
 _NANO = 10**9
@@ -312,8 +313,8 @@ async def pause(control: Control, names: tuple[str, ...]) -> None:
 @click.option(
     "--timeout",
     "timeout_seconds",
-    type=click.FloatRange(min=0, min_open=True),
-    help="Maximum time to wait, in seconds (implies --wait; default: no limit)",
+    type=Timeout(),
+    help="Maximum time to wait, such as 90 (seconds) or 5m (implies --wait; default: no limit)",
 )
 @with_control
 async def drain(

@@ -11,7 +11,8 @@ from swarmd.ctl.completion import complete_names
 from swarmd.ctl.output import task_changes
 from swarmd.ctl.output.render import echo_untrusted, to_json
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.moves import follow, timeout_option
+from swarmd.ctl.rollout.moves import follow
+from swarmd.timeouts import OPTIONAL_TIMEOUT
 
 
 @click.command(
@@ -25,7 +26,7 @@ from swarmd.ctl.rollout.moves import follow, timeout_option
 @click.option("-a", "--all", "all_services", is_flag=True, help="Rebalance all services")
 @click.option("--dry-run", is_flag=True, help="Show the moves without making them")
 @click.option("-d", "--detach", is_flag=True, help="Do not wait for the tasks to move")
-@timeout_option
+@OPTIONAL_TIMEOUT
 @task_changes.format_option
 @with_control
 async def rebalance(

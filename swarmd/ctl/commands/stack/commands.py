@@ -45,6 +45,7 @@ from swarmd.ctl.rollout.advice import check_constraints, check_listen_addresses
 from swarmd.ctl.rollout.stopped_tasks import wait_for_tasks_to_stop
 from swarmd.ctl.values import Strings, flatten
 from swarmd.errors import SwarmError
+from swarmd.timeouts import OPTIONAL_TIMEOUT
 
 Command = Callable[..., Any]
 _STDIN: Final = "-"
@@ -64,13 +65,7 @@ _files_option: Final = click.option(
 
 def _wait_options(*, detached: bool, detach_help: str) -> Callable[[Command], Command]:
     detach = click.option("-d", "--detach/--no-detach", default=detached, help=detach_help)
-    timeout = click.option(
-        "--timeout",
-        "timeout_seconds",
-        type=click.FloatRange(min=0, min_open=True),
-        help="Maximum time to wait, in seconds (default: no limit)",
-    )
-    return lambda command: detach(timeout(command))
+    return lambda command: detach(OPTIONAL_TIMEOUT(command))
 
 
 class _StackGroup(AliasedGroup):

@@ -14,6 +14,7 @@ from swarmd.api.options import OPTIONS, Option, Scope
 from swarmd.ctl.click_extensions import option_group
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.values import PairStrings, Strings
+from swarmd.timeouts import OPTIONAL_TIMEOUT
 
 Command = Callable[..., Any]
 _Ratio: Final = click.FloatRange(min=0, max=1)
@@ -293,12 +294,7 @@ _UPDATE: Final = (
 _WAITING: Final = (
     click.option("-d", "--detach", is_flag=True, help="Do not wait for the service to converge"),
     click.option("-q", "--quiet", is_flag=True, help="Do not show progress"),
-    click.option(
-        "--timeout",
-        "timeout_seconds",
-        type=click.FloatRange(min=0, min_open=True),
-        help="Maximum time to wait, in seconds (default: no limit)",
-    ),
+    OPTIONAL_TIMEOUT,
 )
 
 
