@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 
 from swarmd import api
@@ -131,14 +132,21 @@ async def host_engine(
 
 def stop_supervisord(directory: Path) -> None:
     """Stop the supervisord that uses this directory and wait for it to exit."""
-    try:
-        pid = int((directory / "supervisord.pid").read_text())
-    except (FileNotFoundError, ValueError):
+    if not (pid := _find_supervisord(directory)):
         return
     with contextlib.suppress(ProcessLookupError):
         os.kill(pid, signal.SIGTERM)
     if not poll_until(lambda: not is_alive(pid), seconds=10):
         os.kill(pid, signal.SIGKILL)
+
+
+def _find_supervisord(directory: Path) -> int:
+    try:
+        return int((directory / "supervisord.pid").read_text())
+    except (FileNotFoundError, ValueError):  # the file is also missing during a reload
+        config = str(directory / "supervisord.conf")
+        processes = psutil.process_iter(["cmdline"], ad_value=())
+        return next((item.pid for item in processes if config in item.info["cmdline"]), 0)
 
 
 def supervisorctl(directory: Path, *args: str) -> str:
