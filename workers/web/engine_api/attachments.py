@@ -221,7 +221,7 @@ async def _wait_for_dns(host: Host) -> None:
     """Wait for the DNS server, which starts on demand, so that the first lookup succeeds."""
     with contextlib.suppress(TimeoutError):
         async with time_limit(_TIMEOUT):
-            while _process(host, "names").get("state") != "running":  # noqa: ASYNC110  polls a file
+            while _process(host, "names").get("state") != "RUNNING":  # noqa: ASYNC110  polls a file
                 await asyncio.sleep(_RETRY_SECONDS)
 
 
