@@ -119,6 +119,21 @@ async def test_task_waits_until_network_is_ready(make_driver):
     assert ("10.0.1.7", "10.0.1.5", 1450) == (joined.address, joined.gateway, joined.mtu)
 
 
+async def test_task_waits_for_the_new_address_of_a_reattached_node(make_driver):
+    overlay = make_driver(FakeKernel())
+    await overlay.configure(NODE)
+    overlay._active_tasks = lambda: [WEB]
+    await overlay._reconcile()
+    reattached = api.Node(id=NODE.id, attachments=NODE.attachments)
+    reattached.attachments[0].addresses[0] = "10.0.1.9/24"
+    for node in (api.Node(id=NODE.id), reattached):
+        await overlay.configure(node)
+        with pytest.raises(NotReadyError, match="front"):
+            overlay.task_networks(WEB)
+    await overlay._reconcile()
+    assert "10.0.1.9" == overlay.task_networks(WEB)[0].gateway
+
+
 async def test_kernel_error_is_reported_to_task(make_driver):
     overlay = make_driver(FakeKernel("RTNETLINK answers: File exists"))
     await overlay.configure(NODE)

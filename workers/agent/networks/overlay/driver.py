@@ -243,7 +243,11 @@ class OverlayDriver:
             )
         network = self._installed.get(attachment.network.id)
         is_host_process = engine_of(task) is EngineKind.SUPERVISOR
-        if network is None or (is_host_process and address not in network.task_addresses):
+        if (
+            network is None
+            or not self._has_current_address(network)
+            or (is_host_process and address not in network.task_addresses)
+        ):
             self._wakeup.set()
             if error := self._errors.get(attachment.network.id):
                 raise TemporaryError(f"network {name}: {error}")
@@ -261,6 +265,18 @@ class OverlayDriver:
             gateway=str(network.node_address.ip),
             mtu=self._mtus[network.id],
             is_internal=network.is_internal,
+        )
+
+    def _has_current_address(self, network: HostNetwork) -> bool:
+        """Return whether the bridge has the address that the managers last gave this node.
+
+        The address changes if the node's last task leaves the network and another one arrives. A
+        container would keep the previous address as its gateway and DNS server.
+        """
+        address = str(network.node_address)
+        return any(
+            attachment.network.id == network.id and address in attachment.addresses
+            for attachment in self._node.attachments
         )
 
     # Reconciliation
