@@ -134,6 +134,27 @@ async def test_task_waits_for_the_new_address_of_a_reattached_node(make_driver):
     assert "10.0.1.9" == overlay.task_networks(WEB)[0].gateway
 
 
+@pytest.mark.parametrize(("step", "can_join"), [("inspect", True), ("change_links", False)])
+async def test_task_never_joins_a_network_that_is_being_removed(make_driver, step, can_join):
+    host, active, joined = FakeKernel(), [WEB], []
+    overlay = make_driver(host)
+    await overlay.configure(NODE)
+    overlay._active_tasks = lambda: active
+    await overlay._reconcile()
+    active.clear()
+    original = getattr(host, step)
+
+    async def start_task(*args):
+        active.append(WEB)
+        with contextlib.suppress(NotReadyError):
+            joined.extend(overlay.task_networks(WEB))
+        return await original(*args)
+
+    setattr(host, step, start_task)
+    await overlay._reconcile()
+    assert can_join == bool(joined) == bool(overlay._installed)
+
+
 async def test_kernel_error_is_reported_to_task(make_driver):
     overlay = make_driver(FakeKernel("RTNETLINK answers: File exists"))
     await overlay.configure(NODE)

@@ -380,12 +380,14 @@ class OverlayDriver:
         self._installed.pop(network.id, None)
 
     async def _remove_unused(self, state: HostState, in_use: set[str]) -> None:
-        await self._kernel.change_links(plan.plan_removal(state, self._node.id, in_use))
+        # A task may have joined during this pass. Later ones must not see the removed networks.
+        in_use = in_use | desired.networks_in_use(self._active_tasks())
         for network_id in self._installed.keys() - in_use:
             removed = self._installed.pop(network_id)
             log.info("left overlay network", extra=fields(network=removed.name))
         for network_id in self._errors.keys() - in_use:
             del self._errors[network_id]
+        await self._kernel.change_links(plan.plan_removal(state, self._node.id, in_use))
 
     async def _apply_policy(self, sources: frozenset[str], state: HostState) -> None:
         # A network keeps its rules while its bridge exists, even if an update has failed.
