@@ -175,8 +175,11 @@ class ContainerCommand:
 
     async def _hang_up(self) -> None:
         """Stop the command if it runs on this host. The Engine API has no call for that."""
-        state = await self._inspect()
-        if not (state["Running"] and state["Pid"]):
+        async with time_limit(_START_SECONDS):
+            # The engine can send the command's first output before it has recorded the PID.
+            while (state := await self._inspect())["Running"] and not state["Pid"]:  # noqa: ASYNC110
+                await asyncio.sleep(_POLL_SECONDS)
+        if not state["Running"]:
             return
         with os.fdopen(libc.pidfd_open(state["Pid"]), "rb", buffering=0) as process:
             cgroups = await asyncio.to_thread(Path(f"/proc/{state['Pid']}/cgroup").read_text)
