@@ -214,28 +214,31 @@ async def test_long_batch_does_not_starve_other_writes(clock: FakeClock) -> None
     assert ["single", "batch"] == finished
 
 
-async def test_queued_changes_are_rejected_after_losing_lease(clock: FakeClock) -> None:
+@contextlib.asynccontextmanager
+async def blocked_batch(clock: FakeClock):
+    """Start a batch of 900 changes, and block its first commit until the block exits."""
     backend = GatedBackend()
-    backend.lease = lease = LosableLease()
+    backend.lease = LosableLease()
     async with Store(backend, clock) as store, asyncio.TaskGroup() as group:
         batch = group.create_task(store.batch([create(builders.task()) for _ in range(900)]))
         await backend.commit_started.wait()
-        lease.is_held = False
+        yield store, backend, batch
         backend.open.set()
+
+
+async def test_queued_changes_are_rejected_after_losing_lease(clock: FakeClock) -> None:
+    async with blocked_batch(clock) as (_, backend, batch):
+        backend.lease.is_held = False
     assert [200] == backend.sizes
     assert [NotLeaderError] * 700 == [type(result) for result in batch.result()[200:]]
 
 
 async def test_step_down_waits_for_the_current_commit(clock: FakeClock) -> None:
-    backend = GatedBackend()
-    backend.lease = lease = LosableLease()
-    async with Store(backend, clock) as store, asyncio.TaskGroup() as group:
-        batch = group.create_task(store.batch([create(builders.task()) for _ in range(900)]))
-        await backend.commit_started.wait()
-        group.create_task(store.step_down())
+    async with blocked_batch(clock) as (store, backend, batch):
+        stepping_down = asyncio.create_task(store.step_down())
         await asyncio.sleep(0)
-        was_held = lease.held
-        backend.open.set()
+        was_held = backend.lease.held
+    await stepping_down
     assert was_held
     assert [api.Task] * 200 + [NotLeaderError] * 700 == list(map(type, batch.result()))
 
