@@ -50,7 +50,7 @@ class Store:
         self._write_lock = asyncio.Lock()  # held during a commit and while writes are paused
         self._retired = False
         self.quota_usage: QuotaUsage = UNLIMITED
-        """The last measured usage, against which changes are checked."""
+        """The last measured usage plus later writes, against which changes are checked."""
 
     @property
     def version(self) -> int:
@@ -170,6 +170,7 @@ class Store:
         results = [self._contents.apply(row, location) for row in change.rows]
         events = [event for event in results if event is not None]
         size = sum(len(row.data or b"") for row in change.rows)
+        self.quota_usage = self.quota_usage.with_added(size)
         self._version = change.version
         transaction = Transaction(change.version, events, size, self._clock.now())
         self._history.add(transaction)

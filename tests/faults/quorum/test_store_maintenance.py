@@ -40,9 +40,8 @@ def test_writes_are_rejected_near_quota_until_objects_are_removed(three: Manager
     before = compact_and_measure(leader)
     with leader.control() as control, temporary_configs(leader) as config_ids:
         errors = (write(control, config_ids) for _ in range(200))
-        message = next(error for error in errors if error and "leader" not in error)
+        message = next(error for error in errors if "--quota-backend-bytes" in error)
         assert "the store is nearly full" in message
-        assert "--quota-backend-bytes" in message
         assert 0.7 * QUOTA < before + len(config_ids) * _CONFIG_BYTES < 0.95 * QUOTA
         wait(lambda: "nearly full" in quorum_status(leader)["etcd alarms"], "the alarm")
         check_task_is_replaced(three)

@@ -10,6 +10,7 @@ import pytest
 from swarmd import api
 from swarmd.errors import NotLeaderError, SwarmError, UnavailableError
 from swarmd.store import Committed, Created, Deleted, Row, Select, Store, Updated, WriteTx
+from swarmd.store.quota import QuotaUsage
 from tests.integration.etcd.conftest import make_store
 from tests.support.etcd import Quorum
 
@@ -72,6 +73,16 @@ async def test_followers_see_commits_in_order(quorum: Quorum):
             kinds = [kind for kind in event_types if kind in {Created, Updated, Deleted}]
             assert [Created, Updated, Deleted] == kinds
             assert first.version == second.version
+
+
+async def test_follower_counts_writes_toward_its_quota(quorum: Quorum):
+    """Otherwise, a new leader would exceed the quota before its next measurement."""
+    async with make_store(quorum.members[0]) as first, make_store(quorum.members[1]) as second:
+        second.quota_usage = QuotaUsage(quota=1_000_000)
+        async with first.lead(), run_follower(second):
+            await first.update(create("a", bytes(100_000)))
+            await wait_for(second, first.version)
+        assert 100_000 < second.quota_usage.used < 101_000
 
 
 async def test_follower_rejects_writes(quorum: Quorum):

@@ -74,6 +74,7 @@ class EtcdMaintenance:
         self._quota = quota
         self._last_revision = 0  # at the last poll
         self._last_used = quota  # bytes in use at the last poll
+        self._last_estimate = 0  # the store's usage after the last poll
         self._compacted = 0  # the revision of the last compaction
         self._baseline = 0  # bytes in use after the last compaction
         self._cooldown_until = 0.0
@@ -119,10 +120,13 @@ class EtcdMaintenance:
     def _update_usage(self, used: int) -> None:
         """Update the quota usage.
 
-        Unexpected growth only counts on the second poll, because etcd frees space with a delay.
+        etcd reports both writes and freed space with a delay. The writes since the last poll are
+        therefore added to its figure, and unexpected growth only counts on the second poll.
         """
-        confirmed = min(used, max(self._store.quota_usage.used, self._last_used))
-        self._last_used = used
+        estimate = self._store.quota_usage.used
+        written = estimate - self._last_estimate
+        confirmed = min(used + written, max(estimate, self._last_used))
+        self._last_used, self._last_estimate = used, confirmed
         usage = self._store.quota_usage = self._store.quota_usage.with_used(confirmed)
         if usage.level and usage.level is not self._logged_level:
             log.warning(usage.message)
