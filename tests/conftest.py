@@ -1,6 +1,7 @@
 """Test environment, skip policy and scheduling."""
 
 import gc
+import logging
 import os
 import re
 import signal
@@ -34,6 +35,18 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 # A background job inherits an ignored SIGINT, which would break the Ctrl+C tests.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def _is_from_current_loop(record: logging.LogRecord) -> bool:
+    """Return False for the error that grpcio causes if a call ends after its event loop closed.
+
+    Each test has its own loop, so the error would appear in the captured log of a later test.
+    """
+    error = record.exc_info[1] if record.exc_info else None
+    return not ("PollerCompletionQueue" in str(record.msg) and str(error) == "Event loop is closed")
+
+
+logging.getLogger("asyncio").addFilter(_is_from_current_loop)
 
 _TESTS = Path(__file__).parent
 # Directories whose files share a cluster or simulation results, and so run in one process.
