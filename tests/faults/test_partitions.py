@@ -21,9 +21,9 @@ from swarmd.api.protos import etcd_pb2_grpc
 from tests.support.cluster import RealNode, wait
 from tests.support.networks import Lan, NetNode, lan
 from tests.support.quorum import (
+    RELAXED_TICKS,
     Managers,
     host_pids,
-    is_raft_leader,
     join_environment,
     manager_cluster,
     node_id,
@@ -34,7 +34,7 @@ from tests.support.quorum import (
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
-_PARTITION_SECONDS = 4.0  # much longer than the leader's lease
+_PARTITION_SECONDS = 5.0  # longer than the leader's lease
 _ENTRIES = 12_000  # exceeds etcd's log retention, which forces a snapshot transfer
 
 
@@ -49,9 +49,12 @@ class PartitionCluster(Managers):
 def cluster() -> Iterator[PartitionCluster]:
     if skip_reason():
         pytest.skip(skip_reason())
-    with lan() as net, manager_cluster(3, lambda _: NetNode(net.host())) as managers:
+    with (
+        lan() as net,
+        manager_cluster(3, lambda _: NetNode(net.host(), *RELAXED_TICKS)) as managers,
+    ):
         cluster = PartitionCluster(managers.nodes)
-        with NetNode(net.host()) as worker:
+        with NetNode(net.host(), *RELAXED_TICKS) as worker:
             first = managers.nodes[0]
             assert isinstance(first, NetNode)
             worker.join(first.address, first.worker_token)
@@ -100,10 +103,9 @@ def _iptables(node: RealNode, action: str, rules: list[tuple[str, ...]]) -> None
 
 def test_partitioned_leader_steps_down(managers: PartitionCluster) -> None:
     leader = managers.leader
-    others = managers.others(leader)
     with managers.load(clients=6) as load:
         with managers.lan.partition(as_net_node(leader).host):
-            wait(lambda: managers.leader_at(others) not in {"", node_id(leader)}, "another leader")
+            managers.wait_replaced(leader)
             wait(lambda: "no longer the leader" in leader.log, "the old leader to step down")
             time.sleep(_PARTITION_SECONDS)
             load.wait_written(10)
@@ -140,10 +142,7 @@ def _readdress(node: RealNode, old: str, new: str) -> None:
 
 
 def test_partitioned_follower_rejoins(managers: PartitionCluster) -> None:
-    """Avoid the Raft leader, because a Raft election can outlast the swarm leader's lease."""
-    wait(lambda: not is_raft_leader(managers.leader), "the Raft leadership transfer")
-    leader = managers.leader
-    follower = next(node for node in managers.others(leader) if not is_raft_leader(node))
+    follower, leader = managers.wait_raft_follower(), managers.leader
     with managers.load() as load:
         with managers.lan.partition(as_net_node(follower).host):
             time.sleep(_PARTITION_SECONDS)
@@ -158,7 +157,7 @@ def test_leader_is_replaced_if_it_cannot_receive(managers: PartitionCluster) -> 
     others = managers.others(leader)
     with managers.load(nodes=others) as load:
         with drop_incoming(leader, *others):
-            wait(lambda: managers.leader_at(others) not in {"", node_id(leader)}, "another leader")
+            managers.wait_replaced(leader)
             load.wait_written(10)
         load.wait_written(30)
     load.check()
@@ -171,7 +170,7 @@ def test_leader_is_replaced_if_it_cannot_send(managers: PartitionCluster) -> Non
         with contextlib.ExitStack() as stack:
             for other in others:
                 stack.enter_context(drop_incoming(other, leader))
-            wait(lambda: managers.leader_at(others) not in {"", node_id(leader)}, "another leader")
+            managers.wait_replaced(leader)
             load.wait_written(10)
         load.wait_written(30)
     load.check()
@@ -251,7 +250,7 @@ def test_five_managers_tolerate_two_failures_and_tasks_survive_three(
     cluster.wait_healthy()
     first = cluster.nodes[0]
     before = first.wait_running(cluster.service, 8)
-    with NetNode(cluster.lan.host()) as fifth:
+    with NetNode(cluster.lan.host(), *RELAXED_TICKS) as fifth:
         fifth.environment |= join_environment(first)
         assert 0 == first.ctl("node", "promote", cluster.worker.id).returncode
         cluster.nodes += [cluster.worker, fifth]

@@ -29,7 +29,6 @@ def net() -> Iterator[Lan]:
 def manager(net: Lan) -> Iterator[NetNode]:
     with NetNode(net.host()) as node:
         node.run()
-        node.set_heartbeat_period(HEARTBEAT_SECONDS)
         yield node
 
 
@@ -81,17 +80,7 @@ def test_drain_moves_tasks_to_other_node(manager, worker, service):
     assert 0 == manager.ctl("node", "activate", worker.id).returncode
 
 
-@pytest.fixture
-def slow_heartbeats(manager: NetNode) -> Iterator[None]:
-    """Extend the heartbeat timeout beyond a worker's startup time on a busy machine."""
-    manager.set_heartbeat_period(5.0)
-    time.sleep(2 * HEARTBEAT_SECONDS)
-    yield
-    manager.set_heartbeat_period(HEARTBEAT_SECONDS)
-    time.sleep(5.5)
-
-
-def test_cloned_state_directory_is_rejected(net, manager, worker, service, slow_heartbeats):
+def test_cloned_state_directory_is_rejected(net, manager, worker, service):
     with NetNode(net.host()) as clone:
         shutil.copytree(worker.state_dir, clone.state_dir, ignore=shutil.ignore_patterns("*.sock"))
         before = manager.tasks_by_node(service)
@@ -106,7 +95,7 @@ def test_cloned_state_directory_is_rejected(net, manager, worker, service, slow_
         assert "do not remove it from the cluster" in clone.swarmd("leave").stdout
 
 
-def test_killed_agent_adopts_its_tasks(manager, worker, service, slow_heartbeats):
+def test_killed_agent_adopts_its_tasks(manager, worker, service):
     before, processes = manager.tasks_by_node(service), worker.task_processes()
     agent = worker.worker_pid("agent")
     os.kill(agent, signal.SIGKILL)
@@ -116,19 +105,7 @@ def test_killed_agent_adopts_its_tasks(manager, worker, service, slow_heartbeats
     assert processes == worker.task_processes()
 
 
-def test_manager_restart_keeps_worker_tasks(manager, worker, service):
-    before, processes = manager.tasks_by_node(service), worker.task_processes()
-    os.kill(manager.pid, signal.SIGTERM)
-    wait(lambda: not manager.is_locked(), "the manager to exit")
-    time.sleep(GRACE_SECONDS)
-    assert processes == worker.task_processes()
-    manager.run()
-    manager.wait_state(worker.id, READY)
-    assert before == manager.tasks_by_node(service)
-    assert processes == worker.task_processes()
-
-
-def test_short_partition_keeps_tasks(net, manager, worker, service, slow_heartbeats):
+def test_short_partition_keeps_tasks(net, manager, worker, service):
     before, processes = manager.tasks_by_node(service), worker.task_processes()
     with net.partition(worker.host):
         time.sleep(2)
@@ -141,6 +118,28 @@ def test_short_partition_keeps_tasks(net, manager, worker, service, slow_heartbe
     assert before == manager.tasks_by_node(service)
 
 
+@pytest.fixture
+def fast_heartbeats(manager: NetNode, service: str) -> Iterator[None]:
+    """Shorten the heartbeat timeout. Other tests use the default, which tolerates a busy host."""
+    manager.set_heartbeat_period(HEARTBEAT_SECONDS)
+    yield
+    manager.set_heartbeat_period(5)
+
+
+@pytest.mark.usefixtures("fast_heartbeats")
+def test_manager_restart_keeps_worker_tasks(manager, worker, service):
+    before, processes = manager.tasks_by_node(service), worker.task_processes()
+    os.kill(manager.pid, signal.SIGTERM)
+    wait(lambda: not manager.is_locked(), "the manager to exit")
+    time.sleep(GRACE_SECONDS)
+    assert processes == worker.task_processes()
+    manager.run()
+    manager.wait_state(worker.id, READY)
+    assert before == manager.tasks_by_node(service)
+    assert processes == worker.task_processes()
+
+
+@pytest.mark.usefixtures("fast_heartbeats")
 def test_long_partition_replaces_tasks_and_stops_originals(net, manager, worker, service):
     lost = manager.tasks_by_node(service)[worker.id]
     with net.partition(worker.host):

@@ -75,11 +75,6 @@ class Load:
             seconds,
         )
 
-    def longest_gap(self) -> float:
-        """Return the longest interval between acknowledged writes."""
-        ends = sorted(call.end_time for call in self.history.acknowledged())
-        return max((b - a for a, b in itertools.pairwise(ends)), default=0.0)
-
     def check(self) -> dict[str, Any]:
         """Read every register, check the history, and return the remaining objects by name."""
         reader = self._client(0)

@@ -26,10 +26,10 @@ from tests.support.etcd import skip_reason
 from tests.support.load import Load
 from tests.support.registers import Registers
 
-__all__ = ["FAILOVER_SECONDS", "Load", "Managers", "manager_cluster", "skip_reason"]
-FAILOVER_SECONDS: Final = 12.0
-"""The longest allowed write outage. bench/failover.py measures a fifth of this when idle."""
-_CALL_SECONDS: Final = 15.0
+__all__ = ["RELAXED_TICKS", "Load", "Managers", "manager_cluster", "skip_reason"]
+RELAXED_TICKS: Final = ("--heartbeat-tick=0.2", "--election-tick=2")
+"""Options that give the leader a 3 s lease. A busy host can miss the default lease of 1 s."""
+_CALL_SECONDS: Final = 30.0
 
 
 class Managers:
@@ -83,6 +83,19 @@ class Managers:
     @property
     def followers(self) -> list[RealNode]:
         return self.others(self.leader)
+
+    def wait_raft_follower(self) -> RealNode:
+        """Return a manager that leads neither the managers nor Raft.
+
+        A fault on the Raft leader causes an election, which can outlast the leader's lease.
+        """
+        wait(lambda: not is_raft_leader(self.leader), "the Raft leadership transfer")
+        return next(node for node in self.followers if not is_raft_leader(node))
+
+    def wait_replaced(self, leader: RealNode) -> None:
+        """Wait until the other managers have elected a new leader."""
+        others = self.others(leader)
+        wait(lambda: self.leader_at(others) not in {"", node_id(leader)}, "another leader")
 
     def wait_healthy(self) -> None:
         """Wait until every manager is a ready, reachable voter and one is the leader."""

@@ -22,7 +22,7 @@ from tests.support.shifted_clock import skip_reason as clock_skip_reason
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
 _SLUGGISH_SECONDS = 0.25  # below the election timeout
-_SLOW_SECONDS = 1.2  # above the election timeout and etcd's slow disk threshold
+_SLOW_SECONDS = 3.5  # above the election timeout, the lease and etcd's slow disk threshold
 _HOUR, _DAY = 3_600, 86_400
 
 
@@ -56,7 +56,7 @@ def _is_traced(pid: int) -> bool:
 
 
 def test_slow_follower_disk_does_not_block_writes(managers: QuorumCluster) -> None:
-    leader, slow = managers.leader, managers.followers[0]
+    slow, leader = managers.wait_raft_follower(), managers.leader
     with managers.load(nodes=managers.others(slow)) as load, slow_disk(slow):
         load.wait_written(60)
         assert node_id(leader) == managers.leader_at(managers.others(slow))
@@ -89,7 +89,7 @@ def test_disks_too_slow_for_quorum_lose_no_writes_and_are_logged(
 ) -> None:
     with managers.load() as load:
         with slow_disk(*managers.nodes[:2]):
-            time.sleep(4)  # Raft can rarely keep a leader in this state
+            time.sleep(3 * _SLOW_SECONDS)  # Raft can rarely keep a leader in this state
         load.wait_written(10)
     load.check()
     lines = [line for node in managers.nodes for line in node.log.splitlines()]
