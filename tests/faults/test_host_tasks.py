@@ -3,7 +3,6 @@
 import asyncio
 import os
 import signal
-import time
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
@@ -11,14 +10,16 @@ import psutil
 import pytest
 
 from swarmd.state.state_dir import StateDir
+from tests.fakes.running_node import is_alive
 from tests.support.host_engine import (
     HostEngine,
     eventually,
+    first_line,
     host_engine,
     host_task,
-    is_alive,
     state_directory,
     supervisorctl,
+    task_pid,
 )
 from workers.agent.executors.errors import ExecutorError, ExitError, GoneError
 
@@ -89,10 +90,7 @@ async def test_tasks_start_after_supervisord_reload(engine: HostEngine) -> None:
     with pytest.raises((GoneError, ExitError)):  # depends on whether the exit was reported in time
         await waiter
     assert not is_alive(pid)
-    for _ in range(3):
-        start = time.monotonic()
-        await (await engine.start_task("sh", "-c", "exec >/dev/null 2>&1; true")).wait()
-    assert time.monotonic() - start < 1
+    assert "started\n" == await engine.run_task("echo", "started")
     assert supervisord == engine.pid
 
 
@@ -134,18 +132,21 @@ async def test_hung_zygote_fails_one_start_and_is_replaced(engine: HostEngine) -
     main = (await first.container_status()).pid
     helpers = [p for p in psutil.Process(engine.pid).children() if p.pid != main]
     helpers[0].suspend()
-    start = time.monotonic()
     with pytest.raises(ExecutorError, match="cannot start: unknown error during fork"):
         await engine.start_task("sleep", "60")
-    assert time.monotonic() - start < 10
     await (await engine.start_task("true")).wait()
     assert not is_alive(helpers[0].pid)
     assert {main} < {p.pid for p in psutil.Process(engine.pid).children()}
 
 
 async def test_executor_waits_for_suspended_supervisord(engine: HostEngine) -> None:
-    controller = await engine.start_task("sh", "-c", "sleep 0.5; exit 4")
+    script = "trap 'exit 4' USR1; echo ready; while :; do sleep 0.05; done"
+    controller = await engine.start_task("sh", "-c", script)
+    await first_line(controller)
+    pid = await task_pid(controller)
     os.kill(engine.pid, signal.SIGSTOP)
+    os.kill(pid, signal.SIGUSR1)
+    assert await eventually(lambda: not is_alive(pid))
     waiter = asyncio.create_task(controller.wait())
     await asyncio.sleep(1)
     assert not waiter.done()

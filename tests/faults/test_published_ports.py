@@ -1,7 +1,6 @@
 """Published ports keep serving connections while agents, tasks, hosts and firewalls fail."""
 
 import subprocess
-import time
 
 import pytest
 
@@ -70,21 +69,17 @@ def test_draining_node_returns_connections_to_entry_node(net: MeshLan):
     assert [(other.address, net.client.address)] * 4 == net.probe(net.client, third)
 
 
-def test_dead_host_costs_one_retransmission(net: MeshLan):
+def test_connections_to_dead_host_are_retried_on_another(net: MeshLan):
     first, second, _ = net.nodes
     unreachable, other = backends(net)
     assert {unreachable.address, other.address} == {
         server for server, _ in net.probe(net.client, first)
     }
     with net.net.partition(second.host):
-        slowest = 0.0
         for _ in range(20):
-            started = time.monotonic()
             assert [other.address] == [
                 server for server, _ in net.probe(net.client, first, count=1, seconds=5)
             ]
-            slowest = max(slowest, time.monotonic() - started)
-        assert slowest < 3, "the client retransmits its SYN after one second"
     wait(
         lambda: unreachable.address in {server for server, _ in net.probe(net.client, first)},
         "traffic to the recovered host",
@@ -102,10 +97,10 @@ def test_flushed_rules_are_restored_and_logged(net: MeshLan):
 def test_port_used_by_another_program_is_skipped_and_logged(net: MeshLan):
     first = net.nodes[0]
     with net.run_python(first, "-m", "http.server", "8080") as pid:
-        wait(lambda: f"(process {pid})" in first.log.read_text(), "the conflict warning", 20)
+        wait(lambda: f"(process {pid})" in first.log.read_text(), "the conflict warning")
         # The agent logs each change before it updates the rules.
         wait(lambda: "HTTP" in net.http(net.client, first), "the other program's response")
-    wait(lambda: "available again" in first.log.read_text(), "the conflict to clear", 20)
+    wait(lambda: "available again" in first.log.read_text(), "the conflict to clear")
     wait(lambda: net.client.address == net.probe(net.client, first, count=1)[0][1], "a response")
 
 

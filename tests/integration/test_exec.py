@@ -13,9 +13,9 @@ from random import Random
 import pytest
 
 from swarmd.api import one_off
+from tests.fakes.running_node import is_alive
 from tests.support.cluster import RealNode, wait
 from tests.support.exec_client import run_ctl, spawn_ctl
-from tests.support.host_engine import is_alive
 
 USER = "nobody" if os.getuid() == 0 else pwd.getpwuid(os.getuid()).pw_name
 SECONDS = 90

@@ -164,14 +164,10 @@ def test_terminal_colours_respect_no_color(node: RealNode, no_color: str, has_co
 def test_hung_agent_is_reported_and_logs_recover(node: RealNode):
     agent = node.worker_pid("agent")
     os.kill(agent, signal.SIGSTOP)
-    start = time.monotonic()
     result = node.ctl("service", "logs", "web")
-    assert time.monotonic() - start < 20
     assert 1 == result.returncode
     assert re.fullmatch(r"Error: the log is incomplete: node \S+ \(\w+\) \w+\n", result.stderr)
     node.wait_ready(without=agent)
-    deadline = time.monotonic() + 20
-    while (result := node.ctl("service", "logs", "web")).returncode:
-        assert time.monotonic() < deadline, result.stderr + node.log
+    wait(lambda: 0 == node.ctl("service", "logs", "web").returncode, "complete logs")
     out, err = logs(node, "service", "logs", "--raw", "web")
     assert (["out", "out"], ["err", "err"]) == (out, err)

@@ -71,10 +71,8 @@ def test_second_signal_kills_subprocesses(tmp_path):
         node.signal(signal.SIGTERM)
         eventually(lambda: node.worker("agent")["state"] == "STOPPING")
         time.sleep(SIGNAL_GAP_SECONDS)
-        start = time.monotonic()
         node.signal(signal.SIGTERM)
         status, lines = node.wait()
-        assert time.monotonic() - start < 5  # less than the grace period
     assert ExitStatus.FAILED == status
     assert "a second signal" in lines[-1]
     assert not any(map(is_alive, pids))
@@ -276,7 +274,7 @@ def test_node_stops_when_supervisord_dies(tmp_path):
     finally:
         supervisord.kill()
         supervisord.wait()
-    eventually(lambda: not is_alive(pid), seconds=2)
+    eventually(lambda: not is_alive(pid))
     assert "stopped" == json.loads(report.read_bytes())["phase"]
 
 

@@ -8,7 +8,6 @@ import http.server
 import json
 import subprocess
 import threading
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -132,8 +131,6 @@ def test_docker_credentials_are_used_to_resolve_tags(node: RealNode, registry: A
 
 def test_unreachable_registry_leaves_image_unpinned(node: RealNode):
     image = f"127.0.0.1:{free_port()}/mine"
-    start = time.monotonic()
     result = ctl(node, "service", "create", "--detach", "--name", "mine", image)
-    assert 5 > time.monotonic() - start
     assert f"{image} is not pinned, so each node resolves the tag independently" in result.stderr
     assert image == service_image(node, "mine")

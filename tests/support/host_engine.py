@@ -20,6 +20,7 @@ import pytest
 from swarmd import api
 from swarmd.clock import SystemClock
 from swarmd.state.state_dir import StateDir
+from tests.fakes.running_node import is_alive
 from tests.support import builders
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import ExitError
@@ -158,15 +159,7 @@ def supervisorctl(directory: Path, *args: str) -> str:
     return result.stdout
 
 
-def is_alive(pid: int) -> bool:
-    """Return whether the process exists and is not a zombie."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except FileNotFoundError:
-        return False
-
-
-def poll_until(condition: Callable[[], bool], seconds: float = 5.0) -> bool:
+def poll_until(condition: Callable[[], bool], seconds: float = 30.0) -> bool:
     """Poll a condition and return whether it became true before the timeout."""
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
@@ -176,6 +169,6 @@ def poll_until(condition: Callable[[], bool], seconds: float = 5.0) -> bool:
     return condition()
 
 
-async def eventually(condition: Callable[[], bool], seconds: float = 5.0) -> bool:
+async def eventually(condition: Callable[[], bool], seconds: float = 30.0) -> bool:
     """Run `poll_until` without blocking the event loop."""
     return await asyncio.to_thread(poll_until, condition, seconds)

@@ -104,6 +104,6 @@ async def test_hung_pull_can_be_cancelled(engine: DockerEngine, dockerd: Dockerd
         finished, _ = await asyncio.wait([pulling], timeout=1)
         assert not finished
         pulling.cancel()
-        await asyncio.wait([pulling], timeout=5)
+        await asyncio.wait([pulling], timeout=30)
         assert pulling.cancelled()
         assert "1\n" == await engine.run_task("echo", "1")

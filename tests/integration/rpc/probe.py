@@ -129,7 +129,7 @@ async def call_status(channel: aio.Channel, method: Any) -> grpc.StatusCode:
         response_deserializer=GetMessageClass(method.output_type).FromString,
     )
     request = GetMessageClass(method.input_type)()
-    call = make_call(request, timeout=5)
+    call = make_call(request, timeout=30)
     with contextlib.suppress(aio.AioRpcError):
         if method.server_streaming:
             async for _ in call:

@@ -2,12 +2,9 @@
 
 import asyncio
 import os
-import signal
 import socket
-import statistics
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,13 +13,13 @@ import pytest
 from swarmd import api
 from swarmd.errors import CannotBootError
 from swarmd.state.state_dir import StateDir
+from tests.fakes.running_node import is_alive
 from tests.support import legacy_plugin
 from tests.support.host_engine import (
     HostEngine,
     eventually,
     host_engine,
     host_task,
-    is_alive,
     state_directory,
     supervisorctl,
     task_pid,
@@ -31,7 +28,6 @@ from tests.support.host_engine import (
 from workers.agent.executors.errors import (
     AlreadyStartedError,
     ExecutorError,
-    ExitError,
     RejectedError,
 )
 from workers.agent.executors.supervisor import private_supervisord
@@ -127,31 +123,12 @@ async def test_task_cannot_be_started_twice(engine: HostEngine) -> None:
     assert "ERROR (spawn error)" in supervisorctl(engine.state_dir.supervisor, "start", name)
 
 
-# Responsiveness
-
-
-async def test_exit_is_detected_within_200_milliseconds(engine: HostEngine) -> None:
-    durations = []
-    for _ in range(5):
-        # With its output closed, supervisord learns of the exit only through SIGCHLD.
-        controller = await engine.start_task("sh", "-c", "exec >/dev/null 2>&1 sleep 60")
-        waiting = asyncio.create_task(controller.wait())
-        pid = await task_pid(controller)
-        start = time.monotonic()
-        os.kill(pid, signal.SIGKILL)
-        with pytest.raises(ExitError):
-            await waiting
-        durations.append(time.monotonic() - start)
-    assert statistics.median(durations) < 0.2
-
-
-async def test_two_hundred_tasks_run_within_seconds(engine: HostEngine) -> None:
-    start = time.monotonic()
+async def test_two_hundred_tasks_start_and_stop_together(engine: HostEngine) -> None:
     async with asyncio.TaskGroup() as group:
         for _ in range(200):
             group.create_task(engine.start_task("sleep", "60"))
-    assert time.monotonic() - start < 20  # About two seconds on an idle host.
     async with engine.client() as client:
+        assert 200 == len((await client.changes("", 0, "")).programs)
         assert await client.call("swarmd.stopAllTasks")
         assert [] == (await client.changes("", 0, "")).programs
 

@@ -15,13 +15,13 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from swarmd.state.state_dir import StateDir
+from tests.fakes.running_node import is_alive
 from tests.support.host_engine import (
     HostEngine,
     eventually,
     first_line,
     host_engine,
     host_task,
-    is_alive,
     task_pid,
     wait_exit_error,
 )

@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from swarmd.state.state_dir import StateDir
+from tests.fakes.running_node import is_alive
 from tests.support.host_engine import (
     HostEngine,
     eventually,
     first_line,
     host_engine,
-    is_alive,
     supervisorctl,
     task_pid,
     wait_exit_error,

@@ -10,12 +10,12 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from swarmd.state.state_dir import StateDir
+from tests.fakes.running_node import is_alive
 from tests.support import builders
 from tests.support.host_engine import (
     HostEngine,
     eventually,
     host_task,
-    is_alive,
     state_directory,
     wait_exit_error,
 )

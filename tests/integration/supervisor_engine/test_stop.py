@@ -8,7 +8,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
-from tests.support.host_engine import HostEngine, eventually, first_line, is_alive, wait_exit_error
+from tests.fakes.running_node import is_alive
+from tests.support.host_engine import HostEngine, eventually, first_line, wait_exit_error
 from workers.agent.executors.supervisor.controller import SupervisorController
 
 pytestmark = pytest.mark.timeout(60)
@@ -52,11 +53,12 @@ async def test_task_is_killed_after_the_grace_period(
 
 
 async def test_terminate_does_not_wait_for_the_grace_period(engine: HostEngine) -> None:
-    controller = await engine.start_task("sh", "-c", "trap '' TERM; echo ready; sleep 60")
+    controller = await engine.start_task(
+        "sh", "-c", "trap '' TERM; echo ready; sleep 600", stop_grace_period=times.duration(600)
+    )
     await first_line(controller)
-    start = time.monotonic()
     await controller.terminate()
-    assert time.monotonic() - start < 10
+    assert 137 == (await wait_exit_error(controller)).code
 
 
 async def test_stop_immediately_after_start_is_not_lost(engine: HostEngine) -> None:

@@ -132,7 +132,7 @@ def test_secrets_configs_tokens_and_events(client: Docker) -> None:
         output = client("events", "--since=1m", "--until=0s", "--filter=type=secret").stdout
         return [line.split()[2] for line in output.splitlines()][-2:]
 
-    wait(lambda: ["create", "remove"] == last_two(), "both events", 10)
+    wait(lambda: ["create", "remove"] == last_two(), "both events")
 
 
 def test_sdk_manages_services_nodes_and_secrets(sdk: docker.DockerClient, node: RealNode) -> None:

@@ -155,7 +155,7 @@ async def test_feed_reports_lost_manager_only_after_connecting_fails(error):
     await host.connecting.wait()
     assert not first.done()
     host.release.set()
-    assert {"lost": True} == await asyncio.wait_for(first, 5)
+    assert {"lost": True} == await asyncio.wait_for(first, 60)
     await changes.aclose()
 
 

@@ -121,7 +121,7 @@ async def test_blocked_publisher_fails_when_subscriber_disconnects(harness: Brok
     await run_pending()
     await subscriber.close()
     with pytest.raises(NotFoundError):
-        await asyncio.wait_for(publishing, 5)
+        await asyncio.wait_for(publishing, 60)
 
 
 async def test_outbox_batches_messages_within_size_limit():

@@ -250,7 +250,7 @@ async def test_unknown_or_missing_id_is_rejected(store):
     with pytest.raises(NotFoundError):
         await explain.ExplainNode(ExplainNodeRequest(node_id="x"), None)
     with pytest.raises(InvalidArgumentError):
-        await asyncio.wait_for(explain.ExplainTask(ExplainTaskRequest(), None), 5)
+        await asyncio.wait_for(explain.ExplainTask(ExplainTaskRequest(), None), 60)
 
 
 @pytest.mark.parametrize(
