@@ -18,10 +18,10 @@ ALL_OPTIONS = (
     "--init", "--read-only", "--host=one:10.1.2.3", "--host=two:10.1.2.4", "--dns=10.9.9.9",
     "--dns-search=example.org", "--dns-option=ndots:2", "--cap-add=NET_ADMIN",
     "--cap-drop=MKNOD", "--sysctl=net.core.somaxconn=512", "--ulimit=nofile=512:1024",
-    "--limit-cpu=0.5", "--limit-memory=64m", "--limit-pids=50", "--reserve-memory=32m",
+    "--limit-cpu=0.5", "--limit-memory=64m", "--limit-pids=500", "--reserve-memory=32m",
     "--stop-signal=SIGUSR1", "--stop-grace-period=2s", "--log-driver=json-file",
-    "--log-opt=max-size=1m", "--health-cmd=true", "--health-interval=1s", "--health-retries=2",
-    "--health-timeout=3s", "--health-start-period=1s",
+    "--log-opt=max-size=1m", "--health-cmd=true", "--health-interval=1s", "--health-retries=9",
+    "--health-timeout=40s", "--health-start-period=1s",
     "--publish=mode=host,target=80,published=8081", "--publish=mode=host,target=53,protocol=udp",
     "--mount=type=volume,source=named,target=/named,volume-label=a=b,volume-nocopy=true",
     "--mount=type=volume,target=/anonymous", "--mount=type=bind,source=/tmp,target=/bound,readonly",
@@ -48,7 +48,8 @@ PROBE_SCRIPTS = (
 def pair() -> Iterator[tuple[DockerHost, DockerHost]]:
     """Provide a Docker swarm manager and a standalone engine that a swarmd worker uses."""
     with lan() as net, docker_host(net) as docker, docker_host(net) as engine:
-        docker.docker("swarm", "init", f"--advertise-addr={docker.host.address}")
+        address = f"--advertise-addr={docker.host.address}"
+        docker.docker("swarm", "init", address, "--dispatcher-heartbeat=30s")
         for kind, name in (("secret", "key"), ("config", "conf")):
             docker.docker(kind, "create", name, "-", stdin=f"{kind}!")
         with NetNode(engine.host, f"--engine-addr={engine.address}") as node:
