@@ -172,7 +172,7 @@ def test_manager_crash_keeps_connectivity_and_addresses(manager, engines, front)
 
 
 def test_node_check_reports_blocked_port(manager, engines, front):
-    check = ("node", "check", "--image=busybox", "--timeout=40")
+    check = ("node", "check", "--image=busybox", "--timeout=45")
     result = manager.ctl(*check)
     assert (0, "all 2 nodes can reach each other\n") == (result.returncode, result.stdout), (
         result.stderr
@@ -180,12 +180,18 @@ def test_node_check_reports_blocked_port(manager, engines, front):
     drop_rule = ("INPUT", "-p", "udp", "--dport", "4789", "-j", "DROP")
     subprocess.run(engines[1].host.enter("iptables", "-I", *drop_rule), check=True)
     try:
-        result = manager.ctl("node", "check", "--image=busybox", "--timeout=25")
+        result = manager.ctl(*check)
     finally:
         subprocess.run(engines[1].host.enter("iptables", "-D", *drop_rule), check=True)
     assert 1 == result.returncode, result.stderr
     assert "no traffic. Is UDP port 4789 open between them?" in result.stdout
     assert "swarmd-check" not in manager.ctl("network", "ls").stdout
+
+
+def test_node_check_reports_why_the_probe_failed(manager):
+    result = manager.ctl("node", "check", "--image=127.0.0.1:1/none", "--timeout=20")
+    assert 1 == result.returncode, result.stderr
+    assert "the probe failed: No such image: 127.0.0.1:1/none" in result.stdout
 
 
 def test_engine_creates_local_driver_network_with_requested_subnet(manager, engines, front):

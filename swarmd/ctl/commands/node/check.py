@@ -130,6 +130,17 @@ def describe_failures(
     return failures
 
 
+def describe_silent_probe(probes: Iterable[api.Task], node_id: str) -> str:
+    """Explain why a node's probe has no result."""
+    attempts = sorted((task for task in probes if task.node_id == node_id), key=tasks.created)
+    if any(map(tasks.is_running, attempts)):
+        return "the probe started but produced no output in time: use a longer --timeout"
+    if errors := [task.status.err for task in attempts if task.status.err]:
+        return f"the probe failed: {printable(errors[-1])}"
+    state = tasks.state_name(attempts[-1].status.state).lower() if attempts else "not scheduled"
+    return f"the probe did not start in time ({state}): use a longer --timeout"
+
+
 @click.command(cls=SwarmCommand, examples="swarmctl node check --image busybox")
 @click.option(
     "--image",
@@ -178,12 +189,13 @@ async def _check_nodes(
     names = {node.id: printable(display_name(node)) for node in nodes}
     async with _probe_services(control, image, driver, nodes) as service_ids:
         results = await _collect_results(control, service_ids, names, timeout_seconds)
-        addresses = _task_addresses(await list_tasks(control, service_ids=service_ids))
-    silent = [names[node] for node in names if node not in addresses or not results[node].rounds]
+        probes = await list_tasks(control, service_ids=service_ids)
+    addresses = _task_addresses(probes)
+    silent = [node for node in names if node not in addresses or not results[node].rounds]
     reported = {node: result for node, result in results.items() if result.rounds}
     port = nodes[0].VXLANUDPPort or DEFAULT_DATA_PATH_PORT
     failures = describe_failures(reported, addresses, names, driver, port)
-    failures += [f"{node}: the probe did not start or produced no output" for node in silent]
+    failures += [f"{names[node]}: {describe_silent_probe(probes, node)}" for node in silent]
     for line in failures or [f"all {len(names)} nodes can reach each other"]:
         click.echo(line)
     return bool(failures)
