@@ -84,12 +84,16 @@ class Managers:
     def followers(self) -> list[RealNode]:
         return self.others(self.leader)
 
+    def wait_raft_transfer(self) -> None:
+        """Wait until the leading manager has passed Raft leadership to another member."""
+        wait(lambda: not is_raft_leader(self.leader), "the Raft leadership transfer")
+
     def wait_raft_follower(self) -> RealNode:
         """Return a manager that leads neither the managers nor Raft.
 
         A fault on the Raft leader causes an election, which can outlast the leader's lease.
         """
-        wait(lambda: not is_raft_leader(self.leader), "the Raft leadership transfer")
+        self.wait_raft_transfer()
         return next(node for node in self.followers if not is_raft_leader(node))
 
     def wait_replaced(self, leader: RealNode) -> None:

@@ -25,7 +25,7 @@ from swarmd.store.etcd import keys
 from swarmd.store.etcd.key_record import KeyRecord
 from tests.faults.quorum.conftest import QUOTA, TASKS
 from tests.support.cluster import RealNode, wait
-from tests.support.quorum import Managers, host_pids, is_raft_leader, remove_config, signal_all
+from tests.support.quorum import Managers, host_pids, remove_config, signal_all
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
@@ -36,6 +36,7 @@ _DEFRAGMENTED = re.compile(r"^(\S+) .*defragmented etcd's database.* seconds=(\S
 
 
 def test_writes_are_rejected_near_quota_until_objects_are_removed(three: Managers):
+    three.wait_raft_transfer()  # the transfer drops writes
     leader = three.leader
     before = compact_and_measure(leader)
     with leader.control() as control, temporary_configs(leader) as config_ids:
@@ -101,10 +102,6 @@ def compact_and_measure(node: RealNode) -> int:
 
     Until its next poll, the manager still counts old revisions written by earlier tests.
     """
-    wait(
-        lambda: not is_raft_leader(node),
-        "the Raft leadership transfer, which drops writes",
-    )
     nudge = etcd.PutRequest(key=b"nudge", value=b"")
     request = etcd.TxnRequest(success=[etcd.RequestOp(request_put=nudge)])
     with grpc.insecure_channel(f"unix:{node.state_dir}/etcd/client:0") as channel:
