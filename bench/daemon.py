@@ -4,7 +4,6 @@ import contextlib
 import json
 import os
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -15,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from swarmd.state.state_dir import StateDir
+from tests.support.ports import free_port
 
 TIMEOUT = 180.0
 POLL_INTERVAL = 0.005
@@ -54,7 +54,7 @@ class Daemon:
         start = time.monotonic()
         command = [sys.executable, "-m", "swarmd", "run", "--state-dir", str(self.state_dir.root)]
         command += ["--listen-control-api", str(self.socket)]
-        command += ["--listen-remote-api", f"127.0.0.1:{_free_port()}"]
+        command += ["--listen-remote-api", f"127.0.0.1:{free_port()}"]
         # These benchmarks need no overlay networks and must not change the host's devices.
         environment = {**os.environ, "SWARMD_NETWORKS": "off", **self.environment}
         with (self.home / "log").open("ab") as log:
@@ -108,10 +108,3 @@ def daemon(**environment: str) -> Iterator[Daemon]:
             if node.process is not None and node.process.poll() is None:
                 node.stop()
             node.stop_tasks()
-
-
-def _free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import itertools
 import random
-import socket
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any
@@ -175,11 +174,3 @@ async def serving(
     finally:
         running.cancel()
         await asyncio.wait([running])
-
-
-def free_port() -> int:
-    """Return an unused loopback port."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port

@@ -10,7 +10,8 @@ from urllib.request import urlopen
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.support.cluster import RealNode, free_port, wait
+from tests.support.cluster import RealNode, wait
+from tests.support.ports import free_port
 from tests.support.webhook import Webhook, webhook
 
 pytestmark = pytest.mark.timeout(240)

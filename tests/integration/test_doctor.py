@@ -12,7 +12,8 @@ import pytest
 from swarmd.cli.doctor import host, network
 from swarmd.config import NodeConfig
 from tests.support import disks, networks
-from tests.support.cluster import RealNode, free_port
+from tests.support.cluster import RealNode
+from tests.support.ports import free_port
 
 NFTABLES_DROP = "nft 'add table inet fw; add chain inet fw in { type filter hook input priority 0; policy drop; }'"  # noqa: E501
 IPTABLES_DROP = "iptables -P INPUT DROP"

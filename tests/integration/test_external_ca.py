@@ -23,7 +23,8 @@ from swarmd.security.identity import WORKER, Identity
 from swarmd.security.root_ca import RootCA
 from swarmd.state.state_dir import StateDir
 from tests.fakes.cfssl import FakeCfssl, serving, write_server_files
-from tests.support.cluster import RealNode, free_port, wait
+from tests.support.cluster import RealNode, wait
+from tests.support.ports import free_port
 from tests.support.quorum import manager_token
 from tests.unit.security.builders import make_certificates
 

@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import RealNode, free_port
+from tests.support.cluster import RealNode
 from tests.support.paths import ROOT
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.timeout(300)
 TEXT = (ROOT / "docs/migration/from-supervisord.md").read_text()

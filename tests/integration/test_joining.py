@@ -13,7 +13,8 @@ import pytest
 
 from swarmd import api
 from swarmd.errors import ExitStatus
-from tests.support.cluster import RealNode, free_port, wait
+from tests.support.cluster import RealNode, wait
+from tests.support.ports import free_port
 
 READY = api.NodeStatus.State.READY
 

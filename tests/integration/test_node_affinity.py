@@ -8,7 +8,8 @@ import socket
 import pytest
 
 from swarmd import api
-from tests.support.cluster import RealNode, free_port, wait
+from tests.support.cluster import RealNode, wait
+from tests.support.ports import free_port
 
 
 @pytest.fixture(scope="module")

@@ -10,7 +10,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.cluster import RealNode, free_port
+from tests.support.cluster import RealNode
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.timeout(120)
 

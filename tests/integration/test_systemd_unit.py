@@ -14,8 +14,9 @@ from swarmd.cli.supervisord import render
 from swarmd.errors import ExitStatus
 from swarmd.state.state_dir import StateDir
 from tests.fakes import systemctl
-from tests.support.cluster import RealNode, free_port, wait
+from tests.support.cluster import RealNode, wait
 from tests.support.paths import ROOT
+from tests.support.ports import free_port
 from tests.support.releases import UpgradableNode, check_out, install_release
 
 pytestmark = pytest.mark.timeout(300)

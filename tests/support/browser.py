@@ -17,7 +17,8 @@ from typing import Any
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
-from tests.support.cluster import free_port, wait
+from tests.support.cluster import wait
+from tests.support.ports import free_port
 
 KEYS = {
     "Escape": "\ue00c",

@@ -43,6 +43,7 @@ from swarmd.state.state_dir import supervisord_socket
 from tests.fakes.running_node import is_alive
 from tests.support import builders, fork_client, node_logs
 from tests.support.paths import ROOT
+from tests.support.ports import free_port
 
 READY_SECONDS = 60.0  # startup takes about a second, but much longer under load
 _CALL_SECONDS = 20.0
@@ -74,11 +75,6 @@ def wait(
         time.sleep(max(min(0.02 + elapsed / 20, 0.1), 3 * (now - last_poll)))
         last_poll = time.monotonic()
     return time.monotonic() - start
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
 
 
 def invoke_cli(

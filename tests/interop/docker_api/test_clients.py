@@ -16,7 +16,8 @@ import pytest
 from docker.errors import APIError, NotFound
 from docker.types import ServiceMode
 
-from tests.support.cluster import RealNode, free_port, wait
+from tests.support.cluster import RealNode, wait
+from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(180)]
 

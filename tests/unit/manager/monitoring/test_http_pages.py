@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack, ExitStack
 from swarmd.config import NodeConfig
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support.cluster import free_port
+from tests.support.ports import free_port
 from workers.manager.monitoring.http_pages import HttpPages
 from workers.wsgi import serve
 

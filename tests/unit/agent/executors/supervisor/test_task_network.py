@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 
+from tests.support.ports import free_port
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.supervisor import resolver
 from workers.agent.executors.supervisor.port_allocator import PortAllocator
@@ -21,8 +22,8 @@ def test_ports_are_unique_and_survive_a_restart(tmp_path: Path) -> None:
 
 
 def test_port_in_use_is_not_allocated(tmp_path: Path) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as busy:
-        port = busy.getsockname()[1]
+    port = free_port()
+    with socket.create_server(("127.0.0.1", port)):
         ports = PortAllocator(tmp_path, Random(0), range(port, port + 1))
         with pytest.raises(TemporaryError, match=r"no free port in the range .* on this node"):
             ports.allocate(tmp_path / "a")
