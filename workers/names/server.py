@@ -6,6 +6,7 @@ The rules in `redirect` drop packets that are sent to this port directly.
 
 import asyncio
 import contextlib
+import errno
 import socket
 import struct
 from typing import Final, Self
@@ -22,6 +23,7 @@ log = get_logger(__name__)
 PORT: Final = 25353
 _IP_PKTINFO: Final = 8  # not defined by the socket module
 _PKTINFO: Final = struct.Struct("=I4s4s")
+_MAX_BIND_ATTEMPTS: Final = 100
 _MAX_PACKETS_PER_READ: Final = 100
 TCP_CONNECTIONS: Final = Limit("DNS connections", per_client=128, total=512)
 _MAX_PIPELINED_QUERIES: Final = 64
@@ -59,14 +61,7 @@ class Server:
 
     async def __aenter__(self) -> Self:
         """Start listening. Raises OSError if no port is available."""
-        try:
-            self._udp, self._tcp = self._inherited or _bind(self._preferred_port)
-        except OSError as error:
-            log.info(
-                "DNS port is unavailable; using a random port",
-                extra=fields(port=self._preferred_port, reason=error),
-            )
-            self._udp, self._tcp = _bind(0)
+        self._udp, self._tcp = self._inherited or _bind_any(self._preferred_port)
         self._udp.setblocking(False)
         self.port = self._udp.getsockname()[1]
         asyncio.get_running_loop().add_reader(self._udp, self._receive)
@@ -186,6 +181,29 @@ async def _next_query(reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     return b""
 
 
+def _bind_any(preferred_port: int) -> Sockets:
+    """Bind both sockets to the preferred port, or else to a random port. Raises OSError."""
+    try:
+        return _bind(preferred_port)
+    except OSError as error:
+        log.info(
+            "DNS port is unavailable; using a random port",
+            extra=fields(port=preferred_port, reason=error),
+        )
+    for _ in range(_MAX_BIND_ATTEMPTS):
+        try:
+            return _bind(0)
+        except OSError as error:
+            # The kernel chooses a port that is free for TCP, but it may be in use for UDP.
+            if error.errno != errno.EADDRINUSE:
+                raise
+    raise OSError(
+        errno.EADDRINUSE,
+        "cannot find a port for the DNS server that is free for both TCP and UDP."
+        f" Stop the program that uses port {preferred_port}",
+    )
+
+
 def _bind(port: int) -> Sockets:
     """Bind a UDP socket and a TCP socket to the same port. Raises OSError."""
     udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -194,8 +212,8 @@ def _bind(port: int) -> Sockets:
         udp.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
         tcp.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         tcp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BUFFER_BYTES)
-        udp.bind(("", port))
-        tcp.bind(("", udp.getsockname()[1]))
+        tcp.bind(("", port))  # first, because a busy host uses far more TCP ports than UDP ports
+        udp.bind(("", tcp.getsockname()[1]))
     except OSError:
         udp.close()
         tcp.close()

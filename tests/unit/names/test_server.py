@@ -2,6 +2,8 @@
 
 import asyncio
 import contextlib
+import errno
+import socket
 from random import Random
 
 import dns.asyncquery
@@ -19,6 +21,7 @@ from swarmd.clock import SystemClock
 from swarmd.state.dns_clients import DnsClient, DnsClients
 from tests.fuzz import dns_messages
 from tests.fuzz.run import mutations
+from tests.support.ports import free_port
 from workers.names import forwarder, server
 from workers.names.resolver import Resolver
 
@@ -50,7 +53,7 @@ class Upstream(asyncio.DatagramProtocol):
 class Node:
     async def start(self, directory, stack):
         self.stack = stack
-        self.first = await self._upstream("127.0.0.2", 0)
+        self.first = await self._upstream("127.0.0.2", free_port())
         self.second = await self._upstream("127.0.0.3", self.first.port)
         conf = directory / "resolv.conf"
         conf.write_text("nameserver 127.0.0.2\nnameserver 127.0.0.3\n")
@@ -94,6 +97,43 @@ async def exchange(connection, *queries):
     writer.writelines(query.to_wire(prepend_length=True) for query in queries)
     length = int.from_bytes(await reader.readexactly(2))
     return dns.message.from_wire(await reader.readexactly(length))
+
+
+@pytest.fixture
+def occupy_ports(node, monkeypatch):
+    """Make another socket take each of the next random ports for the other protocol."""
+    bind = socket.socket.bind
+
+    def occupy(count):
+        def bind_and_occupy(listener, address):
+            nonlocal count
+            bind(listener, address)
+            if address == ("", 0) and count > 0:
+                count -= 1
+                (kind,) = {socket.SOCK_STREAM, socket.SOCK_DGRAM} - {listener.type}
+                other = node.stack.enter_context(socket.socket(type=kind))
+                with contextlib.suppress(OSError):  # the port is already in use
+                    bind(other, listener.getsockname())
+
+        monkeypatch.setattr(socket.socket, "bind", bind_and_occupy)
+
+    return occupy
+
+
+async def test_random_port_is_free_for_both_protocols(node, occupy_ports):
+    occupy_ports(5)
+    async with server.Server(node.resolver, node.port) as second:
+        assert node.port != second.port
+        node.port = second.port
+        assert (await node.query("web.swarm")).answer
+        assert (await exchange(await node.connect(), make_query("web.swarm", "A"))).answer
+
+
+async def test_search_for_a_random_port_is_bounded(node, occupy_ports):
+    occupy_ports(10_000)
+    with pytest.raises(OSError, match=f"Stop the program that uses port {node.port}") as error:
+        await node.stack.enter_async_context(server.Server(node.resolver, node.port))
+    assert errno.EADDRINUSE == error.value.errno
 
 
 def test_codec_agrees_with_dnspython():
