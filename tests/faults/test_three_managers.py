@@ -386,6 +386,8 @@ def test_force_new_cluster_keeps_acknowledged_writes(managers: DocumentedCluster
     assert "forced new cluster without" in output
     assert lost in output
     assert "the others were demoted to workers" in one.log
+    # The tasks of the lost managers are listed as running until those nodes are down.
+    wait(lambda: _TASKS == len(one.task_processes()), "all tasks on the survivor", 120)
     one.wait_running(managers.service, _TASKS)
 
     two.spawn()

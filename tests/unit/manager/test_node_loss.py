@@ -375,6 +375,34 @@ async def test_clean_shutdowns_and_one_loss_do_not_pause(plane):
     assert ["c"] == plane.nodes_of(db)
 
 
+async def demote(plane, *names):
+    """Turn managers into workers that still have a manager's certificate."""
+
+    def edit(node):
+        node.certificate.role = api.NodeRole.MANAGER
+        nodes.set_role(node, api.NodeRole.WORKER)
+
+    for name in names:
+        await plane.change(plane.node(name), edit)
+
+
+@pytest.mark.parametrize(("demoted", "expected"), [("", ["a"]), ("ab", ["c"])])
+async def test_managers_lost_before_a_forced_new_cluster_do_not_pause(plane, demoted, expected):
+    db = await deploy_on_a(plane, {})
+    await plane.start_leader()
+    await demote(plane, *demoted)
+    await plane.connect("c")
+    await plane.wait(40)
+    assert expected == plane.nodes_of(db)
+
+
+async def test_pause_ends_if_the_lost_managers_are_demoted(plane):
+    web = await lose_most_nodes(plane)
+    await demote(plane, *"abcd")
+    await plane.wait(5)
+    assert {"e", "f"} == set(plane.nodes_of(web))
+
+
 async def test_kept_tasks_are_not_revisited_for_each_lost_node(plane, monkeypatch):
     names = [f"n{number}" for number in range(30)]
     await plane.connect(*names)

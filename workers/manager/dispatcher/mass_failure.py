@@ -8,15 +8,16 @@ tasks of down nodes while it exists.
 
 import asyncio
 import math
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from typing import Final
 
+from swarmd import api
 from swarmd.api import node_loss, times
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.clock import Clock
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.store import Store, WriteTx, get_cluster
+from swarmd.store import ReadTx, Store, WriteTx, get_cluster
 from workers.manager import cluster_settings
 from workers.manager.dispatcher.sessions import Sessions
 
@@ -33,6 +34,18 @@ log = get_logger(__name__)
 def is_mass_failure(lost: int, total: int, threshold_percent: int) -> bool:
     """Return whether a loss exceeds the threshold."""
     return lost >= MIN_LOST_NODES and 100 * lost > threshold_percent * total
+
+
+def _countable(tx: ReadTx, node_ids: Iterable[str]) -> set[str]:
+    """Return the nodes whose loss counts: those that were not removed or demoted while offline.
+
+    Both show that the operator knows of the loss. `--force-new-cluster` demotes the lost managers.
+    """
+    return {
+        node.id
+        for node in filter(None, map(tx.nodes.get, node_ids))
+        if not (node.role == api.NodeRole.WORKER and node.certificate.role == api.NodeRole.MANAGER)
+    }
 
 
 def resume(tx: WriteTx) -> bool:
@@ -106,7 +119,7 @@ class MassFailure:
             for node_id, paused_at in self._paused_at.items()
             if view.nodes.get(node_id) and sessions.last_call(node_id) <= paused_at
         }
-        lost = set(filter(view.nodes.get, (*self._lost_at, *overdue, *self._silent())))
+        lost = _countable(view, (*self._lost_at, *overdue, *self._silent()))
         lost -= self._paused_at.keys()
         total = len(sessions) + sum(node_id not in sessions for node_id in lost)
         settings = cluster_settings.read(view)
@@ -132,7 +145,7 @@ class MassFailure:
             view, now, silent = self._store.view(), self._clock.monotonic(), self._silent()
             missing = {
                 node_id
-                for node_id in filter(view.nodes.get, pause.node_ids)
+                for node_id in _countable(view, pause.node_ids)
                 if node_id in silent or not self._sessions.is_responsive(node_id)
             }
             went_down.update(node_id for node_id in missing if node_id not in self._sessions)
