@@ -28,11 +28,32 @@ def eventually(condition: Callable[[], object], seconds: float = 30.0) -> float:
 
 def is_alive(pid: int) -> bool:
     """Return whether a process exists and is not a zombie."""
+    return _read_state(Path(f"/proc/{pid}/stat")) not in {"", "Z"}
+
+
+def freeze(pid: int) -> None:
+    """Send SIGSTOP and wait until every thread has stopped.
+
+    One thread receives the signal, and the others keep running until that thread is scheduled.
+    """
+    os.kill(pid, signal.SIGSTOP)
+
+    def is_stopped() -> bool:
+        try:
+            threads = list(Path(f"/proc/{pid}/task").iterdir())
+        except (FileNotFoundError, ProcessLookupError):
+            return True
+        return not any(_read_state(thread / "stat") in {"R", "S", "D"} for thread in threads)
+
+    eventually(is_stopped)
+
+
+def _read_state(stat: Path) -> str:
+    """Return the state letter of a process or thread, or "" if it no longer exists."""
     try:
-        state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
+        return stat.read_text().rpartition(")")[2].split()[0]
     except (FileNotFoundError, ProcessLookupError):
-        return False
-    return state != "Z"
+        return ""
 
 
 class RunningNode:

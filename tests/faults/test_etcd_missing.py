@@ -149,11 +149,8 @@ def get_node(manager: RealNode, node: str) -> api.Node:
 
 
 def promote(manager: RealNode, node: str) -> None:
-    current = get_node(manager, node)
-    current.spec.desired_role = api.NodeRole.MANAGER
-    version = current.meta.version
-    request = api.UpdateNodeRequest(node_id=node, node_version=version, spec=current.spec)
-    manager.call("UpdateNode", request)
+    role = api.NodeRole.MANAGER
+    manager.update_spec("node", node, lambda spec: setattr(spec, "desired_role", role))
 
 
 def check_promotion_without_etcd(first: NodeWithoutEtcd, other: NodeWithoutEtcd) -> None:

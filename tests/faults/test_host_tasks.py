@@ -10,7 +10,7 @@ import psutil
 import pytest
 
 from swarmd.state.state_dir import StateDir
-from tests.fakes.running_node import is_alive
+from tests.fakes.running_node import freeze, is_alive
 from tests.support.host_engine import (
     HostEngine,
     eventually,
@@ -144,7 +144,7 @@ async def test_executor_waits_for_suspended_supervisord(engine: HostEngine) -> N
     controller = await engine.start_task("sh", "-c", script)
     await first_line(controller)
     pid = await task_pid(controller)
-    os.kill(engine.pid, signal.SIGSTOP)
+    freeze(engine.pid)
     os.kill(pid, signal.SIGUSR1)
     assert await eventually(lambda: not is_alive(pid))
     waiter = asyncio.create_task(controller.wait())

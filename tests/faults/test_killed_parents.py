@@ -8,7 +8,7 @@ import time
 import pytest
 
 from swarmd.errors import ExitStatus
-from tests.fakes.running_node import is_alive
+from tests.fakes.running_node import freeze, is_alive
 from tests.support.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(180)]
@@ -56,7 +56,7 @@ def test_start_after_supervisord_is_killed_leaves_no_orphans(node: RealNode, ear
     parent, children = node.pid, [node.worker_pid(name) for name in SUBPROCESSES]
     agent = node.worker_pid("agent")
     if early:
-        os.kill(agent, signal.SIGSTOP)
+        freeze(agent)
     os.kill(node.supervisord_pid(), signal.SIGKILL)
     wait(lambda: not any(map(is_alive, before.values())), "the tasks to exit")
     wait(lambda: early or not node.is_locked(), "swarmd to exit")

@@ -13,7 +13,7 @@ import grpc
 import pytest
 
 from swarmd import api
-from tests.fakes.running_node import is_alive
+from tests.fakes.running_node import freeze, is_alive
 from tests.support import builders
 from tests.support.cluster import RealNode, wait
 
@@ -78,7 +78,7 @@ def test_suspended_subprocess_is_replaced_without_affecting_tasks(
 ) -> None:
     node, service, pids = busy
     frozen = node.worker_pid(name)
-    os.kill(frozen, signal.SIGSTOP)
+    freeze(frozen)
     node.wait_ready(without=frozen)
     assert not is_alive(frozen)
     assert_untouched(node, service, pids)

@@ -12,6 +12,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import restarts
+from tests.fakes.running_node import freeze
 from tests.interop.docker_hosts import DockerHost, docker_host
 from tests.support import builders
 from tests.support.cluster import wait
@@ -155,7 +156,7 @@ def test_crash_is_restarted_while_the_manager_hangs(cluster: Cluster):
     parent_pid, manager_pid = cluster.manager.pid, cluster.manager.worker_pid("manager")
     try:
         for pid in (parent_pid, manager_pid):
-            os.kill(pid, signal.SIGSTOP)
+            freeze(pid)
         for name in IMAGES:
             cluster.crash(name)
         for name in IMAGES:

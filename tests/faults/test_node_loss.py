@@ -11,6 +11,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import tasks
+from tests.fakes.running_node import freeze
 from tests.support.cluster import wait
 from tests.support.networks import Lan, NetNode, lan
 
@@ -80,7 +81,7 @@ def cluster(shared: Cluster) -> Iterator[Cluster]:
 
 @contextlib.contextmanager
 def stopped(pid: int) -> Iterator[None]:
-    os.kill(pid, signal.SIGSTOP)
+    freeze(pid)
     try:
         yield
     finally:

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from swarmd.errors import ExitStatus
-from tests.fakes.running_node import SHORT_TIMEOUTS, RunningNode, eventually, is_alive
+from tests.fakes.running_node import SHORT_TIMEOUTS, RunningNode, eventually, freeze, is_alive
 
 pytestmark = pytest.mark.faults
 SUBPROCESSES = ("agent", "manager")
@@ -96,7 +96,7 @@ def test_new_parent_waits_for_orphaned_subprocesses(tmp_path):
 def test_new_parent_fails_if_orphans_do_not_exit(tmp_path):
     with RunningNode(tmp_path) as first:
         first.wait_ready()
-        os.kill(first.worker_pid("agent"), signal.SIGSTOP)
+        freeze(first.worker_pid("agent"))
         first.signal(signal.SIGKILL)
         with RunningNode(tmp_path) as second:
             status, lines = second.wait(20)

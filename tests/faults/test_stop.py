@@ -8,6 +8,7 @@ import pytest
 
 from swarmd.api import times
 from swarmd.errors import ExitStatus
+from tests.fakes.running_node import freeze
 from tests.support.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(120)]
@@ -62,7 +63,7 @@ def test_services_restart_after_stop_with_tasks(node: RealNode) -> None:
 def test_stop_waits_for_orphaned_subprocesses(node: RealNode) -> None:
     node.run()
     agent = node.worker_pid("agent")
-    os.kill(agent, signal.SIGSTOP)
+    freeze(agent)
     os.kill(node.pid, signal.SIGKILL)
     assert -signal.SIGKILL == node.wait_exit()  # SIGKILL is asynchronous
     assert "its parent was killed" in node.swarmd("status").stdout

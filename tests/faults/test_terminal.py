@@ -1,6 +1,5 @@
 """Press Ctrl+C in the daemon's terminal at each stage of its lifecycle."""
 
-import os
 import signal
 import time
 from collections.abc import Iterator
@@ -9,7 +8,7 @@ import pexpect
 import pytest
 
 from swarmd.errors import ExitStatus
-from tests.fakes.running_node import is_alive
+from tests.fakes.running_node import freeze, is_alive
 from tests.support.cluster import ROOT, RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(120)]
@@ -103,7 +102,7 @@ def test_second_ctrl_c_kills_subprocesses_and_leaves_tasks(terminal: Terminal) -
     node, children = terminal.node, terminal.child_pids()
     service = node.create_service("sleep", "1000", replicas=3)
     pids = node.wait_running(service, 3)
-    os.kill(children[1], signal.SIGSTOP)  # stall the shutdown
+    freeze(children[1])  # stall the shutdown
     terminal.interrupt()
     terminal.screen.expect("stopping the node")
     time.sleep(0.3)  # an earlier signal would be treated as a duplicate

@@ -196,9 +196,4 @@ def get_node(node: RealNode, node_id: str) -> api.Node:
 
 
 def set_availability(node: RealNode, node_id: str, availability: int) -> None:
-    current = get_node(node, node_id)
-    current.spec.availability = availability
-    request = api.UpdateNodeRequest(
-        node_id=node_id, node_version=current.meta.version, spec=current.spec
-    )
-    node.call("UpdateNode", request)
+    node.update_spec("node", node_id, lambda spec: setattr(spec, "availability", availability))

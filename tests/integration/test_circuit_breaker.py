@@ -30,12 +30,10 @@ def create(node: RealNode, name: str, *command: str, **task: object) -> str:
 
 
 def update(node: RealNode, service_id: str, *command: str) -> None:
-    service = node.call("GetService", api.GetServiceRequest(service_id=service_id)).service
-    service.spec.task.container.command[:] = command
-    request = api.UpdateServiceRequest(
-        service_id=service_id, service_version=service.meta.version, spec=service.spec
-    )
-    node.call("UpdateService", request)
+    def change(spec: api.ServiceSpec) -> None:
+        spec.task.container.command[:] = command
+
+    node.update_spec("service", service_id, change)
 
 
 def ctl_output(node: RealNode, *args: str) -> str:

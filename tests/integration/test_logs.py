@@ -13,6 +13,7 @@ from pathlib import Path
 import pexpect
 import pytest
 
+from tests.fakes.running_node import freeze
 from tests.support.cluster import RealNode, wait
 from tests.support.paths import ROOT
 
@@ -163,7 +164,7 @@ def test_terminal_colours_respect_no_color(node: RealNode, no_color: str, has_co
 
 def test_hung_agent_is_reported_and_logs_recover(node: RealNode):
     agent = node.worker_pid("agent")
-    os.kill(agent, signal.SIGSTOP)
+    freeze(agent)
     result = node.ctl("service", "logs", "web")
     assert 1 == result.returncode
     assert re.fullmatch(r"Error: the log is incomplete: node \S+ \(\w+\) \w+\n", result.stderr)

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
+from tests.fakes.running_node import freeze
 from tests.support.cluster import RealNode, wait
 
 KEY = b"correct-horse-battery-staple"
@@ -164,7 +165,7 @@ def test_files_are_removed_while_agent_is_suspended(node: RealNode):
     service = node.create_service("sleep", "1000", secrets=[secret(node, "alone", KEY)])
     directory = credentials_dir(node, service)
     agent = node.worker_pid("agent")
-    os.kill(agent, signal.SIGSTOP)
+    freeze(agent)
     os.kill(next(iter(node.running(service).values())), signal.SIGKILL)
     wait(lambda: not directory.exists(), "file removal")
     assert agent == node.worker_pid("agent"), "the parent replaced the suspended agent first"
@@ -184,7 +185,7 @@ def test_agent_restart_removes_only_files_of_exited_tasks(node: RealNode):
     )
     removed, kept = credentials_dir(node, killed), credentials_dir(node, surviving)
     agent = node.worker_pid("agent")
-    os.kill(agent, signal.SIGSTOP)
+    freeze(agent)
     os.kill(next(iter(node.running(killed).values())), signal.SIGKILL)
     os.kill(agent, signal.SIGKILL)
     wait(lambda: not removed.exists(), "the sweep")

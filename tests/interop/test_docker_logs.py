@@ -38,11 +38,9 @@ def cluster() -> Iterator[tuple[NetNode, DockerHost]]:
 
 def scale(manager: NetNode, replicas: int) -> None:
     service = manager.call("ListServices", api.ListServicesRequest()).services[0]
-    service.spec.replicated.replicas = replicas
-    request = api.UpdateServiceRequest(
-        service_id=service.id, service_version=service.meta.version, spec=service.spec
+    manager.update_spec(
+        "service", service.id, lambda spec: setattr(spec.replicated, "replicas", replicas)
     )
-    manager.call("UpdateService", request)
 
 
 def lines(text: str) -> list[str]:

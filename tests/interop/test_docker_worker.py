@@ -67,15 +67,6 @@ def create(manager: NetNode, name: str, *command: str, replicas: int = 1, **cont
     return str(manager.call("CreateService", request).service.id)
 
 
-def update(manager: NetNode, service_id: str, change) -> None:
-    service = manager.call("GetService", api.GetServiceRequest(service_id=service_id)).service
-    change(service.spec)
-    request = api.UpdateServiceRequest(
-        service_id=service_id, service_version=service.meta.version, spec=service.spec
-    )
-    manager.call("UpdateService", request)
-
-
 @pytest.fixture
 def service(manager: NetNode, docker: DockerHost) -> Iterator[str]:
     """Provide a service `web` with two containers."""
@@ -102,7 +93,9 @@ def test_container_ids_are_reported(manager, docker, service):
 
 def test_service_scales(manager, docker, service):
     for replicas in (4, 1):
-        update(manager, service, lambda spec, n=replicas: setattr(spec.replicated, "replicas", n))
+        manager.update_spec(
+            "service", service, lambda spec, n=replicas: setattr(spec.replicated, "replicas", n)
+        )
         wait(lambda n=replicas: len(docker.containers("web")) == n, f"{replicas} containers")
 
 
@@ -115,7 +108,9 @@ def test_killed_container_is_replaced(manager, docker, service):
 
 def test_update_replaces_containers(manager, docker, service):
     before = docker.containers("web")
-    update(manager, service, lambda spec: spec.task.container.env.append("COLOUR=blue"))
+    manager.update_spec(
+        "service", service, lambda spec: spec.task.container.env.append("COLOUR=blue")
+    )
     wait(lambda: not before & docker.containers("web"), "other containers")
     wait(lambda: len(docker.containers("web")) == 2, "two running tasks")
     output = docker.docker("inspect", "--format", "{{.Config.Env}}", *docker.containers("web"))

@@ -38,6 +38,7 @@ from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.cli.main import main as swarmd
 from swarmd.ctl.main import main as swarmctl
+from swarmd.errors import OutOfSequenceError
 from swarmd.rpc.channel import fetch_server_certificate
 from swarmd.state.state_dir import supervisord_socket
 from tests.fakes.running_node import is_alive
@@ -278,6 +279,28 @@ class RealNode:
             if _STALE_CERTIFICATE_ERROR in str(error.details()):  # type: ignore[attr-defined]
                 return self.call(method, request)
             raise
+
+    def update_spec(self, kind: str, object_id: str, change: Callable[[Any], object]) -> None:
+        """Change the spec of a service, node, volume or cluster.
+
+        The manager may write the object's status in between, which requires a new read.
+        """
+        name, key = kind.capitalize(), {f"{kind}_id": object_id}
+
+        def is_accepted() -> bool:
+            response = self.call(f"Get{name}", getattr(api, f"Get{name}Request")(**key))
+            current = getattr(response, kind)
+            change(current.spec)
+            fields = {**key, f"{kind}_version": current.meta.version, "spec": current.spec}
+            try:
+                self.call(f"Update{name}", getattr(api, f"Update{name}Request")(**fields))
+            except grpc.RpcError as error:
+                if error.details() != str(OutOfSequenceError()):  # type: ignore[attr-defined]
+                    raise
+                return False
+            return True
+
+        wait(is_accepted, f"an update of the {kind} without a version conflict")
 
     def create_service(
         self, *command: str, replicas: int = 1, task: dict[str, Any] | None = None, **container: Any

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from swarmd.errors import UnavailableError
 from swarmd.store.etcd import EtcdClient
+from tests.fakes.running_node import freeze
 
 
 def skip_reason() -> str:
@@ -66,6 +67,10 @@ class Member:
     def signal(self, number: signal.Signals) -> None:
         assert self._process is not None
         os.kill(self._process.pid, number)
+
+    def freeze(self) -> None:
+        assert self._process is not None
+        freeze(self._process.pid)
 
     def kill(self) -> None:
         if self._process is not None:

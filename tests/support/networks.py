@@ -147,12 +147,12 @@ class NetNode(RealNode):
 
     def set_heartbeat_period(self, seconds: float) -> None:
         """Set the heartbeat period. A node is marked down after three missed heartbeats."""
-        cluster = self.cluster
-        cluster.spec.dispatcher.heartbeat_period.CopyFrom(times.duration(seconds))
-        request = api.UpdateClusterRequest(
-            cluster_id=cluster.id, cluster_version=cluster.meta.version, spec=cluster.spec
+        period = times.duration(seconds)
+        self.update_spec(
+            "cluster",
+            self.cluster.id,
+            lambda spec: spec.dispatcher.heartbeat_period.CopyFrom(period),
         )
-        self.call("UpdateCluster", request)
 
     def node(self, node_id: str) -> api.Node:
         node: api.Node = self.call("GetNode", api.GetNodeRequest(node_id=node_id)).node

@@ -20,7 +20,7 @@ from swarmd import api
 from swarmd.api.protos import etcd_pb2 as etcd
 from swarmd.api.protos import etcd_pb2_grpc
 from swarmd.store.etcd.keys import LEADER
-from tests.fakes.running_node import is_alive
+from tests.fakes.running_node import freeze, is_alive
 from tests.support.cluster import RealNode, wait
 from tests.support.etcd import skip_reason
 from tests.support.load import Load
@@ -272,8 +272,10 @@ def signal_all(pids: Sequence[int], number: signal.Signals) -> None:
 @contextlib.contextmanager
 def suspend(pids: Sequence[int]) -> Iterator[None]:
     """Suspend the processes with SIGSTOP until the block exits."""
-    signal_all(pids, signal.SIGSTOP)
     try:
+        for pid in pids:
+            with contextlib.suppress(ProcessLookupError):
+                freeze(pid)
         yield
     finally:
         signal_all(pids, signal.SIGCONT)

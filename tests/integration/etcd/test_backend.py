@@ -145,7 +145,7 @@ def names(store: Store) -> list[str]:
 async def test_writes_wait_for_etcd_election(quorum: Quorum):
     async with make_store(quorum.members[0], seconds=10) as store, store.lead():
         for member in quorum.members[1:]:
-            member.signal(signal.SIGSTOP)
+            member.freeze()
         writing = asyncio.create_task(store.update(create("a")))
         done, _ = await asyncio.wait([writing], timeout=1.5)
         assert not done
@@ -194,7 +194,7 @@ async def test_dropped_write_is_retried_before_lease_expires(quorum: Quorum):
 async def test_isolated_leader_loses_lease_before_another_is_elected(quorum: Quorum):
     async with make_store(quorum.members[0]) as first, make_store(quorum.members[1]) as second:
         async with first.lead():
-            quorum.members[0].signal(signal.SIGSTOP)
+            quorum.members[0].freeze()
             async with asyncio.timeout(30), second.lead():
                 assert not first.lease.held
             quorum.members[0].signal(signal.SIGCONT)
