@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from swarmd import api
+from swarmd.ctl.commands import volume as volume_commands
 from tests.support.cluster import RealNode, wait
 from tests.support.csi_plugin import CsiPlugin
 
@@ -63,12 +64,8 @@ def create(node: RealNode, name: str, **fields: Any) -> api.Volume:
 
 
 def set_availability(node: RealNode, name: str, availability: int) -> None:
-    volume = find(node, name)
-    volume.spec.availability = availability
-    request = api.UpdateVolumeRequest(
-        volume_id=volume.id, volume_version=volume.meta.version, spec=volume.spec
-    )
-    node.call("UpdateVolume", request)
+    volume_id = find(node, name).id
+    node.update_spec("volume", volume_id, lambda spec: setattr(spec, "availability", availability))
 
 
 def create_service(node: RealNode, source: str, target: Path, script: str, **fields: Any) -> str:
@@ -145,6 +142,22 @@ def test_group_assigns_one_volume_per_task_and_reports_shortage(
     create(node, f"{name}-3", group=name)
     wait(plugin.file(f"{name}-3", "file").exists, "the third")
     node.remove_service(service)
+
+
+def test_update_succeeds_if_the_version_changes_after_the_read(node, name, monkeypatch) -> None:
+    resolve = volume_commands.resolve
+
+    async def resolve_and_rewrite(*args):
+        volume = await resolve(*args)
+        node.update_spec("volume", volume.id, lambda _: None)
+        return volume
+
+    create(node, name)
+    with monkeypatch.context() as patch:
+        patch.setattr(volume_commands, "resolve", resolve_and_rewrite)
+        result = node.ctl("volume", "update", "--availability=pause", name)
+    assert 0 == result.returncode, result.stderr
+    assert Availability.PAUSE == find(node, name).spec.availability
 
 
 def test_drain_stops_tasks_but_pause_does_not(

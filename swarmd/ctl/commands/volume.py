@@ -10,6 +10,7 @@ from swarmd.api import volumes
 from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, list_all, resolve
+from swarmd.ctl.client.updating import send_update
 from swarmd.ctl.commands.volume_spec import (
     DEFAULT_COLUMNS,
     TITLES,
@@ -170,16 +171,22 @@ async def update(
 ) -> None:
     """Update the availability or labels of a cluster volume"""
     volume = await resolve(control, "volume", name)
+    request = api.UpdateVolumeRequest(volume_id=volume.id, spec=volume.spec)
     if availability:
-        volume.spec.availability = volumes.AVAILABILITIES[availability]
+        request.spec.availability = volumes.AVAILABILITIES[availability]
     for key in label_rm:
-        if volume.spec.annotations.labels.pop(key, None) is None:
+        if request.spec.annotations.labels.pop(key, None) is None:
             click.echo(f"Warning: volume {name} has no label {key!r}", err=True)
-    volume.spec.annotations.labels.update(parse_options(label_add))
-    request = api.UpdateVolumeRequest(
-        volume_id=volume.id, spec=volume.spec, volume_version=volume.meta.version
-    )
-    await control.api.UpdateVolume(request)
+    request.spec.annotations.labels.update(parse_options(label_add))
+
+    async def send(version: api.Version) -> Any:
+        request.volume_version.CopyFrom(version)
+        return await control.api.UpdateVolume(request)
+
+    async def read() -> Any:
+        return (await control.api.GetVolume(api.GetVolumeRequest(volume_id=volume.id))).volume
+
+    await send_update(send, read, volume.meta.version, volume.spec)
     click.echo(volume.spec.annotations.name)
 
 
