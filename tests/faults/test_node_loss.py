@@ -1,8 +1,6 @@
 """Node-loss policies and the rescheduling pause, in real partitions between network namespaces."""
 
 import contextlib
-import os
-import signal
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,9 +9,9 @@ import pytest
 
 from swarmd import api
 from swarmd.api import tasks
-from tests.fakes.running_node import freeze
 from tests.support.cluster import wait
 from tests.support.networks import Lan, NetNode, lan
+from tests.support.quorum import suspend
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400)]
 
@@ -79,16 +77,6 @@ def cluster(shared: Cluster) -> Iterator[Cluster]:
     shared.ctl("service", "rm", *shared.ctl("service", "ls", "--quiet").split())
 
 
-@contextlib.contextmanager
-def stopped(pid: int) -> Iterator[None]:
-    freeze(pid)
-    try:
-        yield
-    finally:
-        with contextlib.suppress(ProcessLookupError):  # the parent replaces a hung agent
-            os.kill(pid, signal.SIGCONT)
-
-
 @pytest.mark.parametrize("agent", ["running", "stopped"])
 def test_at_most_one_task_runs_during_a_partition(cluster, tmp_path: Path, agent):
     def started() -> list[str]:
@@ -104,8 +92,7 @@ def test_at_most_one_task_runs_during_a_partition(cluster, tmp_path: Path, agent
     with contextlib.ExitStack() as faults:
         faults.enter_context(cluster.net.partition(node.host))
         if agent == "stopped":
-            faults.enter_context(stopped(node.pid))
-            faults.enter_context(stopped(node.worker_pid("agent")))
+            faults.enter_context(suspend([node.pid, node.worker_pid("agent")]))
 
         def has_moved() -> bool:
             moved = cluster.manager.tasks_by_node(service).get(other.id, ())
