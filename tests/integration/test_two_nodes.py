@@ -57,20 +57,36 @@ def test_worker_saves_manager_address(manager, worker, service):
     assert worker.host.address == manager.node(worker.id).status.addr
 
 
+def change_address(node, old, new):
+    for args in (("del", f"{old}/24"), ("add", f"{new}/24")):
+        subprocess.run(node.host.enter("ip", "addr", *args, "dev", "lan0"), check=True)
+
+
 def test_worker_reports_address_change_immediately(manager, worker, service):
     """The worker must reconnect before a heartbeat times out."""
     before, processes = manager.tasks_by_node(service), worker.task_processes()
     old, new = worker.host.address, "10.0.0.77"
     warnings = worker.log.count("no session with")
     for removed, added in ((old, new), (new, old)):
-        for args in (("del", f"{removed}/24"), ("add", f"{added}/24")):
-            subprocess.run(worker.host.enter("ip", "addr", *args, "dev", "lan0"), check=True)
+        change_address(worker, removed, added)
         wait(
             lambda address=added: address == manager.node(worker.id).status.addr, "its new address"
         )
     assert warnings == worker.log.count("no session with")
     assert before == manager.tasks_by_node(service)
     assert processes == worker.task_processes()
+
+
+def test_worker_detects_address_change_before_it_is_registered(manager, worker):
+    old, unreachable = worker.host.address, "10.0.0.78"
+    subprocess.run(manager.host.enter("ip", "route", "add", "blackhole", unreachable), check=True)
+    sockets = worker.host.enter("ss", "-Htn", "src", unreachable, "dst", manager.address)
+    worker.clear_log()
+    change_address(worker, old, unreachable)
+    wait(lambda: subprocess.check_output(sockets), "a connection attempt from the new address")
+    change_address(worker, unreachable, old)
+    wait(lambda: "registered manager=" in worker.log, "a new session")
+    assert 2 == worker.log.count("host address changed")
 
 
 def test_drain_moves_tasks_to_other_node(manager, worker, service):

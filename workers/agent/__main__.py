@@ -57,7 +57,7 @@ from workers.agent.networks.ingress.mesh import RoutingMesh
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.overlay.encryption import Encryption
 from workers.agent.session import description, peers_file, witness
-from workers.agent.session.address_monitor import wait_address_change
+from workers.agent.session.address_monitor import watch_address
 from workers.agent.session.description import Describer
 from workers.agent.session.dialer import Dialer
 from workers.agent.session.manager_contact import STARTUP_GRACE_SECONDS
@@ -229,7 +229,7 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
             retained_logs=RetainedLogs(log_archive, node_id, clock),
             certificate_expiry=dialer.certificate_expiry,
             vitals=VitalsSampler(lambda: dialer.certificates).sample,
-            wait_address_change=wait_address_change,
+            watch_address=watch_address,
             session_tasks=(discovery.follow, partial(witness.follow, clock=clock), calls.follow),
         )
         group.create_task(tasks.run())

@@ -8,7 +8,7 @@ import asyncio
 import logging
 import math
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, nullcontext
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -30,6 +30,7 @@ from swarmd.errors import (
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import check_clock
 from workers.agent.session import peers_file
+from workers.agent.session.address_monitor import AddressChangedError
 from workers.agent.session.log_publisher import LogPublisher
 from workers.agent.session.remotes import BAD, GOOD, Remote, Remotes
 from workers.agent.session.reporter import Reporter
@@ -64,14 +65,6 @@ class CertificateExpiringError(SwarmError):
     """The connection's certificate expires soon and a newer one exists. Not a failure."""
 
 
-class AddressChangedError(SwarmError):
-    """The host no longer has the IP address that the connection was made from."""
-
-
-async def _wait_forever(_: str) -> None:
-    await asyncio.Event().wait()
-
-
 class Agent:
     """The client that keeps this node registered with a manager."""
 
@@ -91,17 +84,17 @@ class Agent:
         certificate_expiry: Callable[[], float] = lambda: math.inf,
         retained_logs: RetainedLogs | None = None,
         vitals: MetadataSource = tuple,
-        wait_address_change: Callable[[str], Awaitable[None]] = _wait_forever,
+        watch_address: Callable[[str], AbstractAsyncContextManager[object]] = nullcontext,
         session_tasks: Sequence[Callable[[aio.Channel], Coroutine[None, None, None]]] = (),
     ) -> None:
         """Initialize the agent.
 
         `certificate_expiry` returns the expiry time of the certificate that `dial` currently uses.
-        `vitals` returns the metadata for each heartbeat. `wait_address_change` returns when the
-        host loses the source address of its connection to the given manager. `session_tasks` run on
+        `vitals` returns the metadata for each heartbeat. `watch_address` wraps each connection,
+        and raises AddressChangedError if the host loses its source address. `session_tasks` run on
         the channel for the duration of each session and must not raise.
         """
-        self._wait_address_change = wait_address_change
+        self._watch_address = watch_address
         self._vitals = vitals
         self._retained_logs = retained_logs
         self._certificate_expiry = certificate_expiry
@@ -189,7 +182,7 @@ class Agent:
         If the node description changes, the new session reuses the connection.
         """
         self._connection_expiry = self._certificate_expiry()
-        async with self._dial(remote.addr) as channel:
+        async with self._watch_address(remote.addr), self._dial(remote.addr) as channel:
             while True:
                 try:
                     await self._run_session(channel, remote)
@@ -214,7 +207,6 @@ class Agent:
                 for session_task in self._session_tasks:
                     group.create_task(session_task(channel))
                 group.create_task(self._watch_description(description))
-                group.create_task(self._watch_address(remote))
                 group.create_task(
                     session.run(
                         self._handle_message,
@@ -280,10 +272,6 @@ class Agent:
             expires_soon = self._connection_expiry - _EXPIRY_MARGIN_SECONDS < self._clock.now()
             if expires_soon and self._certificate_expiry() > self._connection_expiry:
                 raise CertificateExpiringError
-
-    async def _watch_address(self, remote: Remote) -> None:
-        await self._wait_address_change(remote.addr)
-        raise AddressChangedError
 
     def _handle_message(self, message: api.SessionMessage) -> None:
         """Update the manager list and the node object. The message's network keys are unused."""
