@@ -16,6 +16,7 @@ import pytest
 from docker.errors import APIError, NotFound
 from docker.types import ServiceMode
 
+from swarmd import api
 from tests.support.cluster import RealNode, wait
 from tests.support.ports import free_port
 
@@ -36,6 +37,15 @@ def node(tls: Path) -> Iterator[RealNode]:
         )
         node.run()
         yield node
+
+
+@pytest.fixture(autouse=True)
+def remove_services(node: RealNode) -> Iterator[None]:
+    """Remove the services that a failed test leaves, so that the next test is not affected."""
+    yield
+    for service in node.call("ListServices", api.ListServicesRequest()).services:
+        node.remove_service(service.id)
+    wait(lambda: not node.running(), "all tasks to stop")
 
 
 @pytest.fixture(params=CLIENTS)
@@ -160,6 +170,26 @@ def test_sdk_manages_services_nodes_and_secrets(sdk: docker.DockerClient, node: 
     assert service.remove()
     with pytest.raises(NotFound):
         sdk.services.get("py")
+
+
+@pytest.mark.parametrize(
+    "change",
+    [lambda service: service.scale(2), lambda service: service.update(labels={"a": "b"})],
+    ids=["scale", "label"],
+)
+def test_sdk_does_not_replace_tasks_when_it_sends_back_defaults(sdk, node, change) -> None:
+    service = sdk.services.create("host", command=["sleep", "1000"], name="steady")
+    before = node.wait_running(service.id, 1)
+    request = api.GetServiceRequest(service_id=service.id)
+    task_spec = node.call("GetService", request).service.spec.task
+    change(service)
+    service.reload()
+    assert task_spec == node.call("GetService", request).service.spec.task
+    replicas = service.attrs["Spec"]["Mode"]["Replicated"]["Replicas"]
+    running = node.wait_running(service.id, replicas)
+    assert before.items() <= running.items()
+    service.update(stop_grace_period=3 * 10**9)  # not the default, so it replaces the tasks
+    node.wait_running(service.id, replicas, exclude=running)
 
 
 def test_tls_listener_requires_trusted_client_certificate(node: RealNode, tls: Path) -> None:

@@ -134,11 +134,8 @@ async def update(call: Call) -> Response:
     spec = read_service(body, call.warnings)
     call.warnings.extend([*await _resolve_networks(call, spec), *service_warnings.of_spec(spec)])
     service = await cluster.find("service", call.params["id"])
-    if not service.spec.HasField("endpoint") and not spec.endpoint.ByteSize():
-        spec.ClearField("endpoint")  # Storing the default from `_to_json` would replace the tasks.
-    if spec.task.container.image == f"{service.spec.task.container.image}:latest":
-        spec.task.container.image = service.spec.task.container.image  # The CLI adds this tag.
     _set_credentials(spec, service, call.request.headers.get(_AUTHORIZATION, ""), source)
+    _remove_inserted_defaults(spec, service.spec)
     if 0 < service.spec_version.index < version:
         # The client has the current spec. Only the update status has changed since it read it.
         version = max(version, service.meta.version.index)
@@ -175,6 +172,16 @@ async def _resolve_networks(call: Call, spec: api.ServiceSpec) -> list[str]:
         return []
     has_overlay = routing_mesh.is_available(spec, await (await call.cluster()).list("node"))
     return adapt(spec, networks, has_overlay=has_overlay)
+
+
+def _remove_inserted_defaults(spec: api.ServiceSpec, stored: api.ServiceSpec) -> None:
+    """Remove the defaults that a client sends back, because storing them replaces the tasks."""
+    if not stored.HasField("endpoint") and not spec.endpoint.ByteSize():
+        spec.ClearField("endpoint")  # Added by `_to_json`.
+    if spec.task.container.image == f"{stored.task.container.image}:latest":
+        spec.task.container.image = stored.task.container.image  # The CLI adds this tag.
+    if defaults.interpolate(spec).task == defaults.interpolate(stored).task:
+        spec.task.CopyFrom(stored.task)  # The Python SDK reads the spec with insertDefaults.
 
 
 def _set_credentials(
