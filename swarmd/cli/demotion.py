@@ -13,6 +13,7 @@ from swarmd.cli.node_report import NodeReport
 from swarmd.clock import time_limit
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.rpc.channel import dial_control
+from swarmd.rpc.updates import update_object
 from swarmd.state.state_dir import StateDir
 
 _CALL_SECONDS: Final = 15.0
@@ -38,9 +39,11 @@ def step_down(state_dir: StateDir, node_id: str, deadline: float) -> None:
 async def _request_demotion(path: Path, node_id: str) -> None:
     async with time_limit(_CALL_SECONDS), await dial_control(path) as channel:
         control: Any = ControlStub(channel)
+
+        async def call(method: str, message: Any) -> Any:
+            return await getattr(control, method)(message)
+
         node = (await control.GetNode(api.GetNodeRequest(node_id=node_id))).node
-        node.spec.desired_role = api.NodeRole.WORKER
-        request = api.UpdateNodeRequest(
-            node_id=node_id, node_version=node.meta.version, spec=node.spec
-        )
-        await control.UpdateNode(request)
+        request = api.UpdateNodeRequest(spec=node.spec)
+        request.spec.desired_role = api.NodeRole.WORKER
+        await update_object(call, node, request)

@@ -100,6 +100,10 @@ class Control:
         self.deploys_stack = False
         """Whether all changes made through this connection form one revision of a stack."""
 
+    async def call(self, method: str, request: Any, **options: Any) -> Any:
+        """Call a method of the control API by name."""
+        return await getattr(self.api, method)(request, **options)
+
     def _get_origin(self) -> tuple[str, bytes]:
         from swarmd.rpc import origin  # noqa: PLC0415 - deferred for startup time
 

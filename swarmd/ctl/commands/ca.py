@@ -12,6 +12,7 @@ from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
 from swarmd.ctl.commands.cluster import parse_external_ca, read_pem
+from swarmd.rpc.updates import update_object
 from swarmd.security.certificates import encode_issuer, parse_chain
 
 _POLL_SECONDS: Final = 0.5
@@ -64,7 +65,8 @@ async def rotate(
         option = "--ca-key" if ca_key else "--external-ca"
         raise click.UsageError(f"{option} requires --ca-cert.")
     cluster = await resolve(control, "cluster", "default")
-    config = cluster.spec.ca_config
+    request = api.UpdateClusterRequest(spec=cluster.spec)
+    config = request.spec.ca_config
     if ca_cert:
         config.signing_ca_cert = read_pem(ca_cert)
         config.signing_ca_key = read_pem(ca_key) if ca_key else b""
@@ -73,10 +75,7 @@ async def rotate(
             config.external_cas.append(signer)
     else:
         config.force_rotate += 1
-    request = api.UpdateClusterRequest(
-        cluster_id=cluster.id, cluster_version=cluster.meta.version, spec=cluster.spec
-    )
-    response = await control.api.UpdateCluster(request)
+    response = await update_object(control.call, cluster, request)
     if not detach and response.cluster.root_ca.HasField("root_rotation"):
         await _wait_for_rotation(control)
     if not detach:

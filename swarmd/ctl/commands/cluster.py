@@ -25,6 +25,7 @@ from swarmd.ctl.output.formats import (
 )
 from swarmd.ctl.output.render import quiet_option, show_details
 from swarmd.ctl.values import PairStrings, flatten, parse_duration, parse_options, parse_pairs
+from swarmd.rpc.updates import update_object
 from swarmd.security import unlock_key as keys
 
 _MAX_PEM_BYTES: Final = 1 << 20
@@ -156,21 +157,17 @@ async def update(control: Control, name: str, **flags: Any) -> None:
         manager_join_token="manager" in rotated,
         manager_unlock_key=flags["rotate_unlock_key"],
     )
-    request = api.UpdateClusterRequest(
-        cluster_id=current.id,
-        cluster_version=current.meta.version,
-        spec=_apply_flags(current.spec, flags),
-        rotation=rotation,
-    )
+    request = api.UpdateClusterRequest(spec=current.spec, rotation=rotation)
+    _apply_flags(request.spec, flags)
     if settings:
         await update_settings(control, settings)
-    response = await control.api.UpdateCluster(request)
+    response = await update_object(control.call, current, request)
     click.echo(response.cluster.id)
     if rotation.manager_unlock_key or flags["autolock"]:
         await _show_unlock_key(control)
 
 
-def _apply_flags(spec: api.ClusterSpec, flags: dict[str, Any]) -> api.ClusterSpec:
+def _apply_flags(spec: api.ClusterSpec, flags: dict[str, Any]) -> None:
     if flags["taskhistory"] is not None:
         spec.orchestration.task_history_retention_limit = flags["taskhistory"]
     if flags["certexpiry"] is not None:
@@ -189,7 +186,6 @@ def _apply_flags(spec: api.ClusterSpec, flags: dict[str, Any]) -> api.ClusterSpe
         spec.task_defaults.log_driver.options.update(parse_options(flatten(flags["log_opt"])))
     if flags["autolock"] is not None:
         spec.encryption_config.auto_lock_managers = flags["autolock"]
-    return spec
 
 
 def parse_external_ca(text: str) -> api.ExternalCA:
@@ -229,11 +225,8 @@ async def join_token(control: Control, role: str, rotate: bool, quiet: bool) -> 
     (current,) = await list_all(control, "cluster")
     if rotate:
         rotation = api.KeyRotation(**{f"{role}_join_token": True})
-        request = api.UpdateClusterRequest(
-            cluster_id=current.id, cluster_version=current.meta.version, spec=current.spec
-        )
-        request.rotation.CopyFrom(rotation)
-        current = (await control.api.UpdateCluster(request)).cluster
+        request = api.UpdateClusterRequest(spec=current.spec, rotation=rotation)
+        current = (await update_object(control.call, current, request)).cluster
     token = str(getattr(current.root_ca.join_tokens, role))
     if quiet:
         click.echo(token)

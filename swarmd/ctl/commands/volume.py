@@ -10,7 +10,6 @@ from swarmd.api import volumes
 from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, list_all, resolve
-from swarmd.ctl.client.updating import send_update
 from swarmd.ctl.commands.volume_spec import (
     DEFAULT_COLUMNS,
     TITLES,
@@ -30,6 +29,7 @@ from swarmd.ctl.output.formats import (
 from swarmd.ctl.output.render import quiet_option, show_details
 from swarmd.ctl.output.rows import name_sort_key
 from swarmd.ctl.values import parse_options, parse_pairs
+from swarmd.rpc.updates import update_object
 
 _FILTERS: Final[Mapping[str, Predicate]] = {
     **COMMON_FILTERS,
@@ -171,22 +171,14 @@ async def update(
 ) -> None:
     """Update the availability or labels of a cluster volume"""
     volume = await resolve(control, "volume", name)
-    request = api.UpdateVolumeRequest(volume_id=volume.id, spec=volume.spec)
+    request = api.UpdateVolumeRequest(spec=volume.spec)
     if availability:
         request.spec.availability = volumes.AVAILABILITIES[availability]
     for key in label_rm:
         if request.spec.annotations.labels.pop(key, None) is None:
             click.echo(f"Warning: volume {name} has no label {key!r}", err=True)
     request.spec.annotations.labels.update(parse_options(label_add))
-
-    async def send(version: api.Version) -> Any:
-        request.volume_version.CopyFrom(version)
-        return await control.api.UpdateVolume(request)
-
-    async def read() -> Any:
-        return (await control.api.GetVolume(api.GetVolumeRequest(volume_id=volume.id))).volume
-
-    await send_update(send, read, volume.meta.version, volume.spec)
+    await update_object(control.call, volume, request)
     click.echo(volume.spec.annotations.name)
 
 

@@ -5,6 +5,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import stopping
+from swarmd.rpc.updates import update_object
 from workers.web.cluster import Cluster
 from workers.web.http.messages import HttpError
 
@@ -14,17 +15,17 @@ async def _scale(cluster: Cluster, object_id: str, body: Mapping[str, Any]) -> N
     if type(count) is not int or count < 0:
         raise HttpError(400, f"invalid replica count {count!r}: must be a non-negative integer")
 
-    def change(service: api.Service) -> None:
-        if not service.spec.HasField("replicated"):
+    def change(spec: api.ServiceSpec) -> None:
+        if not spec.HasField("replicated"):
             raise HttpError(400, "only replicated services can be scaled")
-        service.spec.replicated.replicas = count
+        spec.replicated.replicas = count
 
     await _update(cluster, object_id, change)
 
 
 async def _restart(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> None:
-    def change(service: api.Service) -> None:
-        service.spec.task.force_update += 1
+    def change(spec: api.ServiceSpec) -> None:
+        spec.task.force_update += 1
 
     await _update(cluster, object_id, change)
 
@@ -43,10 +44,7 @@ async def _replace_spec(
     """Update the service unless another client has already made the change."""
     service = await cluster.find("service", service_id)
     if (spec := convert(service.spec)) != service.spec:
-        request = api.UpdateServiceRequest(
-            service_id=service.id, service_version=service.meta.version, spec=spec
-        )
-        await cluster.call("UpdateService", request)
+        await update_object(cluster.call, service, api.UpdateServiceRequest(spec=spec))
 
 
 async def _roll_back(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> None:
@@ -55,14 +53,12 @@ async def _roll_back(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> 
 
 
 async def _update(
-    cluster: Cluster, service_id: str, change: Callable[[api.Service], None], **options: Any
+    cluster: Cluster, service_id: str, change: Callable[[api.ServiceSpec], None], **options: Any
 ) -> None:
     service = await cluster.find("service", service_id)
-    change(service)
-    request = api.UpdateServiceRequest(
-        service_id=service.id, service_version=service.meta.version, spec=service.spec, **options
-    )
-    await cluster.call("UpdateService", request)
+    request = api.UpdateServiceRequest(spec=service.spec, **options)
+    change(request.spec)
+    await update_object(cluster.call, service, request)
 
 
 async def _drain(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> None:
@@ -77,9 +73,9 @@ async def _set_availability(
     cluster: Cluster, node_id: str, availability: api.NodeSpec.Availability.ValueType
 ) -> None:
     node = await cluster.find("node", node_id)
-    node.spec.availability = availability
-    request = api.UpdateNodeRequest(node_id=node.id, node_version=node.meta.version, spec=node.spec)
-    await cluster.call("UpdateNode", request)
+    request = api.UpdateNodeRequest(spec=node.spec)
+    request.spec.availability = availability
+    await update_object(cluster.call, node, request)
 
 
 ACTIONS: Final[Mapping[str, Callable[[Cluster, str, Mapping[str, Any]], Awaitable[None]]]] = {

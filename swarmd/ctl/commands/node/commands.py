@@ -19,7 +19,6 @@ from swarmd.ctl.client.condition import (
 )
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import SELF, list_all, list_tasks, local_node_id, resolve
-from swarmd.ctl.client.updating import send_update
 from swarmd.ctl.commands.node import messages
 from swarmd.ctl.commands.task import show_task_summary
 from swarmd.ctl.completion import complete_names, name_arguments
@@ -49,6 +48,7 @@ from swarmd.ctl.output.task_table import ps_options, show_ps
 from swarmd.ctl.values import PairStrings, flatten, parse_options
 from swarmd.errors import SwarmError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
+from swarmd.rpc.updates import update_object
 from swarmd.timeouts import Timeout
 
 _Availability = api.NodeSpec.Availability
@@ -257,25 +257,18 @@ async def _update(
 
     from swarmd.rpc.forward import FORCE  # noqa: PLC0415 - deferred for startup time
 
-    request = api.UpdateNodeRequest(node_id=changed.id, spec=changed.spec)
+    current = api.Node(id=changed.id, meta=changed.meta, spec=before)
+    request = api.UpdateNodeRequest(spec=changed.spec)
 
-    async def send(version: api.Version) -> Any:
-        request.node_version.CopyFrom(version)
-        return await control.api.UpdateNode(request)
-
-    async def send_forced(version: api.Version) -> Any:
-        request.node_version.CopyFrom(version)
-        return await control.api.UpdateNode(request, metadata=(NO_RECEIVE_LIMIT, FORCE))
-
-    async def read() -> Any:
-        return (await control.api.GetNode(api.GetNodeRequest(node_id=changed.id))).node
+    async def call_forced(method: str, message: Any) -> Any:
+        return await control.call(method, message, metadata=(NO_RECEIVE_LIMIT, FORCE))
 
     try:
-        await send_update(send, read, changed.meta.version, before)
+        await update_object(control.call, current, request)
     except grpc.aio.AioRpcError as error:
         if not force or error.code() is not grpc.StatusCode.FAILED_PRECONDITION:
             raise
-        await send_update(send_forced, read, request.node_version, before)
+        await update_object(call_forced, current, request)
         click.echo(
             f"Warning: demoting node {changed.id} leaves the cluster with no quorum. Restore"
             " another manager: the API is unavailable until then, but tasks keep running",

@@ -13,7 +13,6 @@ from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import resolve
-from swarmd.ctl.client.updating import send_update
 from swarmd.ctl.commands.service.flags.definitions import wait_options
 from swarmd.ctl.completion import complete_names
 from swarmd.ctl.output import history as output
@@ -22,6 +21,7 @@ from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.rows import short_image
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.converge import converge
+from swarmd.rpc.updates import send_update
 
 _service_argument: Final = click.argument(
     "service_name", metavar="SERVICE", shell_complete=complete_names("service")

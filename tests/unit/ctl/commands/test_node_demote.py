@@ -15,7 +15,7 @@ def rejection(message: str) -> aio.AioRpcError:
 
 
 async def force_demotion(*responses: object) -> None:
-    control = SimpleNamespace(api=SimpleNamespace(UpdateNode=AsyncMock(side_effect=responses)))
+    control = SimpleNamespace(call=AsyncMock(side_effect=responses))
     await commands._update(control, api.Node(id="n1"), api.NodeSpec(), force=True)
 
 

@@ -5,8 +5,8 @@ import pytest
 from grpc import aio
 
 from swarmd import api
-from swarmd.ctl.client.updating import send_update
 from swarmd.errors import OutOfSequenceError
+from swarmd.rpc.updates import send_update
 
 
 class FakeStore:
