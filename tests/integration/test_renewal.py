@@ -24,6 +24,7 @@ from swarmd.security.root_ca import RootCA
 from swarmd.state.state_dir import StateDir
 from swarmd.store import MemoryBackend, Store
 from tests.support import builders
+from tests.support.cluster import wait
 from workers.agent.certificates.enrollment import enroll
 from workers.agent.certificates.renewal import Renewal
 from workers.agent.session.dialer import Dialer
@@ -275,9 +276,8 @@ async def test_ineffective_renewal_backs_off(swarm, tmp_path, monkeypatch, caplo
 
     monkeypatch.setattr(Renewal, "_renew", renew_nothing)
     async with worker.run_renewal():
-        await asyncio.sleep(0.5)
+        await asyncio.to_thread(wait, lambda: "cannot renew the certificate" in caplog.text)
     assert 1 == len(attempts)
-    assert "cannot renew the certificate" in caplog.text
 
 
 async def test_expired_node_rejoins_with_same_id(swarm, tmp_path):
