@@ -126,15 +126,17 @@ class _Batch:
     def __init__(self, send: Callable[[list[Any]], Awaitable[dict[str, str]]]) -> None:
         self._send = send
         self._send_lock = asyncio.Lock()
-        self._pending: list[tuple[Any, asyncio.Future[None]]] = []
+        # Errors are results, because asyncio logs an exception that a cancelled caller never reads.
+        self._pending: list[tuple[Any, asyncio.Future[ExecutorError | None]]] = []
 
     async def submit(self, item: Any) -> None:
-        future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[ExecutorError | None] = asyncio.get_running_loop().create_future()
         self._pending.append((item, future))
         async with self._send_lock:
             while not future.done():
                 await self._send_batch()
-        future.result()
+        if error := future.result():
+            raise error
 
     async def _send_batch(self) -> None:
         batch = self._pending[:_MAX_BATCH_SIZE]
@@ -143,20 +145,14 @@ class _Batch:
             failed = await self._send([item for item, _ in batch])
         except ExecutorError as error:
             for _, future in batch:
-                future.set_exception(type(error)(str(error)))
+                future.set_result(type(error)(str(error)))
         except BaseException:
             self._pending[:0] = batch  # Cancelled, so the next caller resends the batch.
             raise
         else:
             for item, future in batch:
-                _complete(future, failed.get(item if isinstance(item, str) else item["id"]))
-
-
-def _complete(future: asyncio.Future[None], failure: str | None) -> None:
-    if failure is None:
-        future.set_result(None)
-    else:
-        future.set_exception(GoneError(f"supervisord: {failure}"))
+                failure = failed.get(item if isinstance(item, str) else item["id"])
+                future.set_result(None if failure is None else GoneError(f"supervisord: {failure}"))
 
 
 def _raise_for_fault(fault: xmlrpc.client.Fault, url: str) -> NoReturn:

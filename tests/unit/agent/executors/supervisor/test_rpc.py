@@ -1,6 +1,7 @@
 """Tests for batching concurrent requests to supervisord."""
 
 import asyncio
+import gc
 
 import pytest
 
@@ -69,6 +70,18 @@ async def test_next_caller_resends_after_a_cancellation(
     supervisord.unblocked.set()
     await second
     assert "a" in supervisord.calls[-1]  # It may not have arrived, and resending is harmless.
+
+
+async def test_failure_of_a_cancelled_request_is_not_logged(supervisord, caplog) -> None:
+    batch = _Batch(supervisord.send)
+    requests = await submit(batch, "x", "b")
+    requests[0].cancel()
+    supervisord.unblocked.set()
+    await asyncio.gather(*requests, return_exceptions=True)
+    requests.clear()
+    await asyncio.sleep(0)  # release the event loop's reference to the result
+    gc.collect()
+    assert "never retrieved" not in caplog.text
 
 
 async def test_batch_size_is_bounded(supervisord: Supervisord) -> None:
