@@ -121,14 +121,25 @@ async def test_deposed_leader_cannot_write(quorum: Quorum):
     async with make_store(quorum.members[0]) as first, make_store(quorum.members[1]) as second:
         async with first.lead():
             await first.update(create("before"))
-            # Simulate a long suspension: the lease is gone, but the manager has not noticed.
+            # Simulate a long suspension between checking the lease and sending a write.
+            send, suspended, resumed = first._backend._send, asyncio.Event(), asyncio.Event()
+
+            async def send_late(*args):
+                suspended.set()
+                await resumed.wait()
+                return await send(*args)
+
+            first._backend._send = send_late
+            writing = asyncio.create_task(first.update(create("mine")))
+            await suspended.wait()
             revoke = first._backend._client.revoke  # type: ignore[attr-defined]
             await revoke(await get_lease_id(first))
             async with second.lead():
-                await second.update(create("theirs"))
+                resumed.set()
                 with pytest.raises(UnavailableError, match="no longer the leader"):
-                    await first.update(create("mine"))
+                    await writing
                 assert first.lease.lost.is_set()
+                await second.update(create("theirs"))
                 assert ["before", "theirs"] == names(second)
 
 

@@ -1,5 +1,6 @@
 """Manage swarmd with real Docker clients: two CLI versions, the Python SDK and Prometheus."""
 
+import contextlib
 import json
 import os
 import shutil
@@ -208,21 +209,19 @@ def test_idle_and_misbehaving_clients_do_not_block_others(
     node: RealNode, sdk: docker.DockerClient
 ) -> None:
     service = sdk.services.create("host", command=["sleep", "1000"], name="quiet")
-    idle = [socket.socket(socket.AF_UNIX) for _ in range(200)]
-    for connection in idle:
-        connection.connect(f"{node.root}/swarmd-docker.sock")
-    follow = f"GET /services/{service.id}/logs?follow=1&stdout=1 HTTP/1.1\r\nHost: x\r\n\r\n"
-    idle[0].sendall(follow.encode())
-    assert b" 200 " in idle[0].recv(100)
-    idle[1].sendall(
-        b"POST /services/create HTTP/1.1\r\nHost: x\r\nContent-Length: 104857600\r\n\r\n"
-    )
-    idle[1].settimeout(20)
-    idle[1].sendall(b"x" * 104857600)
-    assert b" 413 " in idle[1].recv(100)
-    for connection in idle:
-        connection.close()
-    assert [service.id] == [listed.id for listed in sdk.services.list()]
+    with contextlib.ExitStack() as stack:
+        idle = [stack.enter_context(socket.socket(socket.AF_UNIX)) for _ in range(200)]
+        for connection in idle:
+            connection.connect(f"{node.root}/swarmd-docker.sock")
+            connection.settimeout(60)
+        follow = f"GET /services/{service.id}/logs?follow=1&stdout=1 HTTP/1.1\r\nHost: x\r\n\r\n"
+        idle[0].sendall(follow.encode())
+        assert b" 200 " in idle[0].recv(100)
+        body = b"x" * (5 << 20)  # over the limit, and larger than the socket's buffer
+        head = f"POST /services/create HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}\r\n\r\n"
+        idle[1].sendall(head.encode() + body)
+        assert b" 413 " in idle[1].recv(100)
+        assert [service.id] == [listed.id for listed in sdk.services.list()]
     assert service.remove()
 
 
