@@ -39,13 +39,17 @@ class Leadership:
                 try:
                     await self._lead(components, lost)
                 except* SwarmError as failed:
-                    if not lost.is_set():
+                    if not lost.is_set() and not self._store.retired:
                         raise
-                    # Writes are expected to fail after the lease is lost.
+                    # Writes are expected to fail after the lease is lost or the store has moved.
                     log.info(
                         "a component stopped when leadership was lost",
                         extra=fields(reason=failed.exceptions[0]),
                     )
+            if self._store.retired:
+                # Exiting now could interrupt the last step of the migration to etcd.
+                log.info("the store accepts no more writes: waiting for the restart")
+                await asyncio.Event().wait()
             log.warning("this manager is no longer the leader")
 
     async def _lead(self, components: Sequence[Component], lost: asyncio.Event) -> None:
