@@ -105,7 +105,8 @@ def test_containers_on_two_hosts_connect_by_name(manager, engines, front):
 def test_standalone_container_joins_attachable_network(manager, engines, front):
     wait(lambda: containers(engines[0], "here"), "the service")
     request = "printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 3 tasks.here 80"
-    run = ("run", "--rm", "--network=front", "busybox", "sh", "-c", f"sleep 2; {request}")
+    script = f"for _ in $(seq 20); do {request} | grep here && exit; sleep 0.5; done; exit 1"
+    run = ("run", "--rm", "--network=front", "busybox", "sh", "-c", script)
     assert "here" in engines[1].docker(*run)
 
 

@@ -269,17 +269,24 @@ async def test_network_attachments_are_rejected(engine: DockerEngine) -> None:
 
 # Health
 
-HEALTHY_SOON = "sleep 1; touch /tmp/ok; sleep 300"
-
 
 def health(command: str, **fields: object) -> api.HealthConfig:
     defaults = {"interval": times.duration(0.3), "timeout": times.duration(5), "retries": 3}
     return api.HealthConfig(test=["CMD-SHELL", command], **{**defaults, **fields})
 
 
+async def create_file(engine: DockerEngine, controller: DockerController, path: str) -> None:
+    def touch() -> None:
+        with engine.daemon.client() as client:
+            client.exec_start(client.exec_create(controller._name, ["touch", path]), detach=True)
+
+    await asyncio.to_thread(touch)
+
+
 async def test_start_waits_until_healthy(engine: DockerEngine) -> None:
     check = health("test -e /tmp/ok", retries=100)
-    controller = await engine.start_task("sh", "-c", HEALTHY_SOON, healthcheck=check)
+    command = "sleep 1; touch /tmp/ok; sleep 300"
+    controller = await engine.start_task("sh", "-c", command, healthcheck=check)
     assert "healthy" == (await engine.inspect(controller))["State"]["Health"]["Status"]
 
 
@@ -293,8 +300,8 @@ async def test_container_that_never_becomes_healthy_fails(engine: DockerEngine) 
 
 async def test_container_that_becomes_unhealthy_fails(engine: DockerEngine) -> None:
     check = health("test ! -e /tmp/sick")
-    command = "sleep 3; touch /tmp/sick; sleep 300"
-    controller = await engine.start_task("sh", "-c", command, healthcheck=check)
+    controller = await engine.start_task("sleep", "300", healthcheck=check)
+    await create_file(engine, controller, "/tmp/sick")
     error = await wait_exit_error(controller)
     assert "task: non-zero exit (137): unhealthy container" == str(error)
 
@@ -328,13 +335,22 @@ async def test_exit_before_healthy_is_reported(engine: DockerEngine) -> None:
 
 
 async def test_new_agent_keeps_waiting_for_health(engine: DockerEngine) -> None:
-    check = health("test -e /tmp/ok", retries=100)
-    controller = await engine.prepare_task("sh", "-c", HEALTHY_SOON, healthcheck=check)
+    check = health("test -e /tmp/ok", retries=1000)
+    controller = await engine.prepare_task("sleep", "300", healthcheck=check)
     starting = asyncio.create_task(controller.start())
     await wait_started(controller)
     starting.cancel()
     await asyncio.wait([starting])
-    await engine.controller(controller._task).start()
+    adopted = engine.controller(controller._task)
+    read_state = adopted._state
+
+    async def read_and_make_healthy():
+        state = await read_state()
+        await create_file(engine, controller, "/tmp/ok")
+        return state
+
+    adopted._state = read_and_make_healthy
+    await adopted.start()
     assert "healthy" == (await engine.inspect(controller))["State"]["Health"]["Status"]
 
 
