@@ -3,6 +3,7 @@
 import signal
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import pexpect
 import pytest
@@ -14,6 +15,16 @@ from tests.support.cluster import ROOT, RealNode, wait
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(120)]
 
 SUBPROCESSES = ("manager", "agent")
+BLOCK_IMPORT = """
+import sys, time
+
+def block(event, args):
+    if event == "import" and args[0] == "click" and sys.argv[1:2] == ["run"]:
+        print("importing click", flush=True)
+        time.sleep(60)
+
+sys.addaudithook(block)
+"""
 
 
 class Terminal:
@@ -54,16 +65,16 @@ def assert_restarts(node: RealNode) -> None:
     assert ExitStatus.CLEAN == process.wait(30)
 
 
-def test_ctrl_c_during_imports_exits_silently(node: RealNode) -> None:
-    node.environment["PYTHONPROFILEIMPORTTIME"] = "1"  # prints a line after each import
+def test_ctrl_c_during_imports_exits_silently(node: RealNode, tmp_path: Path) -> None:
+    (tmp_path / "sitecustomize.py").write_text(BLOCK_IMPORT)
+    node.environment["PYTHONPATH"] = str(tmp_path)
     terminal = Terminal(node)
-    terminal.screen.expect("click")
+    terminal.screen.expect("importing click")
     terminal.interrupt()
     _, output = terminal.wait_exit()
     assert signal.SIGINT == terminal.screen.signalstatus
-    lines = output.partition("^C")[2].splitlines()
-    assert not [line for line in lines if line and not line.startswith("import time")]
-    terminal.screen.close()  # the template process would block on unread output
+    assert "" == output.replace("^C", "").strip()
+    terminal.screen.close()
     wait(lambda: not node.processes(), "the template process to exit")
 
 

@@ -59,6 +59,20 @@ def test_only_followers_report_lag(three: Managers):
     assert not reports_lag(three.leader)
 
 
+def wait_worker_role(manager: RealNode, name: str) -> None:
+    """Wait for a demotion, and for the election that follows if the node was the Raft leader."""
+
+    def is_worker() -> bool:
+        try:
+            return get_node(manager, name).role == api.NodeRole.WORKER
+        except grpc.RpcError as error:
+            if error.code() is not grpc.StatusCode.UNAVAILABLE:
+                raise
+        return False
+
+    wait(is_worker, "the worker role")
+
+
 def test_demote_and_promote_under_load(three: Managers):
     """Check also that every manager rejects the demoted node's old certificate."""
     node = three.followers[0]
@@ -68,7 +82,7 @@ def test_demote_and_promote_under_load(three: Managers):
     assert ["", ""] == [list_clusters_error(other, old_certificates) for other in others]
     with three.load(nodes=others) as load:
         ctl(others[0], "node", "demote", node_id(node))
-        wait(lambda: get_node(others[0], node_id(node)).role == api.NodeRole.WORKER, "a worker")
+        wait_worker_role(others[0], node_id(node))
         for other in others:
             assert list_clusters_error(other, old_certificates).startswith(
                 "PERMISSION_DENIED: permission denied: this"
@@ -94,7 +108,7 @@ def test_cluster_shrinks_to_one_manager_by_demote_and_leave(
     name = node_id(second)
     leave = second.swarmd("leave")
     assert leave.returncode == 0, leave.stderr
-    wait(lambda: get_node(last, name).role == api.NodeRole.WORKER, "a worker")
+    wait_worker_role(last, name)
     last.remove_service(last.create_service("true", replicas=0))  # one manager can still write
     last_leave = last.swarmd("leave")
     assert (1, True) == (last_leave.returncode, "the cluster is lost" in last_leave.stderr)
