@@ -16,6 +16,7 @@ from tests.support.quorum import (
     etcd_pid,
     get_node,
     is_plain_worker,
+    is_raft_leader,
     is_reachable,
     join_environment,
     node_id,
@@ -60,7 +61,7 @@ def test_only_followers_report_lag(three: Managers):
 
 
 def wait_worker_role(manager: RealNode, name: str) -> None:
-    """Wait for a demotion, and for the election that follows if the node was the Raft leader."""
+    """Wait for a demotion. The manager is unavailable while it has no leader."""
 
     def is_worker() -> bool:
         try:
@@ -74,15 +75,19 @@ def wait_worker_role(manager: RealNode, name: str) -> None:
 
 
 def test_demote_and_promote_under_load(three: Managers):
-    """Check also that every manager rejects the demoted node's old certificate."""
-    node = three.followers[0]
+    """Demote the Raft leader, which must hand over first. Its old certificate must be rejected."""
+    three.wait_raft_transfer()
+    node = max(three.followers, key=is_raft_leader)
     others = three.others(node)
     pids = others[0].wait_running(three.service, TASKS)
     old_certificates = NodeCertificates.load(StateDir(node.state_dir))
     assert ["", ""] == [list_clusters_error(other, old_certificates) for other in others]
+    leader = three.leader
     with three.load(nodes=others) as load:
+        losses = leader.log.count("no longer the leader")
         ctl(others[0], "node", "demote", node_id(node))
         wait_worker_role(others[0], node_id(node))
+        assert losses == leader.log.count("no longer the leader")
         for other in others:
             assert list_clusters_error(other, old_certificates).startswith(
                 "PERMISSION_DENIED: permission denied: this"

@@ -46,6 +46,20 @@ async def test_stalled_learner_is_replaced(single_member: Member) -> None:
     await client.close()
 
 
+async def test_wait_for_handover_ends_if_the_member_remains_leader(quorum: Quorum) -> None:
+    """A manager that runs an older version never hands over."""
+    leader = await find_leader(quorum)
+    client, clock = EtcdClient(leader.socket), FakeClock()
+    waiting = asyncio.create_task(
+        Membership(client, AlwaysHeld(), clock).wait_for_handover(leader.name)
+    )
+    await clock.wait_sleepers()
+    assert not waiting.done()
+    clock.advance(seconds=4)
+    await asyncio.wait_for(waiting, 30)
+    await client.close()
+
+
 async def test_listing_members_requires_quorum(quorum: Quorum) -> None:
     survivor, *others = quorum.members
     client = EtcdClient(survivor.socket)

@@ -22,6 +22,7 @@ from workers.manager.addresses import accepts_connections
 log = get_logger(__name__)
 _POLL_SECONDS: Final = 0.5
 _TRANSFER_DELAY_SECONDS: Final = 3.0
+_HANDOVER_SECONDS: Final = 3.0
 # A learner may block other joins for this long, plus the time to copy the store over a slow link.
 _LEARNER_TIMEOUT_SECONDS: Final = 30.0
 _MIN_BYTES_PER_SECOND: Final = 8 << 20
@@ -166,6 +167,52 @@ class Membership:
             request = etcd.MoveLeaderRequest(targetID=other.member_id)
             await self._client.call(self._client.maintenance.MoveLeader, request)
 
+    async def wait_for_handover(self, node_id: str) -> None:
+        """Wait until the node is not the Raft leader, or time out if it runs an older version."""
+        member = (await self._list_members()).get(node_id)
+        deadline = self._clock.monotonic() + _HANDOVER_SECONDS
+        while member is not None and self._clock.monotonic() < deadline:
+            if (await self._client.status()).leader != member.member_id:
+                return
+            await self._clock.sleep(_POLL_SECONDS)
+
+
+def _find_successors(store: Store, own_id: str) -> set[str]:
+    """Return the IDs of the other managers that are reachable and are not being demoted."""
+    return {
+        node.id
+        for node in store.view().nodes.find(by.role(api.NodeRole.MANAGER))
+        if node.manager_status.reachability == api.RaftMemberStatus.Reachability.REACHABLE
+        and node.spec.desired_role == api.NodeRole.MANAGER
+        and node.id != own_id
+    }
+
+
+class RaftHandover:
+    """The component that gives up Raft leadership if this manager is being demoted.
+
+    Only the Raft leader can transfer its leadership. Removing it instead causes an election, during
+    which the leading manager can lose its lease.
+    """
+
+    def __init__(self, store: Store, membership: Membership, own_id: str, clock: Clock) -> None:
+        self._store = store
+        self._membership = membership
+        self._own_id = own_id
+        self._clock = clock
+
+    async def run(self) -> None:
+        while True:
+            await self._clock.sleep(_POLL_SECONDS)
+            node = self._store.view().nodes.get(self._own_id)
+            if node is None or node.spec.desired_role == api.NodeRole.MANAGER:
+                continue
+            try:
+                successors = _find_successors(self._store, self._own_id)
+                await self._membership.transfer_raft_leadership(successors)
+            except SwarmError as error:  # etcd also stops once this member has been removed
+                log.debug("failed to transfer Raft leadership", extra=fields(reason=error))
+
 
 def check_removable(members: Mapping[str, Member], node_id: str, reachable: set[str]) -> None:
     """Raise FailedPreconditionError if removing the member would break the quorum."""
@@ -207,21 +254,13 @@ class MemberReconciler:
                 await self._reconcile()
                 # Wait until the reachability of the other managers is known.
                 if self._clock.monotonic() > transfer_at:
-                    await self._membership.transfer_raft_leadership(self._reachable_peers())
+                    successors = _find_successors(self._store, self._own_id)
+                    await self._membership.transfer_raft_leadership(successors)
             except SwarmError as error:
                 log.warning(
                     "failed to update the quorum members; retrying", extra=fields(reason=error)
                 )
             await self._clock.sleep(_POLL_SECONDS)
-
-    def _reachable_peers(self) -> set[str]:
-        reachable = api.RaftMemberStatus.Reachability.REACHABLE
-        nodes = self._store.view().nodes.find(by.role(api.NodeRole.MANAGER))
-        return {
-            node.id
-            for node in nodes
-            if node.manager_status.reachability == reachable and node.id != self._own_id
-        }
 
     async def _reconcile(self) -> None:
         members = await self._membership.members()

@@ -34,7 +34,7 @@ from workers.manager.quorum.forced import ForcedClusterCleanup
 from workers.manager.quorum.joining import MembershipLostError, announce, check_membership
 from workers.manager.quorum.leader import LeaderConnection
 from workers.manager.quorum.maintenance import EtcdMaintenance
-from workers.manager.quorum.members import MemberReconciler, Membership
+from workers.manager.quorum.members import MemberReconciler, Membership, RaftHandover
 from workers.manager.quorum.migration import StoreMigration
 from workers.manager.quorum.roles import RoleManager
 from workers.manager.quorum.server import JoinHandler, QuorumServicer, RecordKeys, ShareStore
@@ -198,6 +198,7 @@ class QuorumMode(ManagerMode):
         self.health = HealthServicer(lambda: store.version)
         self._keys = keys
         own_id = certificates.identity.node_id
+        self._handover = RaftHandover(store, self._membership, own_id, clock)
         self.components = (
             ForcedClusterCleanup(store, book, own_id),
             RoleManager(store, self._membership, own_id, clock),
@@ -226,6 +227,7 @@ class QuorumMode(ManagerMode):
             )
             components = (addresses, self._maintenance, self._connection, keys, exchange)
             tasks = [group.create_task(component.run()) for component in components]
+            tasks.append(group.create_task(self._handover.run()))
             tasks.append(group.create_task(self._announce()))
             await self._wait_until_removed()
             for task in tasks:

@@ -79,6 +79,8 @@ class RoleManager:
         Raises UnavailableError, or FailedPreconditionError if the change would break the quorum.
         """
         if self._membership is not None:
+            if node_id != self._own_id:
+                await self._membership.wait_for_handover(node_id)
             members = await self._membership.members()
             node = self._store.view().nodes.get(node_id)  # it may have changed during the await
             if node is None or not _needs_role_change(node):

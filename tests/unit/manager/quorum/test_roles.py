@@ -47,6 +47,9 @@ class FakeMembership:
     async def transfer_raft_leadership(self, others: object) -> None:
         pass
 
+    async def wait_for_handover(self, node_id: str) -> None:
+        pass
+
 
 class NoKeys:
     """A stand-in for SharedKeys without a key record."""
