@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Shared functions for the deploy scripts: install packages and create virtual environments.
 
 say() {

@@ -51,6 +51,14 @@ def test_back_keeps_the_unit_commands_and_passes_saved_options(install, tmp_path
     assert upgraded == conf.read_text()
 
 
+def test_third_installation_deletes_the_oldest_release(install, tmp_path):
+    for version in ("0.3.0", "0.3.1", "0.3.2"):
+        install(version=version)
+    releases = sorted((tmp_path / "opt/swarmd/releases").iterdir())
+    assert ["0.3.1", "0.3.2"] == [release.name.partition("-")[0] for release in releases]
+    assert releases == [(tmp_path / "opt/swarmd" / n).resolve() for n in ("previous", "current")]
+
+
 def test_needrestart_exemption_is_installed_and_removed(install, tmp_path):
     install()
     assert (
