@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from swarmd import api
-from swarmd.api import canaries, dependencies, labels, nodes, services, tasks
+from swarmd.api import canaries, dependencies, labels, nodes, options, services, tasks
 from swarmd.api.dependencies import Condition
 from swarmd.store import ReadTx, by
 from workers.manager.placement import dirty
@@ -46,7 +46,7 @@ def mark_start_reason(task: api.Task, previous: api.Task, service: api.Service) 
         return
     if _returns_to_older_version(service):
         task.annotations.labels[labels.START_REASON] = _RESTART
-    elif task.job_iteration == previous.job_iteration and _has_run(task.spec, previous):
+    elif task.job_iteration == previous.job_iteration and _has_run(_version(task), previous):
         exited = tasks.has_started(previous) and not tasks.was_interrupted(previous)
         task.annotations.labels[labels.START_REASON] = _RESTART if exited else _RESUME
 
@@ -68,11 +68,7 @@ def keeps_version(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
         return dirty.is_dirty(service, task, tx.nodes.get(task.node_id))
     if outlasts_failed_update(tx, service, task):
         return True
-    if (
-        not dependencies.read(service.spec)
-        or services.is_job(service)
-        or not _has_run(task.spec, task)
-    ):
+    if not dependencies.read(service.spec) or services.is_job(service) or not _is_proven(task):
         return False
     outdated = dirty.is_dirty(service, task, tx.nodes.get(task.node_id))
     return outdated and not may_update(tx, service, [task])
@@ -94,16 +90,29 @@ def outlasts_failed_update(tx: ReadTx, service: api.Service, task: api.Task) -> 
 
 
 def _is_forced_restart(service: api.Service, task: api.Task) -> bool:
-    spec = service.spec.task
-    return spec.force_update != task.spec.force_update and _has_run(spec, task)
+    spec = service.spec
+    return spec.task.force_update != task.spec.force_update and _has_run(spec, task)
 
 
-def _has_run(spec: api.TaskSpec, task: api.Task) -> bool:
+def _is_proven(task: api.Task) -> bool:
+    """Return whether the task, or an earlier one of the same version, has started."""
+    return tasks.has_started(task) or labels.START_REASON in task.annotations.labels
+
+
+def _version(task: api.Task) -> api.ServiceSpec:
+    """Return the parts of the service's spec that the task was created from."""
+    return api.ServiceSpec(
+        annotations=task.service_annotations, task=task.spec, endpoint=task.endpoint.spec
+    )
+
+
+def _has_run(spec: api.ServiceSpec, task: api.Task) -> bool:
     """Return whether the task shows that this spec has run, ignoring `service restart`."""
-    if not (tasks.has_started(task) or labels.START_REASON in task.annotations.labels):
+    # A change to an option, such as the artifact, raises `force_update` just as a restart does.
+    if not _is_proven(task) or options.task_settings(spec) != options.task_settings(_version(task)):
         return False
     comparable = api.TaskSpec()
-    comparable.CopyFrom(spec)
+    comparable.CopyFrom(spec.task)
     comparable.force_update = task.spec.force_update
     comparable.ClearField("placement")
     if task.spec.HasField("placement"):

@@ -3,6 +3,7 @@
 import pytest
 
 from swarmd import api
+from swarmd.api import options
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 
@@ -109,6 +110,61 @@ async def test_old_tasks_run_until_dependencies_are_updated():
         await cluster.advance(2)
         (new,) = cluster.running(web)
         assert ["VERSION=2"] == list(new.spec.container.env)
+
+
+async def deploy_with_failing_migration(cluster, labels):
+    """Run a release, then raise `force_update` and set labels while its migration fails."""
+    cluster.behaviour = states_by_service(migrate=State.COMPLETE)
+    web = service("web", depends_on="migrate=completed")
+    web.spec.task.container.image = "host"
+    await cluster.create(migrate := job("migrate"), web)
+    await cluster.start_leader()
+    (old,) = cluster.running(web)
+    cluster.behaviour = states_by_service(migrate=State.FAILED)
+
+    def change(spec):
+        spec.annotations.labels.update(labels)
+        spec.task.force_update += 1
+
+    await cluster.update(migrate, change)
+    await cluster.update(web, change)
+    await cluster.advance(60)
+    return migrate, web, old
+
+
+@pytest.mark.parametrize(
+    "option",
+    [
+        option
+        for option in options.OPTIONS.values()
+        if option.scope is options.Scope.PROCESS or option.name == "restart_memory"
+    ],
+    ids=lambda option: option.name,
+)
+async def test_change_of_an_option_waits_for_the_migration(option):
+    value = option.example
+    if option.parse(value) == option.default_value:
+        value = str(not option.default_value).lower()
+    async with Cluster() as cluster:
+        migrate, web, old = await deploy_with_failing_migration(cluster, {option.label: value})
+        assert [old.id] == [task.id for task in cluster.running(web)]
+
+        await cluster.report(old, State.FAILED)
+        await cluster.advance(60)
+        (restarted,) = cluster.running(web)
+        assert option.label not in restarted.service_annotations.labels
+
+        cluster.behaviour = states_by_service(migrate=State.COMPLETE)
+        await cluster.update(migrate, lambda spec: spec.task.container.env.append("FIXED=1"))
+        await cluster.advance(60)
+        (new,) = cluster.running(web)
+        assert value == new.service_annotations.labels[option.label]
+
+
+async def test_restart_does_not_wait_for_the_migration():
+    async with Cluster() as cluster:
+        _, web, _ = await deploy_with_failing_migration(cluster, {"team": "shop"})
+        assert [1] == [task.spec.force_update for task in cluster.running(web)]
 
 
 async def test_task_starts_when_dependency_label_is_removed():
