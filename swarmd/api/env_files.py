@@ -5,13 +5,14 @@ the first unquoted character.
 """
 
 import glob
+import os
 import re
-from collections.abc import Iterable
-from pathlib import Path
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from swarmd.errors import InvalidArgumentError
 from swarmd.logs import fields, get_logger
+from swarmd.system import trusted_paths
 
 log = get_logger(__name__)
 
@@ -63,28 +64,34 @@ def parse(data: bytes, path: str = "environment file") -> dict[str, str]:
     return variables
 
 
-def load(patterns: Iterable[str]) -> dict[str, str]:
+def load(patterns: Iterable[str], groups: Collection[int] = ()) -> dict[str, str]:
     """Read files in order, with later ones overriding earlier ones.
 
-    A pattern may contain wildcards, and a leading `-` makes it optional. Raise OSError if a
-    required file cannot be read, and InvalidArgumentError if a file is invalid.
+    A pattern may contain wildcards, and a leading `-` makes it optional. `groups` are those of
+    the task's user. Raise OSError if a required file cannot be read, and InvalidArgumentError if a
+    file is invalid or unsafe to read.
     """
     variables: dict[str, str] = {}
     for entry in patterns:
         pattern = entry.removeprefix("-")
         for path in sorted(glob.glob(pattern)) or [pattern]:  # noqa: PTH207 - the pattern is absolute
             try:
-                variables |= parse(_read(Path(path)), path)
-            except OSError:
+                variables |= parse(_read(path, groups), path)
+            except OSError as error:
                 if not entry.startswith("-"):
+                    error.filename = path
                     raise
     return variables
 
 
-def _read(path: Path) -> bytes:
-    if path.is_fifo():  # Opening it would block.
-        raise InvalidArgumentError(f"{path} is a named pipe, not a file")
-    with path.open("rb") as file:
+def _read(path: str, groups: Collection[int]) -> bytes:
+    try:
+        descriptor = trusted_paths.open_to_read(path, groups)
+    except trusted_paths.UnsafePathError as error:
+        raise InvalidArgumentError(
+            f"cannot read {path}: {error.strerror}; specify the real path of a regular file"
+        ) from error
+    with os.fdopen(descriptor, "rb") as file:
         data = file.read(MAX_FILE_BYTES + 1)
     if len(data) > MAX_FILE_BYTES:
         raise InvalidArgumentError(f"{path} is larger than {MAX_FILE_BYTES} bytes")

@@ -48,3 +48,74 @@ def test_endless_files_are_rejected(tmp_path: Path) -> None:
     for path in (f"{tmp_path}/pipe", "/dev/zero"):
         with pytest.raises(InvalidArgumentError, match=path):
             env_files.load([path])
+
+
+TASK_USER = 65534
+as_root = pytest.mark.skipif(os.geteuid() != 0, reason="requires root to change owners")
+
+
+@pytest.fixture
+def app(tmp_path: Path) -> Path:
+    """Return a directory of the task's user, next to a file that only root can read."""
+    (tmp_path / "private").mkdir(0o700)
+    (tmp_path / "private/app.env").write_text("WORD=private")
+    (tmp_path / "app").mkdir()
+    os.chown(tmp_path / "app", TASK_USER, TASK_USER)
+    return tmp_path / "app"
+
+
+def link_as_task(link: Path, target: str) -> None:
+    link.symlink_to(target)
+    os.lchown(link, TASK_USER, TASK_USER)
+
+
+@as_root
+@pytest.mark.parametrize("prefix", ["", "-"])
+@pytest.mark.parametrize(
+    "path", ["file.env", "f*.env", "directory/app.env", "directory/*.env", "hard.env", "../admin"]
+)
+def test_link_of_the_task_to_a_private_file_is_rejected(app: Path, path: str, prefix: str) -> None:
+    link_as_task(app / "file.env", "../private/app.env")
+    link_as_task(app / "directory", "../private")
+    (app / "hard.env").hardlink_to(app / "../private/app.env")
+    (app / "../admin").symlink_to("app/file.env")
+    with pytest.raises(InvalidArgumentError, match="link that another user controls"):
+        env_files.load([f"{prefix}{app}/{path}"])
+
+
+@as_root
+@pytest.mark.parametrize("link", [Path.symlink_to, Path.hardlink_to])
+def test_link_in_a_directory_of_the_tasks_group_is_rejected(app: Path, link) -> None:
+    os.chown(app, 0, TASK_USER)
+    app.chmod(0o775)
+    link(app / "app.env", app.parent / "private/app.env")
+    assert {"WORD": "private"} == env_files.load([f"{app}/app.env"], groups=[1])
+    with pytest.raises(InvalidArgumentError, match="link that another user controls"):
+        env_files.load([f"{app}/app.env"], groups=[TASK_USER])
+
+
+@as_root
+@pytest.mark.parametrize("path", ["file", "directory/app.env", "hard", "app/root.env"])
+def test_files_and_links_of_an_administrator_are_read(app: Path, path: str) -> None:
+    (app.parent / "file").symlink_to(app.parent / "private/app.env")
+    (app.parent / "directory").symlink_to("private")
+    (app.parent / "hard").hardlink_to(app.parent / "private/app.env")
+    (app / "root.env").write_text("WORD=private")
+    assert {"WORD": "private"} == env_files.load([f"{app.parent}/{path}"], [TASK_USER])
+
+
+@as_root
+def test_links_of_a_user_to_its_own_file_are_followed(app: Path) -> None:
+    (app / "v1").mkdir()
+    (app / "shared.env").write_text("WORD=own")
+    for name in ("v1", "shared.env"):
+        os.chown(app / name, TASK_USER, TASK_USER)
+    link_as_task(app / "current", "v1")
+    link_as_task(app / "v1/.env", "../shared.env")
+    assert {"WORD": "own"} == env_files.load([f"{app}/current/.env"], [TASK_USER])
+
+
+def test_missing_directories_are_not_created(tmp_path: Path) -> None:
+    with pytest.raises(FileNotFoundError) as caught:
+        env_files.load([f"{tmp_path}/none/app.env"])
+    assert (f"{tmp_path}/none/app.env", []) == (caught.value.filename, list(tmp_path.iterdir()))

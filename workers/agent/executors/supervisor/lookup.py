@@ -39,8 +39,9 @@ def for_new_task(
     container: api.ContainerSpec, options: ServiceOptions, host: HostInfo
 ) -> TaskContext:
     """Resolve a task that is about to start, or raise RejectedError."""
+    user = account.resolve(container.user, container.groups, host.uid)
     try:
-        variables = env_files.load(options.node_env_file)
+        variables = env_files.load(options.node_env_file, (user.gid, *user.groups))
     except OSError as error:
         raise RejectedError(
             f"env-file: cannot read {error.filename}: {error.strerror}; create it on this node, or"
@@ -48,12 +49,8 @@ def for_new_task(
         ) from error
     except InvalidArgumentError as error:
         raise RejectedError(f"env-file: {error}") from error
-    return TaskContext(
-        account.resolve(container.user, container.groups, host.uid),
-        variables,
-        _runtime_directories(options, host),
-        _capabilities(container, host),
-    )
+    directories = _runtime_directories(options, host)
+    return TaskContext(user, variables, directories, _capabilities(container, host))
 
 
 def for_running_task(
@@ -73,7 +70,7 @@ def for_running_task(
     variables: dict[str, str] = {}
     for pattern in options.node_env_file:
         try:
-            variables |= env_files.load([pattern])
+            variables |= env_files.load([pattern], (user.gid, *user.groups))
         except (OSError, InvalidArgumentError):
             variables |= _process_environment(pid)
     directories = _runtime_directories(options, host)
