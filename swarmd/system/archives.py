@@ -11,8 +11,7 @@ import os
 import stat
 import tarfile
 from collections.abc import Callable, Iterator
-from functools import partial
-from typing import IO, Final, cast
+from typing import IO, Final, NamedTuple, cast
 
 CHUNK_BYTES: Final = 256 << 10
 CONTENTS: Final = "."
@@ -134,12 +133,14 @@ def unpack(
     *,
     name: str = CONTENTS,
     new_name: str = CONTENTS,
+    confine: bool = False,
 ) -> None:
     """Extract an archive that contains only `name` into `directory`, as `new_name`.
 
     `next_chunk` returns b"" at the end. A file replaces an existing one only once it is complete.
+    With `confine`, apply the umask, and skip links that could lead a later copy out of the tree.
     """
-    source, locate = _Source(next_chunk), partial(_locate, name=name, new_name=new_name)
+    source, target = _Source(next_chunk), _Target(name, new_name, confine)
     try:
         with (
             _explain("write to", directory),
@@ -152,51 +153,73 @@ def unpack(
                 archive.members.clear()  # type: ignore[attr-defined]  # it would keep every header
                 archive.pax_headers = {}
                 source.allowance = member.size + _MAX_HEADER_BYTES
-                parts = locate(member.name)
+                parts = target.locate(member.name)
                 path = "/".join([directory.rstrip("/"), *parts])
                 with _explain("write", path):
                     if member.issparse() or member.isdev():
                         warn(f"skipped {path}: it is a pipe, device or sparse archive entry")
-                    elif parts:
-                        _extract(archive, member, root, parts, locate)
+                    elif parts and not _extract(archive, member, root, parts, target):
+                        warn(f"skipped {path}: it is a link that may lead outside the copied files")
                 source.allowance = _MAX_HEADER_BYTES
     except (tarfile.TarError, ValueError, OverflowError, RecursionError) as error:
         raise ArchiveError(f"invalid or incomplete archive: {error}") from error
 
 
-def _locate(member_name: str, *, name: str, new_name: str) -> list[str]:
-    """Return the components of a member's path in the destination directory."""
-    parts = [part for part in member_name.split("/") if part not in ("", ".")]
-    prefix = [] if name == CONTENTS else [name]
-    if member_name.startswith("/") or ".." in parts or parts[: len(prefix)] != prefix:
-        raise ArchiveError(f"invalid archive: {member_name[:200]!r} is outside the copied path")
-    return ([] if new_name == CONTENTS else [new_name]) + parts[len(prefix) :]
+class _Target(NamedTuple):
+    """The rules for placing members in the destination directory."""
+
+    name: str
+    new_name: str
+    confine: bool
+
+    def locate(self, member_name: str) -> list[str]:
+        """Return the components of a member's path in the destination directory."""
+        parts = _components(member_name)
+        prefix = [] if self.name == CONTENTS else [self.name]
+        if member_name.startswith("/") or ".." in parts or parts[: len(prefix)] != prefix:
+            raise ArchiveError(f"invalid archive: {member_name[:200]!r} is outside the copied path")
+        return ([] if self.new_name == CONTENTS else [self.new_name]) + parts[len(prefix) :]
+
+    def allows_link(self, parts: list[str], link: str) -> bool:
+        """Return whether a symbolic link with this content may be placed at `parts`."""
+        depth = len(parts) - (1 if self.new_name == CONTENTS else 2)
+        steps = _components(link)
+        up = steps.count("..")
+        # After a name, which may be a link itself, ".." can lead anywhere.
+        stays_inside = not link.startswith("/") and up <= depth and ".." not in steps[up:]
+        return stays_inside or not self.confine
+
+
+def _components(path: str) -> list[str]:
+    return [part for part in path.split("/") if part not in ("", ".")]
 
 
 def _extract(
-    archive: tarfile.TarFile,
-    member: tarfile.TarInfo,
-    root: int,
-    parts: list[str],
-    locate: Callable[[str], list[str]],
-) -> None:
+    archive: tarfile.TarFile, member: tarfile.TarInfo, root: int, parts: list[str], target: _Target
+) -> bool:
+    """Extract one member. Return False if it is a link that is not allowed."""
     with _open_parent(root, parts) as parent:
         if member.isdir():
             _make_directory(parent, parts[-1], member.mode)
-            return
+            return True
         temporary = f".swarmd-cp-{os.urandom(8).hex()}"
         try:
             if member.issym():
                 os.symlink(member.linkname, temporary, dir_fd=parent)
             elif member.islnk():
-                _link(root, locate(member.linkname) or [CONTENTS], parent, temporary)
+                _link(root, target.locate(member.linkname) or [CONTENTS], parent, temporary)
             else:
-                _write_file(archive, member, parent, temporary)
+                _write_file(archive, member, parent, temporary, apply_umask=target.confine)
+            # A hard link can be a symbolic link too.
+            is_link = stat.S_ISLNK(os.lstat(temporary, dir_fd=parent).st_mode)
+            if is_link and not target.allows_link(parts, os.readlink(temporary, dir_fd=parent)):
+                return False
             _check_replaceable(parent, parts[-1])
             os.rename(temporary, parts[-1], src_dir_fd=parent, dst_dir_fd=parent)
         finally:
             with contextlib.suppress(OSError):
                 os.unlink(temporary, dir_fd=parent)
+    return True
 
 
 def _make_directory(parent: int, name: str, mode: int) -> None:
@@ -211,15 +234,19 @@ def _link(root: int, target: list[str], parent: int, name: str) -> None:
         os.link(target[-1], name, src_dir_fd=directory, dst_dir_fd=parent, follow_symlinks=False)
 
 
-def _write_file(archive: tarfile.TarFile, member: tarfile.TarInfo, parent: int, name: str) -> None:
+def _write_file(
+    archive: tarfile.TarFile, member: tarfile.TarInfo, parent: int, name: str, *, apply_umask: bool
+) -> None:
     content = archive.extractfile(member)
     assert content is not None
-    descriptor = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=parent)
+    mode = member.mode & _PERMISSIONS
+    descriptor = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode, dir_fd=parent)
     with content, os.fdopen(descriptor, "wb") as file:
         while data := content.read(CHUNK_BYTES):
             file.write(data)
         file.flush()
-        os.fchmod(descriptor, member.mode & _PERMISSIONS)
+        if not apply_umask:
+            os.fchmod(descriptor, mode)
         os.utime(descriptor, (member.mtime, member.mtime))
 
 

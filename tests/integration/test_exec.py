@@ -159,6 +159,18 @@ def test_copy_round_trip(node, shared, tmp_path):
     assert (tmp_path / "copy/link").is_symlink()
 
 
+def test_second_copy_does_not_follow_a_link_from_the_first(node, shared, tmp_path):
+    (tmp_path / "marker").mkdir()
+    (shared / "out").symlink_to(tmp_path / "marker")
+    first = run_ctl(node, "cp", f"web:{shared}/out", f"{tmp_path}/out")
+    assert b"it is a link that may lead outside" in first.stderr
+
+    (shared / "out").unlink()
+    (shared / "out").write_text("x")
+    assert 0 == run_ctl(node, "cp", f"web:{shared}/out", f"{tmp_path}/out").returncode
+    assert ("x", []) == ((tmp_path / "out").read_text(), list((tmp_path / "marker").iterdir()))
+
+
 def test_copy_has_the_permissions_of_the_task(node, shared, tmp_path):
     (shared / "private").touch(mode=0)
     (shared / "locked").mkdir(mode=0o555)

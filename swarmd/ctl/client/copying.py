@@ -33,7 +33,9 @@ class Transfer:
         def extract() -> None:
             name, is_directory = archives.split(source)[1], os.path.isdir(target)  # noqa: PTH112 - Path("") is a directory
             directory, new_name = archives.destination(target, name, is_directory=is_directory)
-            archives.unpack(next_chunk, directory, _warn, name=name, new_name=new_name)
+            archives.unpack(
+                next_chunk, directory, _warn, name=name, new_name=new_name, confine=True
+            )
 
         await asyncio.to_thread(extract)
         await self._finish()

@@ -1,7 +1,9 @@
 """Packing files, and extracting archives that cannot be trusted."""
 
+import contextlib
 import io
 import os
+import random
 import tarfile
 from pathlib import Path
 
@@ -26,10 +28,10 @@ def build(*members: tuple[str, bytes, str]) -> bytes:
     return buffer.getvalue()
 
 
-def unpack(data: bytes, directory: Path, **names: str) -> list[str]:
+def unpack(data: bytes, directory: Path, **options) -> list[str]:
     warnings: list[str] = []
     stream = io.BytesIO(data)
-    archives.unpack(lambda: stream.read(1000), str(directory), warnings.append, **names)
+    archives.unpack(lambda: stream.read(1000), str(directory), warnings.append, **options)
     return warnings
 
 
@@ -126,3 +128,57 @@ def test_interrupted_copy_keeps_the_old_file(target):
     with pytest.raises(ArchiveError, match="incomplete"):
         unpack(build(("a", tarfile.REGTYPE, "x" * 5000))[:3000], target)
     assert {"a": "old"} == {path.name: path.read_text() for path in target.iterdir()}
+
+
+@pytest.mark.parametrize(
+    ("name", "link", "is_kept"),
+    [
+        ("app", "sibling", False),
+        ("app", ".", False),
+        ("app/link", "/etc", False),
+        ("app/link", "..", False),
+        ("app/link", "../app/sub", False),
+        ("app/link", "other/..", False),
+        ("app/sub/link", "../..", False),
+        ("app/link", "sub/file", True),
+        ("app/sub/link", "./../file", True),
+    ],
+)
+def test_download_skips_links_that_leave_the_tree(target, name, link, is_kept):
+    directories = [("app", tarfile.DIRTYPE, ""), ("app/sub", tarfile.DIRTYPE, "")]
+    data = build(*directories[: name.count("/")], (name, tarfile.SYMTYPE, link))
+    warnings = unpack(data, target, name="app", new_name="app", confine=True)
+    assert is_kept == (target / name).is_symlink() == (not warnings)
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_no_sequence_of_downloads_leaves_a_link_to_the_outside(target, seed):
+    rng = random.Random(seed)
+
+    def path(*names: str) -> str:
+        return "/".join(rng.choices(names, k=rng.randint(1, 3)))
+
+    for _ in range(60):
+        kind = rng.choice([tarfile.DIRTYPE, tarfile.SYMTYPE, tarfile.SYMTYPE, tarfile.LNKTYPE])
+        link = path("a", "b", "..", "..", ".") if kind == tarfile.SYMTYPE else path("a", "b", "c")
+        with contextlib.suppress(ArchiveError):
+            unpack(build((path("a", "b", "c"), kind, link)), target, confine=True)
+        for entry in target.rglob("*"):
+            assert Path(os.path.realpath(entry)).is_relative_to(target)
+
+
+def test_download_skips_a_hard_link_that_moves_a_symbolic_link_up(target):
+    members = [("a", tarfile.DIRTYPE, ""), ("a/up", tarfile.SYMTYPE, "..")]
+    (warning,) = unpack(build(*members, ("up", tarfile.LNKTYPE, "a/up")), target, confine=True)
+    assert f"skipped {target}/up" in warning
+    assert ["a"] == [path.name for path in target.iterdir()]
+
+
+@pytest.mark.parametrize(("confine", "mode"), [(True, 0o100750), (False, 0o100755)])
+def test_only_a_download_applies_the_umask(target, confine, mode):
+    previous = os.umask(0o027)
+    try:
+        unpack(build(("a", tarfile.REGTYPE, "x")), target, confine=confine)
+    finally:
+        os.umask(previous)
+    assert mode == (target / "a").stat().st_mode
