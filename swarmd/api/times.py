@@ -10,6 +10,8 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 _NANOS: Final = 1_000_000_000
 _MAX_SECONDS: Final = ((1 << 63) - 1) // _NANOS  # the limit of Go's time.Duration
+LATEST: Final = 253_370_764_800
+"""The start of the year 9999, the last one that a date can be formatted in."""
 _GO_DURATION: Final = re.compile(r"[-+]?(?:0|(?:(?:\d+\.?\d*|\.\d+)(?:[nuµμm]?s|m|h))+)", re.ASCII)
 
 
@@ -17,6 +19,11 @@ def timestamp(seconds: float) -> Timestamp:
     """Convert a Unix time, which may be negative, to a Timestamp."""
     whole, nanos = divmod(_to_nanos(seconds), _NANOS)  # a Timestamp's nanos are never negative
     return Timestamp(seconds=whole, nanos=nanos)
+
+
+def is_valid(message: Timestamp) -> bool:
+    """Return whether a timestamp from another host can be displayed in every time zone."""
+    return 0 <= message.seconds <= LATEST and 0 <= message.nanos < _NANOS
 
 
 def duration(seconds: float) -> Duration:

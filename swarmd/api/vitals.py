@@ -8,6 +8,8 @@ from collections.abc import Iterable
 from operator import le
 from typing import Any, Final, NamedTuple
 
+from swarmd.api import times
+
 _KEY: Final = "swarmd-vitals"  # followers forward swarmd-* keys to the leader
 
 
@@ -20,7 +22,7 @@ class Vitals(NamedTuple):
     certified_until: int
 
 
-_MAXIMUM: Final = Vitals(100, (1 << 63) - 1, 1 << 40, 1 << 40)
+_MAXIMUM: Final = Vitals(100, (1 << 63) - 1, times.LATEST, times.LATEST)
 
 
 def to_metadata(vitals: Vitals) -> tuple[str, str]:

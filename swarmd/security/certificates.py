@@ -56,7 +56,7 @@ def parse_chain(pem: bytes) -> list[x509.Certificate]:
     """Parse a PEM bundle of at least one certificate, or raise BadCertificateError."""
     try:
         return x509.load_pem_x509_certificates(pem)
-    except ValueError as error:
+    except (ValueError, x509.InvalidVersion) as error:
         raise BadCertificateError(f"not a certificate in PEM form: {error}") from error
 
 

@@ -49,7 +49,7 @@ def get_requested_node_id(csr: bytes) -> str:
     """Return the node ID in a signing request, or "" for a first join or an invalid request."""
     try:
         names = x509.load_pem_x509_csr(csr).subject.get_attributes_for_oid(NameOID.COMMON_NAME)
-    except ValueError:
+    except (ValueError, TypeError, x509.InvalidVersion):
         return ""
     return str(names[0].value) if names else ""
 
@@ -67,7 +67,7 @@ def verify_rejoin_request(
             _has_same_key(csr, previous[0])
             and previous[0].not_valid_after_utc > newest.not_valid_before_utc
         )
-    except (BadCertificateError, ValueError, UnsupportedAlgorithm):
+    except (BadCertificateError, ValueError, TypeError, UnsupportedAlgorithm):
         return False
 
 

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final, Self
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.name import _ASN1Type
@@ -247,7 +247,13 @@ def parse_request_key(request_pem: bytes) -> PublicKey:
         request = x509.load_pem_x509_csr(request_pem)
         is_valid = request.is_signature_valid
         key = request.public_key()
-    except (ValueError, TypeError, InvalidSignature) as error:
+    except (
+        ValueError,
+        TypeError,
+        InvalidSignature,
+        UnsupportedAlgorithm,
+        x509.InvalidVersion,
+    ) as error:
         raise BadCertificateError(f"not a certificate request: {error}") from error
     if not is_valid:
         raise BadCertificateError("the request is not signed with its own key")

@@ -1,5 +1,6 @@
 """Tests that the root CA issues certificates that SwarmKit nodes accept."""
 
+import base64
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -10,6 +11,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from swarmd.security.certificates import BadCertificateError, new_request, parse_chain
 from swarmd.security.identity import MANAGER, WORKER, Identity
+from swarmd.security.rejoin import get_requested_node_id
 from swarmd.security.root_ca import DEFAULT_EXPIRY_SECONDS, RootCA, digest
 from tests.fakes.clock import START
 
@@ -132,3 +134,16 @@ def test_request_with_bad_signature_is_rejected(root):
 def test_root_with_mismatched_key_cannot_sign(root):
     with pytest.raises(BadCertificateError, match="does not belong"):
         RootCA(root.certificate_pem, RootCA.create(START).key_pem).signer()
+
+
+def test_every_damaged_request_is_rejected_as_invalid(root):
+    """The library raises several unrelated exceptions, such as one for an unknown version."""
+    request = x509.load_pem_x509_csr(new_request()[0]).public_bytes(serialization.Encoding.DER)
+    for index in range(len(request)):
+        damaged = bytearray(request)
+        damaged[index] ^= 0x10
+        pem = b"-----BEGIN CERTIFICATE REQUEST-----\n%s-----END CERTIFICATE REQUEST-----\n"
+        pem %= base64.encodebytes(damaged)
+        assert "" == get_requested_node_id(pem)
+        with pytest.raises(BadCertificateError):
+            issue(root, request=pem)

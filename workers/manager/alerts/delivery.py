@@ -21,6 +21,7 @@ log = get_logger(__name__)
 
 MAX_QUEUED: Final = 1000
 MAX_AGE_SECONDS: Final = 24 * 3600.0
+_MAX_FIELD_LENGTH: Final = 4096
 _FIRST_RETRY_SECONDS: Final = 2.0
 _MAX_RETRY_SECONDS: Final = 120.0
 
@@ -56,12 +57,13 @@ async def trim(store: Store) -> None:
 def encode(tx: ReadTx, alert: Alert) -> Message:
     """Return an alert in the documented formats."""
     cluster = get_cluster(tx)
+    at = alert.at if times.is_valid(alert.at) else times.timestamp(0)
     values = {
         "version": 1,
         "id": alert.id,
         "event": alert.event,
         "status": "resolved" if alert.resolved else "firing",
-        "time": alert.at.ToDatetime().strftime("%Y-%m-%dT%H:%M:%SZ"),
+        "time": at.ToDatetime().strftime("%Y-%m-%dT%H:%M:%SZ"),
         "text": alert.message + (f" ({alert.count} times)" if alert.count > 1 else ""),
         "count": alert.count,
         "cluster_id": cluster.id if cluster else "",
@@ -70,8 +72,14 @@ def encode(tx: ReadTx, alert: Alert) -> Message:
         "node": alert.node_name,
         "node_id": alert.node_id,
     }
+    values |= {name: _clean(value) for name, value in values.items() if isinstance(value, str)}
     environment = {f"SWARMD_ALERT_{name.upper()}": str(value) for name, value in values.items()}
     return Message(json.dumps(values).encode() + b"\n", environment)
+
+
+def _clean(text: str) -> str:
+    """Return text that fits in an environment variable, whichever release stored it."""
+    return "".join(char if char.isprintable() else " " for char in text[:_MAX_FIELD_LENGTH])
 
 
 class AlertSender:

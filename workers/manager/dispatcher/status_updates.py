@@ -13,6 +13,7 @@ from swarmd.clock import Clock
 from swarmd.errors import SwarmError, TooLargeError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Store, WriteTx
+from workers.manager.dispatcher.report_content import clean_description, clean_status
 from workers.manager.placement import affinity
 
 _MAX_PAUSE_SECONDS: Final = 0.1
@@ -62,7 +63,7 @@ class StatusUpdates:
         """Queue a task status, unless a later state is already queued."""
         pending = self._batch.tasks.get(task_id)
         if status.state in _STATES and (pending is None or pending.state <= status.state):
-            self._batch.tasks[task_id] = status
+            self._batch.tasks[task_id] = clean_status(status, self._clock.now())
             self._reported.set()
 
     def report_node(self, node_id: str, report: NodeReport) -> asyncio.Event:
@@ -71,7 +72,9 @@ class StatusUpdates:
         The event is also set if the writer stops, or if the write fails and will be retried.
         """
         pending = self._batch.nodes.get(node_id)
-        if report.description is None and pending is not None:
+        if report.description is not None:
+            report = replace(report, description=clean_description(node_id, report.description))
+        elif pending is not None:
             # Keep the description of a node that went down right after registering.
             report = NodeReport(report.state, report.message, report.addr, pending.description)
         self._batch.nodes[node_id] = report
@@ -80,8 +83,9 @@ class StatusUpdates:
 
     def report_unpublished(self, volume_id: str, node_id: str) -> None:
         """Queue a report that the node has unpublished the volume."""
-        self._batch.unpublished[volume_id, node_id] = None
-        self._reported.set()
+        if self._store.view().volumes.get(volume_id) is not None:
+            self._batch.unpublished[volume_id, node_id] = None
+            self._reported.set()
 
     async def flush(self) -> None:
         """Wait until everything reported so far has been written."""

@@ -7,6 +7,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api, ids
+from swarmd.api import times
 from swarmd.api.protos.logbroker_pb2_grpc import LogBrokerServicer, LogsServicer
 from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
@@ -147,6 +148,9 @@ class LogBroker(LogsServicer, LogBrokerServicer):
                 if message.close:
                     break
                 _check_sender(message, node_id)
+                for entry in message.messages:
+                    if not times.is_valid(entry.timestamp):
+                        entry.timestamp.CopyFrom(times.timestamp(self._clock.now()))
                 await subscription.publish(node_id, message.messages)
             failure = ""
         finally:

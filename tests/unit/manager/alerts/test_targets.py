@@ -8,9 +8,12 @@ import socket
 import psutil
 import pytest
 
+from swarmd.api.protos.alerts_pb2 import Alert
+from swarmd.store import MemoryBackend, Store
+from tests.fakes.clock import FakeClock
 from tests.support.cluster import wait
 from tests.support.webhook import webhook
-from workers.manager.alerts import targets
+from workers.manager.alerts import delivery, targets
 from workers.manager.alerts.targets import DeliveryError, Message, post, run_command
 
 MESSAGE = Message(b'{"event": "test"}\n', {"SWARMD_ALERT_EVENT": "test"})
@@ -92,3 +95,13 @@ async def test_cancellation_kills_the_command_and_its_children(tmp_path, monkeyp
             return True
 
     wait(has_exited, "the child to exit", 60)
+
+
+async def test_stored_alert_with_any_content_reaches_the_command(tmp_path):
+    alert = Alert(node_name="w\0x", service_name="s" * 200_000, at={"seconds": 2**62})
+    async with Store(MemoryBackend(), FakeClock()) as store:
+        message = delivery.encode(store.view(), alert)
+    await run_command(
+        f'echo "$SWARMD_ALERT_NODE ${{#SWARMD_ALERT_SERVICE}}" >{tmp_path}/out', message
+    )
+    assert "w x 4096\n" == (tmp_path / "out").read_text()

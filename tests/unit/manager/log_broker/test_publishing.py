@@ -142,3 +142,12 @@ async def test_new_listener_replaces_previous_stream(
     assert first.listening.done()
     await second.publish(second.build_messages(subscription_id, b"hello\n"))
     assert [b"hello\n"] == await subscriber.read_all()
+
+
+async def test_invalid_timestamp_is_replaced_by_the_managers_time(harness: BrokerHarness):
+    subscriber, agent, subscription_id = await subscribe(harness)
+    messages = agent.build_messages(subscription_id, b"late\n")
+    messages[0].messages[0].timestamp.seconds = 2**62
+    await agent.publish(messages)
+    (entry,) = (await subscriber._first).messages
+    assert harness.clock.now() == entry.timestamp.seconds
