@@ -19,6 +19,7 @@ from swarmd.clock import Clock
 from swarmd.errors import NotLeaderError, SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
 from swarmd.store.backend import Backend, Change, CompactedError, Lease, Row, Snapshot
+from swarmd.store.faults import Faults
 from swarmd.store.group_commit import CommitGroup, Failure, WriteRequest
 from swarmd.store.history import History
 from swarmd.store.quota import UNLIMITED, QuotaUsage
@@ -39,6 +40,7 @@ class Store:
         self._contents = Contents()
         self._tables = self._contents.tables
         self._view = ReadTx(self._tables)
+        self.faults = Faults(self._view, clock)
         self._version = 0
         self._history = History()
         self._watchers = Watchers()
@@ -51,6 +53,10 @@ class Store:
         self._retired = False
         self.quota_usage: QuotaUsage = UNLIMITED
         """The last measured usage plus later writes, against which changes are checked."""
+
+    @property
+    def clock(self) -> Clock:
+        return self._clock
 
     @property
     def version(self) -> int:

@@ -7,6 +7,7 @@ from typing import Protocol
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Store
+from workers.manager.guard import supervise
 
 log = get_logger(__name__)
 
@@ -28,8 +29,8 @@ class Leadership:
     async def run(self) -> None:
         """Campaign and lead until cancelled.
 
-        If a component fails, the manager exits and the parent restarts it. This is simpler than
-        continuing without the component.
+        If a component fails because of the store, the manager exits and the parent
+        restarts it. After any other exception, only the component is restarted.
         """
         while True:
             async with self._store.lead():
@@ -55,7 +56,7 @@ class Leadership:
     async def _lead(self, components: Sequence[Component], lost: asyncio.Event) -> None:
         async with asyncio.TaskGroup() as group:
             running = [
-                group.create_task(component.run(), name=type(component).__name__)
+                group.create_task(supervise(type(component).__name__, component.run, self._store))
                 for component in components
             ]
             await lost.wait()

@@ -24,6 +24,7 @@ from workers.manager.ca.renewal import CertificateRenewer
 from workers.manager.ca.revocation import Revocation, current_role
 from workers.manager.components import leader_components
 from workers.manager.gossip.introducer import Introducer
+from workers.manager.guard import supervise
 from workers.manager.leadership import Component, Leadership
 from workers.manager.monitoring.wall_clock import ClockJumpMonitor
 from workers.manager.quorum.modes import ManagerMode
@@ -124,19 +125,25 @@ class Manager:
             self._store,
             server,
             address,
-            Revocation(self._store, server.open_calls),
             leadership,
+            servicers.dispatcher.serving_clock,
+            ClockJumpMonitor(self._clock),
+        )
+        readers: Sequence[Component] = (
+            Revocation(self._store, server.open_calls),
             autolock,
             renewer,
-            servicers.dispatcher.serving_clock,
             servicers.dispatcher.probes,
             servicers.discovery,
             uploads,
             *self._http_pages(),
-            ClockJumpMonitor(self._clock),
         )
         async with asyncio.TaskGroup() as group:
             running = [group.create_task(component.run()) for component in components]
+            running += [
+                group.create_task(supervise(type(reader).__name__, reader.run, self._store))
+                for reader in readers
+            ]
             log.info(
                 "manager is serving",
                 extra=fields(control=self._config.listen_control_api, remote=remote),

@@ -10,6 +10,7 @@ from typing import Any, Final, Protocol, TypeVar
 from swarmd import api
 from swarmd.errors import SwarmError
 from swarmd.store import Store, WriteTx
+from swarmd.store.faults import Faults
 from workers.manager.components import leader_components
 from workers.manager.control.server import ControlServicer
 from workers.manager.dispatcher.server import Dispatcher
@@ -38,6 +39,16 @@ class Observer(Protocol):
 
     async def follow(self, store: Store) -> None:
         """Check each commit until cancelled."""
+
+
+class ObservedFaults(Faults):
+    """Treats each exception that a component survives as a violation: no object is invalid."""
+
+    observer: Observer
+
+    def report(self, component: str, error: BaseException) -> bool:
+        self.observer.report_violation("alive", f"{component} failed: {error!r}")
+        return super().report(component, error)
 
 
 class ObservedStore(Store):
@@ -158,7 +169,8 @@ class SimulatedManager:
     async def _run(self, backend: SimulatedBackend) -> None:
         self._backend = backend
         store = ObservedStore(backend, self.clock)
-        store.observer = self._observer
+        store.faults = faults = ObservedFaults(store.view(), self.clock)
+        store.observer = faults.observer = self._observer
         async with store:
             self._observer.on_load(store)
             self.store = store

@@ -16,6 +16,7 @@ from swarmd.logs import fields, get_logger
 from swarmd.store import Created, ReadTx, Select, Store, Watcher, WriteTx, get_cluster
 from workers.manager import cluster_settings
 from workers.manager.alerts.targets import SENDERS, DeliveryError, Message
+from workers.manager.guard import Guard
 
 log = get_logger(__name__)
 
@@ -92,6 +93,7 @@ class AlertSender:
         self._store = store
         self._clock = clock
         self._backoff = Backoff(_FIRST_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
+        self._guard = Guard("AlertSender", store)
         self._has_work = asyncio.Event()
         self._reconfigured = asyncio.Event()
 
@@ -104,7 +106,8 @@ class AlertSender:
                 await self._has_work.wait()
                 self._has_work.clear()
                 while queue := queued(self._store.view(), self.target):
-                    await self._deliver(queue[0])
+                    with self._guard:
+                        await self._deliver(queue[0])
                     await self._dequeue(queue[0])
 
     async def _follow(self, watcher: Watcher) -> None:

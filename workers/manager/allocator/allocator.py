@@ -35,6 +35,7 @@ from workers.manager.allocator.ports import (
     is_allocated,
     task_endpoint,
 )
+from workers.manager.guard import Guard
 from workers.manager.ipam import drivers, subnets
 from workers.manager.ipam.address_pool import AddressPool, NoAddressError
 from workers.manager.write_retry import WriteRetry
@@ -60,6 +61,7 @@ class Allocator:
         self._addresses = addresses or AddressPool()
         self._ports: PortPool = PortPool()
         self._retry = WriteRetry("allocator", clock, rng)
+        self._guard = Guard("Allocator", store)
         self._waiting: dict[str, str] = {}
         """The reason why each service has no endpoint yet, by service ID."""
         self._needs_repair: set[str] = set()
@@ -67,7 +69,7 @@ class Allocator:
 
     async def run(self) -> None:
         """Allocate for existing objects, then follow store changes until cancelled."""
-        await self._store.follow(
+        await self._guard.follow(
             self._follow,
             Select(api.Service),
             Select(api.Task, where=event_filters.is_relevant_task_event),
@@ -91,7 +93,8 @@ class Allocator:
         tx = self._store.view()
         services = tx.services.find()
         for service in services:
-            self._ports.restore(service)
+            with self._guard:
+                self._ports.restore(service)
         await self._delete_orphaned_attachments()
         await self._allocate_subnets()
         await self._move_subnets()
@@ -141,8 +144,9 @@ class Allocator:
             self._ports.release(service_id)
             self._waiting.pop(service_id, None)
         released = [key for event in changes for key in event_filters.released_addresses(event)]
-        self._addresses.release(released)
-        self._addresses.recheck_full(self._store.view())
+        with self._guard:
+            self._addresses.release(released)
+            self._addresses.recheck_full(self._store.view())
         networks_changed = any(isinstance(event.object, api.Network) for event in changes)
         if networks_changed:
             self._addresses.retain({network.id for network in self._store.view().networks.find()})
@@ -201,9 +205,12 @@ class Allocator:
     async def _move_subnets(self) -> None:
         """Move unused networks out of the ranges that the nodes' hosts use."""
         tx = self._store.view()
-        if movable := subnets.find_movable(tx):
-            await self._commit([partial(subnets.move, network_id=key) for key in movable])
-            self._addresses.retain({network.id for network in tx.networks.find()} - set(movable))
+        with self._guard:
+            if movable := subnets.find_movable(tx):
+                await self._commit([partial(subnets.move, network_id=key) for key in movable])
+                self._addresses.retain(
+                    {network.id for network in tx.networks.find()} - set(movable)
+                )
 
     async def _add_ingress(self) -> None:
         """Create an ingress network for each new driver. Its creation event triggers allocation."""
@@ -226,7 +233,8 @@ class Allocator:
         """Allocate for the given services and tasks. A `task_ids` of None means all NEW tasks."""
         tx = self._store.view()
         stored = (tx.services.get(service_id) for service_id in service_ids)
-        services = [service for service in stored if service and not _has_endpoint(tx, service)]
+        lacks_endpoint = partial(self._guard.test, lambda service: not _has_endpoint(tx, service))
+        services = [service for service in stored if service and lacks_endpoint(service)]
         await self._allocate_endpoints(services)
         tx = self._store.view()
         if task_ids is None:
@@ -254,7 +262,9 @@ class Allocator:
         for service_id in sorted(service_ids):
             tx = self._store.view()
             service = tx.services.get(service_id)
-            if service is not None and virtual_ips.needs_repair(tx, service):
+            if service is not None and self._guard.test(
+                partial(virtual_ips.needs_repair, tx), service
+            ):
                 # Commit each one, because the capacity check counts only committed addresses.
                 await self._commit([partial(repair, service_id=service_id)])
 
@@ -265,7 +275,7 @@ class Allocator:
 
     async def _write(self, changes: list[Change]) -> list[SwarmError | None]:
         """Commit the changes. If the store fails, `_follow` allocates everything again."""
-        results = await self._store.batch(changes)
+        results = await self._guard.batch(changes)
         self._retry.record(results)
         return results
 
@@ -291,17 +301,18 @@ class Allocator:
         tx = self._store.view()
         for service in services:
             self._waiting.pop(service.id, None)
-            try:
-                if api_networks.has_ingress_port(service.spec):
-                    _check_ingress(tx)
-                ports = allocate(service, self._ports)
-            except PortUnavailableError as error:
-                self._mark_waiting(service, error)
-            else:
-                change = partial(
-                    _write_endpoint, service=service, ports=ports, pool=self._addresses
-                )
-                yield service, change
+            with self._guard:
+                try:
+                    if api_networks.has_ingress_port(service.spec):
+                        _check_ingress(tx)
+                    ports = allocate(service, self._ports)
+                except PortUnavailableError as error:
+                    self._mark_waiting(service, error)
+                else:
+                    change = partial(
+                        _write_endpoint, service=service, ports=ports, pool=self._addresses
+                    )
+                    yield service, change
 
     def _mark_waiting(self, service: api.Service, reason: SwarmError) -> None:
         details = fields(service=service.id, reason=reason)
@@ -366,6 +377,8 @@ def _write_endpoint(
         if vip is None or (not vip.addr and api_networks.gives_virtual_addresses(network)):
             vip = virtual_ips.allocate(tx, network, pool)
         current.endpoint.virtual_ips.append(vip)
+    if current.spec == service.spec and not _has_endpoint(tx, current):
+        raise ValueError("no endpoint matches the spec")  # each write would cause another one
     tx.services.update(current)
 
 

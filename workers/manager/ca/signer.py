@@ -293,4 +293,7 @@ def sign(
         certificate = signer.sign(request.csr, identity, expiry, now)
     except BadCertificateError as error:
         return SigningResult(node.id, request.csr, b"", str(error))
+    except Exception as error:  # a request that stayed pending would block all later ones
+        log.exception("failed to sign a certificate", extra=fields(node=node.id))
+        return SigningResult(node.id, request.csr, b"", f"cannot sign the request: {error}")
     return SigningResult(node.id, request.csr, certificate, "")

@@ -53,6 +53,7 @@ class ConditionApi(ConditionServicer):
             created=times.seconds(cluster.meta.created_at),
             last_backup=times.seconds(backup.taken_at) if backup is not None else None,
             root=root,
+            faults=list(self._store.faults.current()),
             pause=next((node_loss.describe_pause(pause, now) for pause in view.pauses.find()), ""),
             lags={names[node_id]: lag.seconds for node_id, lag in lags.items() if node_id in names},
             certificates={

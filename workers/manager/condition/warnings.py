@@ -10,6 +10,7 @@ from typing import Final
 from swarmd.api.node_loss import RESUME_COMMAND
 from swarmd.api.protos.condition_pb2 import Warning as WarningMessage
 from swarmd.api.words import counted
+from swarmd.store.faults import Fault
 
 LAG_SECONDS: Final = 5.0
 """The replication lag that triggers a warning. A few milliseconds is normal."""
@@ -44,6 +45,7 @@ class ClusterState:
     certificates: Mapping[str, Validity] = field(default_factory=dict)
     pause: str = ""
     """The description of the rescheduling pause, if there is one."""
+    faults: Sequence[Fault] = ()
 
 
 def build_warnings(state: ClusterState, now: float) -> Sequence[WarningMessage]:
@@ -57,6 +59,7 @@ def build_warnings(state: ClusterState, now: float) -> Sequence[WarningMessage]:
 def _iter_warnings(state: ClusterState, now: float) -> Iterator[tuple[str, str]]:
     if state.pause:
         yield state.pause, RESUME_COMMAND
+    yield from _fault_warnings(state.faults)
     overdue = {
         name: validity.not_after
         for name, validity in state.certificates.items()
@@ -82,6 +85,19 @@ def _iter_warnings(state: ClusterState, now: float) -> Iterator[tuple[str, str]]
         never = "there is no backup of this cluster"
         last = f"the last backup is {days} days old"
         yield never if state.last_backup is None else last, "swarmctl backup cluster.backup"
+
+
+def _fault_warnings(faults: Sequence[Fault]) -> Iterator[tuple[str, str]]:
+    distinct = list({fault.object_id or fault.component: fault for fault in faults}.values())
+    for fault in distinct[:_MAX_LISTED]:
+        problem = f"the leader's {fault.component} component failed"
+        if fault.kind is not None:
+            problem = f"the leader cannot process {fault.kind.name} {fault.object_id} and skips it"
+        reason = "".join(char if char.isprintable() else " " for char in fault.reason)
+        yield f"{problem} ({reason}); see the log on that host", "swarmd logs"
+    if len(distinct) > _MAX_LISTED:
+        more = counted(len(distinct) - _MAX_LISTED, "more object")
+        yield f"{more} cannot be processed", "swarmd logs"
 
 
 def _certificate_warning(name: str, remaining: float) -> tuple[str, str]:

@@ -28,6 +28,7 @@ from swarmd.store.events import AnyChange
 from workers.manager.csi import outcomes, plan
 from workers.manager.csi.controller import Controller, is_definite_failure
 from workers.manager.csi.plan import Action, Step
+from workers.manager.guard import supervise
 
 _MIN_RETRY_SECONDS: Final = 0.1
 _MAX_RETRY_SECONDS: Final = 600.0
@@ -131,7 +132,7 @@ class VolumeManager:
             group.create_task(self._run_reconciler(reconciler))
 
     async def _run_reconciler(self, reconciler: "_Reconciler") -> None:
-        await reconciler.run()
+        await supervise("VolumeManager", reconciler.run, self._store)
         del self._reconcilers[reconciler.volume_id]
 
     def _retry_all(self) -> None:

@@ -18,6 +18,7 @@ from swarmd.clock import Clock
 from swarmd.store import Committed, Deleted, Event, Select, Store, Watcher
 from workers.manager.discovery import records
 from workers.manager.discovery.records import Record
+from workers.manager.guard import Guard
 
 _BATCH_SECONDS: Final = 0.1
 _MAX_BATCHES: Final = 100  # a subscriber that falls further behind gets a new snapshot
@@ -30,6 +31,7 @@ class DiscoveryApi(DiscoveryServicer):
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
         self._clock = clock
+        self._guard = Guard("Discovery", store)
         self._records: dict[str, Record] = {}
         self._batches: deque[Sequence[FollowResponse]] = deque(maxlen=_MAX_BATCHES)
         self._count = 0  # total number of batches, including discarded ones
@@ -53,7 +55,7 @@ class DiscoveryApi(DiscoveryServicer):
 
     async def run(self) -> None:
         """Keep the records in sync with the store until cancelled."""
-        await self._store.follow(
+        await self._guard.follow(
             self._follow,
             Select(api.Network),
             Select(api.Node, where=records.node_changed),
@@ -65,7 +67,7 @@ class DiscoveryApi(DiscoveryServicer):
         tx = self._store.view()
         objects: list[Any] = [*tx.networks.find(), *tx.nodes.find()]
         objects += [*tx.services.find(), *tx.tasks.find()]
-        updates = ((obj.id, records.from_object(tx, obj)) for obj in objects)
+        updates = ((obj.id, self._convert(obj)) for obj in objects)
         self._records = {key: record for key, record in updates if record is not None}
         self._force_resync()
         self._started.set()
@@ -73,20 +75,21 @@ class DiscoveryApi(DiscoveryServicer):
             self._handle_events(events)
             await self._clock.sleep(_BATCH_SECONDS)
 
+    def _convert(self, obj: Any) -> Record | None:
+        with self._guard:
+            return records.from_object(self._store.view(), obj)
+        return self._records.get(obj.id)
+
     def _handle_events(self, events: Iterable[Event]) -> None:
         tx = self._store.view()
         changes = [event for event in events if not isinstance(event, Committed)]
         current: dict[str, Record | None] = {
-            event.object.id: None
-            if isinstance(event, Deleted)
-            else records.from_object(tx, event.object)
+            event.object.id: None if isinstance(event, Deleted) else self._convert(event.object)
             for event in changes
         }
         if any(isinstance(event.object, api.Network) for event in changes):
             # Services that were waiting for the network are now attached to it.
-            current |= {
-                service.id: records.from_service(tx, service) for service in tx.services.find()
-            }
+            current |= {service.id: self._convert(service) for service in tx.services.find()}
         changed = {
             key: record for key, record in current.items() if record != self._records.get(key)
         }

@@ -14,6 +14,7 @@ from swarmd.errors import SwarmError, TooLargeError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Store, WriteTx
 from workers.manager.dispatcher.report_content import clean_description, clean_status
+from workers.manager.guard import Guard, SkippedError
 from workers.manager.placement import affinity
 
 _MAX_PAUSE_SECONDS: Final = 0.1
@@ -56,6 +57,7 @@ class StatusUpdates:
         self._clock = clock
         self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
         self._manager_id = manager_id
+        self._guard = Guard("Dispatcher", store)
         self._batch = _Batch()
         self._reported = asyncio.Event()
 
@@ -118,14 +120,14 @@ class StatusUpdates:
         self._reported.clear()
         batch, self._batch = self._batch, _Batch()
         try:
-            results = await self._store.batch(list(self._changes(batch)))
+            results = await self._guard.batch(list(self._changes(batch)))
         finally:
             batch.written.set()
         errors = [result for result in results if isinstance(result, SwarmError)]
         for error in errors:
             if isinstance(error, TooLargeError):
                 log.warning("dropped a task status report", extra=fields(reason=error))
-        errors = [error for error in errors if not isinstance(error, TooLargeError)]
+        errors = [error for error in errors if not isinstance(error, TooLargeError | SkippedError)]
         if errors:
             details = fields(reports=len(errors), reason=errors[0])
             log.warning("failed to store task statuses; retrying", extra=details)

@@ -14,6 +14,7 @@ from swarmd.clock import Clock, iter_cooperatively
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Select, Store, Updated, Watcher, by
 from workers.manager.enforcers.rejections import Rejections, should_run
+from workers.manager.guard import Guard
 from workers.manager.placement import fit
 
 log = get_logger(__name__)
@@ -26,11 +27,12 @@ class ConstraintEnforcer:
 
     def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         self._store = store
+        self._guard = Guard("ConstraintEnforcer", store)
         self._rejections = Rejections(store, clock, rng, message=MESSAGE, reason=REASON)
 
     async def run(self) -> None:
         """Enforce constraints until cancelled."""
-        await self._store.follow(self._follow, Select(api.Node, {Updated}, _affects_placement))
+        await self._guard.follow(self._follow, Select(api.Node, {Updated}, _affects_placement))
 
     async def _follow(self, watcher: Watcher) -> None:
         await self._enforce({node.id for node in self._store.view().nodes.find()})
@@ -44,7 +46,9 @@ class ConstraintEnforcer:
         tx, task_ids = self._store.view(), list[str]()
         async for node_id in iter_cooperatively(node_ids, 1):
             node = tx.nodes.get(node_id)
-            unfit = unfit_tasks(tx, node) if node is not None else []
+            unfit = []
+            with self._guard:
+                unfit = unfit_tasks(tx, node) if node is not None else []
             if unfit:
                 details = fields(node=node_id, tasks=len(unfit))
                 log.info("rejecting tasks that no longer fit", extra=details)

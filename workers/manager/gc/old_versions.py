@@ -17,6 +17,7 @@ from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Store, WriteTx, by
+from workers.manager.guard import Guard
 from workers.manager.history import retention
 
 log = get_logger(__name__)
@@ -33,14 +34,17 @@ class VersionCollector:
         self._store = store
         self._clock = clock
         self._rng = rng
+        self._guard = Guard("VersionCollector", store)
 
     async def run(self) -> None:
         """Collect unused versions until cancelled."""
         while True:
             await self._clock.sleep(POLL_SECONDS * self._rng.uniform(0.9, 1.1))
-            await self._collect_history()
+            with self._guard:
+                await self._collect_history()
             for kind in _KINDS:
-                await self._collect(kind)
+                with self._guard:
+                    await self._collect(kind)
 
     async def _collect_history(self) -> None:
         tx, before = self._store.view(), self._clock.now() - MIN_AGE_SECONDS

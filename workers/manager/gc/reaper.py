@@ -31,6 +31,7 @@ from swarmd.store import (
     by,
     get_cluster,
 )
+from workers.manager.guard import Guard
 
 log = get_logger(__name__)
 MAX_DIRTY: Final = 1000
@@ -46,6 +47,7 @@ class Reaper:
         self._store = store
         self._clock = clock
         self._backoff = Backoff(SWEEP_SECONDS, 10.0, rng)
+        self._guard = Guard("Reaper", store)
         self._dirty: dict[Slot, None] = {}
         self._dead: dict[str, None] = {}
         self._has_work = asyncio.Event()
@@ -55,7 +57,7 @@ class Reaper:
         """Delete old tasks until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._sweep_loop())
-            await self._store.follow(
+            await self._guard.follow(
                 self._follow,
                 Select(api.Task, {Created, Updated}, _is_relevant),
                 Select(api.Cluster, {Created, Updated}, _changes_limit),
@@ -92,7 +94,7 @@ class Reaper:
             self._enqueue(event.object, new=isinstance(event, Created))
 
     def _enqueue(self, task: api.Task, *, new: bool) -> None:
-        if is_dead(task):
+        if self._guard.test(is_dead, task):
             self._dead[task.id] = None
         elif new and tasks.belongs_to_service(task):
             self._dirty[_slot(self._store.view(), task)] = None
@@ -117,10 +119,11 @@ class Reaper:
         dead, self._dead = self._dead, {}
         tx = self._store.view()
         async for slot in iter_cooperatively(dirty):
-            surplus, recheck = find_expired(tx, slot)
-            dead.update(dict.fromkeys(task.id for task in surplus))
-            if recheck:
-                self._dirty[slot] = None  # check again in the next sweep
+            with self._guard:
+                surplus, recheck = find_expired(tx, slot)
+                dead.update(dict.fromkeys(task.id for task in surplus))
+                if recheck:
+                    self._dirty[slot] = None  # check again in the next sweep
         results = await self._store.batch(
             [partial(delete_task, task_id=task_id) for task_id in dead]
         )

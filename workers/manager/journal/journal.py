@@ -16,6 +16,7 @@ from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Committed, Event, ReadTx, Select, Store, WatchOverflowError, WriteTx
+from workers.manager.guard import Guard, is_fault
 from workers.manager.journal import cluster_notes, task_notes
 from workers.manager.journal.entries import EntryBuffer, Note
 from workers.manager.journal.pages import PageIndex, split
@@ -34,6 +35,7 @@ class Journal:
         self._clock = clock
         self._rng = rng
         self._backoff = Backoff(FLUSH_SECONDS, 10.0, rng)
+        self._guard = Guard("Journal", store)
         self._buffer = EntryBuffer()
         self._has_entries = asyncio.Event()
         self._index = PageIndex(())
@@ -52,15 +54,15 @@ class Journal:
 
     async def _follow(self) -> None:
         async with self._store.watch(
-            Select(api.Task, where=task_notes.is_relevant),
-            Select(api.Node, where=cluster_notes.is_relevant_node_event),
+            self._guard.select(Select(api.Task, where=task_notes.is_relevant)),
+            self._guard.select(Select(api.Node, where=cluster_notes.is_relevant_node_event)),
             Select(api.Service),
             Select(Breaker),
             Select(LastBackup),
             Select(LastCommand),
         ) as watcher:
             async for events in watcher:
-                self._record(derive_notes(events, self._store.view()))
+                self._record(derive_notes(events, self._store.view(), self._guard))
 
     def _record(self, notes: Iterable[Note]) -> None:
         self._buffer.add(notes, self._clock.now())
@@ -87,12 +89,18 @@ class Journal:
             pending = [
                 item
                 for item, result in zip(pending, results, strict=True)
-                if isinstance(result, SwarmError)
+                if isinstance(result, SwarmError) and not self._is_dropped(result)
             ]
             if pending:
                 await self._back_off(results)
         self._backoff.reset()
         await self._delete_pages(self._index.evict(by_owner))
+
+    def _is_dropped(self, error: SwarmError) -> bool:
+        """Report entries that can never be written, which must not hold up later ones."""
+        if is_dropped := is_fault(error):
+            self._guard.report(error)
+        return is_dropped
 
     def _index_pages(self, results: Iterable[JournalPage | SwarmError]) -> None:
         for result in results:
@@ -129,25 +137,26 @@ class Journal:
         await self._clock.sleep(seconds)
 
 
-def derive_notes(events: Iterable[Event], tx: ReadTx) -> Iterable[Note]:
+def derive_notes(events: Iterable[Event], tx: ReadTx, guard: Guard) -> Iterable[Note]:
     """Yield the notes for store events. Task events are interpreted per transaction."""
     task_events: list[Any] = []
     for event in events:
-        if isinstance(event, Committed):
-            yield from task_notes.describe_transaction(task_events, tx)
-            task_events = []
-        elif isinstance(event.object, api.Task):
-            task_events.append(event)
-        elif isinstance(event.object, api.Service):
-            yield from cluster_notes.describe_service(event)
-        elif isinstance(event.object, api.Node):
-            yield from cluster_notes.describe_node(event)
-        elif isinstance(event.object, LastCommand):
-            yield from cluster_notes.describe_command(event)
-        elif isinstance(event.object, LastBackup):
-            yield from cluster_notes.describe_backup(event)
-        else:
-            yield from cluster_notes.describe_breaker(event, tx.services.get(event.object.id))
+        with guard:
+            if isinstance(event, Committed):
+                transaction, task_events = task_events, []
+                yield from task_notes.describe_transaction(transaction, tx)
+            elif isinstance(event.object, api.Task):
+                task_events.append(event)
+            elif isinstance(event.object, api.Service):
+                yield from cluster_notes.describe_service(event)
+            elif isinstance(event.object, api.Node):
+                yield from cluster_notes.describe_node(event)
+            elif isinstance(event.object, LastCommand):
+                yield from cluster_notes.describe_command(event)
+            elif isinstance(event.object, LastBackup):
+                yield from cluster_notes.describe_backup(event)
+            else:
+                yield from cluster_notes.describe_breaker(event, tx.services.get(event.object.id))
 
 
 def delete_page(tx: WriteTx, page_id: str) -> None:

@@ -16,6 +16,7 @@ from swarmd import api
 from swarmd.api import breakers, labels, network_addresses, networks, runs, services, tasks
 from swarmd.clock import iter_cooperatively
 from swarmd.store import Created, Deleted, ReadTx, Select, Store, Updated, Watcher, by
+from workers.manager.guard import Guard
 from workers.manager.ipam import address_pool
 from workers.manager.monitoring.job_successes import last_success
 from workers.metrics import TaskCollector, create_app
@@ -105,10 +106,11 @@ class StoreCollector(Collector):
             desired_counts[task.service_id] += tasks.is_wanted_job(task) and not tasks.is_terminal(
                 task
             )
+        guard = Guard("Metrics", self._store)
         metrics = [
             *self._cluster_metrics(tx, states),
             *self._quota_metrics(),
-            *_network_metrics(tx),
+            *_network_metrics(tx, guard),
             *_job_metrics(tx),
         ]
         return [*metrics, *self._service_metrics(tx, running, desired_counts)]
@@ -196,7 +198,7 @@ class StoreCollector(Collector):
         yield from (desired, running_gauge, suspended, restarts, failures)
 
 
-def _network_metrics(tx: ReadTx) -> Iterator[Metric]:
+def _network_metrics(tx: ReadTx, guard: Guard) -> Iterator[Metric]:
     """Yield the address usage of the networks whose addresses the managers allocate."""
     used = GaugeMetricFamily(
         "swarm_network_addresses_used", "Number of allocated IP addresses.", labels=["network"]
@@ -206,8 +208,9 @@ def _network_metrics(tx: ReadTx) -> Iterator[Metric]:
     )
     for network in filter(networks.spans_nodes, tx.networks.find()):
         name = [network.spec.annotations.name]
-        used.add_metric(name, address_pool.count_used(tx, network.id))
-        size.add_metric(name, network_addresses.size(network))
+        with guard:
+            used.add_metric(name, address_pool.count_used(tx, network.id))
+            size.add_metric(name, network_addresses.size(network))
     yield from (used, size)
 
 

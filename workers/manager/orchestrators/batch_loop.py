@@ -31,7 +31,9 @@ class BatchLoop(Loop):
     async def commit_batches(self) -> None:
         """Commit the next batch of each plan."""
         for service_id, changes in list(self._plans.items()):
-            batch = list(islice(changes, BATCH_SIZE))
+            batch = []
+            with self.guard:
+                batch = list(islice(changes, BATCH_SIZE))
             if len(batch) < BATCH_SIZE:
                 del self._plans[service_id]
             await self.commit(batch)

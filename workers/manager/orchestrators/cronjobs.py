@@ -19,7 +19,7 @@ from swarmd.errors import InvalidArgumentError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, Select, Store, Updated, WriteTx, by
 from workers.manager.orchestrators import event_filters
-from workers.manager.orchestrators.loop import TimedLoop
+from workers.manager.orchestrators.loop import Change, TimedLoop
 
 log = get_logger(__name__)
 _SWARM_CRONJOB_IMAGE: Final = "crazymax/swarm-cronjob"
@@ -53,23 +53,27 @@ class CronJobs(TimedLoop):
 
     async def reconcile(self) -> None:
         now = self.clock.now()
-        to_run = []
+        to_run: list[Change] = []
         clock_jump = self.detect_clock_jump()
         for service_id in [key for key, at in self._wake_at.items() if at <= now or clock_jump]:
-            service = self.store.view().services.get(service_id)
-            schedule = _read_schedule(service)
-            if service is None or schedule is None:
-                del self._wake_at[service_id]
-                self._last_checked.pop(service_id, None)
-                continue
-            if self._is_due(service, schedule, now):
-                to_run.append(
-                    partial(trigger_run, service_id=service_id, replicas=schedule.replicas)
-                )
-            self._last_checked[service_id] = schedule.text, now
-            next_run = schedule.next_after(now)
-            self._wake_at[service_id] = float("inf") if next_run is None else next_run
+            with self.guard:
+                to_run += self._check(service_id, now)
         await self.commit(to_run)
+
+    def _check(self, service_id: str, now: float) -> list[Change]:
+        """Return the change that starts a run if one is due, and schedule the next check."""
+        del self._wake_at[service_id]
+        service = self.store.view().services.get(service_id)
+        schedule = _read_schedule(service)
+        if service is None or schedule is None:
+            self._last_checked.pop(service_id, None)
+            return []
+        is_due = self._is_due(service, schedule, now)
+        self._last_checked[service_id] = schedule.text, now
+        next_run = schedule.next_after(now)
+        self._wake_at[service_id] = float("inf") if next_run is None else next_run
+        run = partial(trigger_run, service_id=service_id, replicas=schedule.replicas)
+        return [run] if is_due else []
 
     def _is_due(self, service: api.Service, schedule: Schedule, now: float) -> bool:
         """Return whether a run is due. Runs missed by more than a leader change are skipped."""

@@ -92,7 +92,8 @@ class GlobalServices(Loop):
         await self.commit([partial(change, task_id=task_id) for task_id in to_restart])
         await self._reconcile_nodes(all_nodes)
         async for service_id in iter_cooperatively(all_services, 1):
-            await self._reconcile_service(service_id)
+            with self.guard:
+                await self._reconcile_service(service_id)
 
     async def _reconcile_service(self, service_id: str) -> None:
         tx = self.store.view()
@@ -110,7 +111,8 @@ class GlobalServices(Loop):
         global_services = list(filter(None, map(tx.services.get, self._global)))
         changes: list[Change] = []
         for node in filter(None, map(tx.nodes.get, node_ids)):
-            changes += plan_node(tx, node, global_services, self.clock.now(), self.rng)
+            with self.guard:
+                changes += plan_node(tx, node, global_services, self.clock.now(), self.rng)
         await self.commit(changes)
         for service in global_services:
             if options.of_service(service.spec).depends_on:  # it may have resumed an old version

@@ -3,6 +3,7 @@
 A loop calls `resync` to queue work from the whole store, `handle_event` to queue work for each
 later change, and `reconcile` to perform the queued work. No event is lost between the resync and
 the watch. The loop resyncs if the watch queue overflows, and after a backoff if a commit fails.
+`reconcile` handles each object inside `with self.guard`, so that one cannot block the others.
 """
 
 import asyncio
@@ -14,6 +15,7 @@ from typing import Any, Final
 from swarmd.clock import Clock, wait_event
 from swarmd.errors import SwarmError
 from swarmd.store import Event, Select, Store, Watcher, WriteTx
+from workers.manager.guard import Guard, SkippedError, is_fault
 from workers.manager.write_retry import WriteRetry
 
 Change = Callable[[WriteTx], Any]
@@ -29,11 +31,12 @@ class Loop(ABC):
         self.clock = clock
         self.rng = rng
         self._retry = WriteRetry(self, clock, rng)
+        self.guard = Guard(str(self), store)
         self._woken = False
 
     async def run(self) -> None:
         """Watch the store and reconcile until cancelled."""
-        await self.store.follow(self._resync_and_serve, *self.selects())
+        await self.guard.follow(self._resync_and_serve, *self.selects())
 
     async def _resync_and_serve(self, watcher: Watcher) -> None:
         await self.resync()
@@ -44,14 +47,22 @@ class Loop(ABC):
         while True:
             if watcher.has_pending or not self._woken:
                 for event in await watcher.next():
-                    self.handle_event(event)
+                    with self.guard:
+                        self.handle_event(event)
             self._woken = False
             await self.reconcile()
 
     async def commit(self, changes: Sequence[Change]) -> list[Any]:
-        """Commit changes and return their results. If any fails, back off and resync."""
-        results = await self.store.batch(changes) if changes else []
-        self._retry.record(results, lambda result: isinstance(result, SwarmError))
+        """Commit changes and return their results. If any fails, back off and resync.
+
+        A change that can never succeed does not delay the others. Its result is a SkippedError.
+        """
+        results = await self.guard.batch(changes) if changes else []
+        for index, result in enumerate(results):
+            if isinstance(result, SwarmError) and is_fault(result):
+                self.guard.report(result)
+                results[index] = SkippedError(str(result))
+        self._retry.record(results, _needs_retry)
         if await self._retry.back_off():
             await self.resync()
             self.wake()
@@ -81,6 +92,10 @@ class Loop(ABC):
         return type(self).__name__
 
 
+def _needs_retry(result: object) -> bool:
+    return isinstance(result, SwarmError) and not isinstance(result, SkippedError)
+
+
 class TimedLoop(Loop):
     """A loop that also reconciles at scheduled times."""
 
@@ -99,7 +114,8 @@ class TimedLoop(Loop):
         self.wake()
         async for events in watcher:
             for event in events:
-                self.handle_event(event)
+                with self.guard:
+                    self.handle_event(event)
             self.wake()
 
     def wake(self) -> None:

@@ -66,7 +66,8 @@ class Mover(TimedLoop):
         started = self.clock.monotonic()
         changes: list[Change] = []
         async for service_id in iter_cooperatively(list(self._active), 1):
-            changes += self._plan(service_id)
+            with self.guard:
+                changes += self._plan(service_id)
         planning = self.clock.monotonic() - started
         if changes:
             await self.commit(changes)

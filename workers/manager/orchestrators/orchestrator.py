@@ -5,6 +5,7 @@ from random import Random
 
 from swarmd.clock import Clock
 from swarmd.store import Store
+from workers.manager.guard import supervise
 from workers.manager.orchestrators.cronjobs import CronJobs
 from workers.manager.orchestrators.dependency_labels import DependencyLabels
 from workers.manager.orchestrators.global_services import GlobalServices
@@ -48,4 +49,4 @@ class Orchestrator:
         """Run all reconciliation loops until cancelled."""
         async with asyncio.TaskGroup() as group:
             for loop in self._loops:
-                group.create_task(loop.run(), name=str(loop))
+                group.create_task(supervise(str(loop), loop.run, loop.store))

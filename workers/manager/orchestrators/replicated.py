@@ -87,7 +87,8 @@ class Replicated(BatchLoop):
         await self._restart()
         to_reconcile, self._to_reconcile = self._to_reconcile, {}
         async for service_id in iter_cooperatively(to_reconcile, 1):
-            await self._reconcile_service(service_id)
+            with self.guard:
+                await self._reconcile_service(service_id)
         await self.commit_batches()
 
     async def _restart(self) -> None:

@@ -1,5 +1,6 @@
 """The loop that starts the runs of scheduled jobs and records their results."""
 
+import math
 from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
@@ -11,6 +12,7 @@ from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, WriteTx, by
+from workers.manager.guard import SkippedError
 from workers.manager.orchestrators import event_filters, failure_hook, job_plan, run_plan
 from workers.manager.orchestrators.loop import TimedLoop
 
@@ -54,21 +56,26 @@ class Schedules(TimedLoop):
         if clock_jump > runs.CLOCK_JUMP_SECONDS:
             change = reset_schedule
         else:
-            due = [service_id for service_id in due if self._needs_change(service_id, now)]
-        await self.commit([partial(change, service_id=service_id, now=now) for service_id in due])
+            needs_change = partial(self._needs_change, now=now)
+            due = [service_id for service_id in due if self.guard.test(needs_change, service_id)]
+        results = await self.commit([partial(change, service_id=key, now=now) for key in due])
+        for service_id, result in zip(due, results, strict=True):
+            if isinstance(result, SkippedError):
+                self._wake_at[service_id] = math.inf
 
     def _needs_change(self, service_id: str, now: float) -> bool:
         """Return whether the job needs a change now. If not, schedule its next check."""
         tx = self.store.view()
         service = tx.services.get(service_id)
+        del self._wake_at[service_id]
         schedule = _read_schedule(service)
         if service is None or schedule is None:
-            del self._wake_at[service_id]
             return False
         if _next_step(tx, service, schedule, now) is not None:
+            self._wake_at[service_id] = 0.0
             return True
         wake_at = run_plan.wake_at(service, schedule, now)
-        self._wake_at[service_id] = wake_at if wake_at is not None else float("inf")
+        self._wake_at[service_id] = wake_at if wake_at is not None else math.inf
         return False
 
     def _may_end_run(self, event: Any) -> bool:

@@ -4,7 +4,8 @@ The orchestrators request an update whenever a service or its set of slots chang
 derived from the tasks and the update status, so any leader can continue an update.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from itertools import islice
 from random import Random
@@ -16,6 +17,7 @@ from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.logs import fields, get_logger
 from swarmd.store import Event, ReadTx, Select, Store, WriteTx, by
+from workers.manager.guard import SkippedError
 from workers.manager.history import record_update
 from workers.manager.orchestrators import (
     new_task,
@@ -43,6 +45,7 @@ class Updater(TimedLoop):
         super().__init__(store, clock, rng)
         self._rollouts: dict[str, Rollout] = {}
         self._requested: set[str] = set()
+        self._abandoned: set[str] = set()
         self._touched: dict[str, set[Key]] = {}
         self._wake_at: dict[str, float] = {}
         self._observing_since = 0.0
@@ -60,7 +63,8 @@ class Updater(TimedLoop):
 
     async def resync(self) -> None:
         # The orchestrators request the initial updates. After an overflow, reload the active ones.
-        self._requested.update(self._rollouts)
+        self._requested.update(self._rollouts, self._abandoned)
+        self._abandoned.clear()
         self._observing_since = self.clock.now()
 
     def handle_event(self, event: Event) -> None:
@@ -78,16 +82,32 @@ class Updater(TimedLoop):
         for service_id in await self._refresh_rollouts(now):
             rollout = self._rollouts.get(service_id)
             if rollout is not None:
-                await self._advance(rollout, now)
+                with self._abandon_on_fault(service_id):
+                    await self._advance(rollout, now)
+
+    @contextmanager
+    def _abandon_on_fault(self, service_id: str) -> Iterator[None]:
+        """Drop a rollout whose state may be incomplete, until the next resync or request."""
+        with self.guard:
+            yield
+            return
+        self._abandon(service_id)
+
+    def _abandon(self, service_id: str) -> None:
+        self._rollouts.pop(service_id, None)
+        self._wake_at.pop(service_id, None)
+        self._abandoned.add(service_id)
 
     async def _refresh_rollouts(self, now: float) -> set[str]:
         tx = self.store.view()
         requested, self._requested = self._requested, set()
         touched, self._touched = self._touched, {}
         async for service_id in iter_cooperatively(requested, 1):
-            await self._load_rollout(tx, service_id)
+            with self._abandon_on_fault(service_id):
+                await self._load_rollout(tx, service_id)
         for service_id in touched.keys() - requested:
-            self._observe_slots(tx, service_id, touched[service_id])
+            with self._abandon_on_fault(service_id):
+                self._observe_slots(tx, service_id, touched[service_id])
         clock_jump = self.detect_clock_jump()
         woken = {service_id for service_id, at in self._wake_at.items() if at <= now or clock_jump}
         return requested | touched.keys() | woken
@@ -125,7 +145,7 @@ class Updater(TimedLoop):
         elif rollout.is_finished:
             self._rollouts.pop(service.id, None)
         self._wake_at.pop(service.id, None)
-        if step.wake_at is not None:
+        if step.wake_at is not None and service.id in self._rollouts:
             self._wake_at[service.id] = step.wake_at
 
     def _plan_changes(self, service: api.Service, step: Step, now: float) -> list[Change]:
@@ -145,6 +165,9 @@ class Updater(TimedLoop):
 
     def _requeue(self, service: api.Service, step: Step, results: Sequence[Any]) -> None:
         """Queue the slots that a step changed, without waiting for their events."""
+        if any(isinstance(result, SkippedError) for result in results):
+            self._abandon(service.id)
+            return
         if step.verdict is not None or None in results:  # the service changed
             self.request(service.id)
             return

@@ -13,6 +13,7 @@ from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, Watcher, by
 from swarmd.store.events import AnyChange
+from workers.manager.guard import Guard
 from workers.manager.ipam.address_pool import AddressPool, NoAddressError
 from workers.manager.placement import affinity
 from workers.manager.scheduler import decisions
@@ -44,11 +45,12 @@ class Scheduler:
         self._clock = clock
         self._addresses = addresses or AddressPool()
         self._retry = WriteRetry("scheduler", clock, rng)
+        self._guard = Guard("Scheduler", store)
         self._reset()
 
     async def run(self) -> None:
         """Schedule pending tasks, then follow store changes until cancelled."""
-        await self._store.follow(
+        await self._guard.follow(
             self._follow,
             Select(api.Task),
             Select(api.Node),
@@ -72,7 +74,8 @@ class Scheduler:
             elif self._out_of_addresses:
                 continue  # retry now: other nodes may already be attached to the full network
             for event in await watcher.next():
-                self._observe(event)
+                with self._guard:
+                    self._observe(event)
 
     async def _schedule(self) -> None:
         """Place and commit the due tasks, then sleep for as long as placement took.
@@ -97,12 +100,13 @@ class Scheduler:
         if not batch:
             return 0.0
         started = self._clock.monotonic()
-        results = await self._store.batch([decision.change for decision in batch])
+        results = await self._guard.batch([decision.change for decision in batch])
         self._retry.record(results)
         for decision, result in zip(batch, results, strict=True):
             if isinstance(result, SwarmError):
                 self._out_of_addresses |= isinstance(result, NoAddressError)
-                self._revert(decision)
+                with self._guard:
+                    self._revert(decision)
         return self._clock.monotonic() - started
 
     def _revert(self, decision: Decision) -> None:
@@ -121,17 +125,20 @@ class Scheduler:
         for group in self._preassigned.take_due():  # first, because they cannot run elsewhere
             yield from self._shut_down_undesired(group)
             for task in filter(is_desired, group):
-                yield from self._to_decisions(place_on_node(self._nodes, task), "")
+                with self._guard:
+                    yield from self._to_decisions(place_on_node(self._nodes, task), "")
         # Replacements go first, so that other tasks do not take the resources they left behind.
         movable: list[_Movable] = []
         for group in self._unassigned.take_due():
             yield from self._shut_down_undesired(group)
             movable.append(defaultdict(list))
-            yield from self._place_on_previous_nodes(group, movable[-1])
+            with self._guard:
+                yield from self._place_on_previous_nodes(group, movable[-1])
         for groups in movable:
             for skipped, group in groups.items():
-                placed = place(self._nodes, group, self._clock.monotonic(), skipped)
-                yield from self._to_decisions(placed, "no suitable node")
+                with self._guard:
+                    placed = place(self._nodes, group, self._clock.monotonic(), skipped)
+                    yield from self._to_decisions(placed, "no suitable node")
 
     def _place_on_previous_nodes(
         self, group: Sequence[api.Task], movable: _Movable
@@ -205,11 +212,14 @@ class Scheduler:
     async def _load(self, tx: ReadTx) -> None:
         self._reset()
         for node in tx.nodes.find():
-            self._nodes.put(node)
+            with self._guard:
+                self._nodes.put(node)
         for volume in tx.volumes.find():
-            self._nodes.volumes.put(volume)
+            with self._guard:
+                self._nodes.volumes.put(volume)
         async for task in iter_cooperatively(tx.tasks.find()):
-            self._observe_task(task)
+            with self._guard:
+                self._observe_task(task)
 
     def _observe(self, event: Event) -> None:
         match event:
