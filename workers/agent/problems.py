@@ -1,0 +1,45 @@
+"""The current problems of this node, which the agent reports to its parent and the managers."""
+
+import asyncio
+
+from swarmd.api.node_problems import ProblemKind, clean
+from swarmd.logs import fields, get_logger
+
+log = get_logger(__name__)
+
+
+class Problems:
+    """The problems that the agent's components have recorded. Use it only on the event loop."""
+
+    def __init__(self) -> None:
+        self._messages: dict[ProblemKind, dict[str, str]] = {kind: {} for kind in ProblemKind}
+        self._changed = asyncio.Event()
+
+    def set(self, kind: ProblemKind, message: str, *, source: str = "") -> None:
+        """Record a problem, or clear it if the message is empty. Log when it starts and ends.
+
+        Components that detect the same kind independently each pass their own `source`. The problem
+        lasts until all have cleared it, and the message of the earliest is reported.
+        """
+        messages, message = self._messages[kind], clean(message)
+        previous = messages.get(source, "")
+        if message == previous:
+            return
+        if message:
+            messages[source] = message
+            if not previous:
+                log.warning("node has a problem", extra=fields(kind=kind, reason=message))
+        else:
+            del messages[source]
+            log.info("node problem is resolved", extra=fields(kind=kind, reason=previous))
+        self._changed.set()
+        self._changed = asyncio.Event()
+
+    @property
+    def current(self) -> dict[ProblemKind, str]:
+        """The message of each current problem."""
+        return {kind: next(iter(texts.values())) for kind, texts in self._messages.items() if texts}
+
+    async def wait_change(self) -> None:
+        """Wait until a problem is next recorded, changed or cleared."""
+        await self._changed.wait()
