@@ -4,11 +4,13 @@ Each is an engine plugin entry named `KIND: MESSAGE`, which every manager stores
 Docker client can display.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from enum import StrEnum
 from typing import Final
 
 from swarmd import api
+from swarmd.api import nodes
+from swarmd.api.engines import EngineKind
 
 PLUGIN: Final = "Problem"
 MAX_MESSAGE_LENGTH: Final = 300
@@ -34,6 +36,12 @@ class ProblemKind(StrEnum):
         return self in (ProblemKind.DISK_SPACE, ProblemKind.STATE)
 
 
+_OBSTACLES: Final = {
+    EngineKind.SUPERVISOR: (ProblemKind.STORAGE, ProblemKind.PROCESSES),
+    EngineKind.DOCKER: (ProblemKind.STORAGE, ProblemKind.CONTAINERS),
+}
+
+
 def clean(message: str) -> str:
     """Return the message as one printable line of limited length."""
     if len(message) > MAX_MESSAGE_LENGTH:
@@ -49,12 +57,31 @@ def describe(description: api.NodeDescription, problems: Mapping[ProblemKind, st
 
 
 def of(node: api.Node) -> dict[ProblemKind, str]:
-    """Return the problems that the node last reported, without unknown kinds and duplicates."""
+    """Return the node's problems, without unknown kinds. Those of a down node are outdated."""
     reported: dict[str, str] = {}
-    for plugin in node.description.engine.plugins:
+    for plugin in () if nodes.is_down(node) else node.description.engine.plugins:
         if plugin.type == PLUGIN:
             name, _, message = plugin.name.partition(":")
             reported.setdefault(name, message)
     return {
         kind: clean(reported[kind]) or "no reason given" for kind in ProblemKind if kind in reported
     }
+
+
+def summaries(node: api.Node) -> list[str]:
+    """Return a line for each of the node's problems."""
+    return [f"{kind}: {message}" for kind, message in of(node).items()]
+
+
+def is_degraded(node: api.Node) -> bool:
+    """Return whether the node has a problem that is more than a warning."""
+    return not all(kind.is_warning for kind in of(node))
+
+
+def impaired_engines(kinds: Collection[ProblemKind]) -> frozenset[EngineKind]:
+    """Return the engines whose tasks should run elsewhere if a node has these problems."""
+    return frozenset(
+        engine
+        for engine, obstacles in _OBSTACLES.items()
+        if any(kind in kinds for kind in obstacles)
+    )

@@ -16,6 +16,7 @@ from typing import Final, Self
 
 from swarmd import api
 from swarmd.api import defaults, moves, nodes, services, tasks
+from swarmd.api.engines import engine_of
 from swarmd.api.protos.maintenance_pb2 import RebalanceResponse, TaskChange
 from swarmd.clock import iter_cooperatively
 from swarmd.store import ReadTx, Store, WriteTx
@@ -198,8 +199,9 @@ def _next_move(
         return None
     sample = movable[sources[0]][-1]
     filters = filters_for(sample, node_set.demand(sample), node_set.volumes, node_set.full_networks)
+    engine = engine_of(sample)
     eligible = sorted(
-        node_set.find_eligible(filters)[0],
+        (node for node in node_set.find_eligible(filters)[0] if engine not in node.impaired),
         key=lambda node: (tree.load(node.id), node.desired_tasks, node.id),
     )
     destinations = _first_per_group(tree, (node.id for node in eligible))

@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, nodes, options, runs, services, tasks
+from swarmd.api import labels, node_problems, nodes, options, runs, services, tasks
+from swarmd.api.engines import engine_of
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.placement import fit, loss_policy
 
@@ -50,7 +51,20 @@ def resolve(tx: ReadTx, task: api.Task) -> Affinity:
         if node_id := previous if pin is None else pin.node_id:
             return Affinity(node_id, pinned=True)
     skipped = _skipped_nodes(task)
-    return Affinity("" if previous in skipped else previous, skipped=skipped)
+    leaves = previous in skipped or _has_healthier_node(tx, task, previous, skipped)
+    return Affinity("" if leaves else previous, skipped=skipped)
+
+
+def _has_healthier_node(tx: ReadTx, task: api.Task, node_id: str, skipped: frozenset[str]) -> bool:
+    """Return whether the node is degraded, and another one that could run the task is not."""
+
+    def is_impaired(node: api.Node) -> bool:
+        return engine_of(task) in node_problems.impaired_engines(node_problems.of(node))
+
+    if (node := tx.nodes.get(node_id)) is None or not is_impaired(node):
+        return False
+    impaired = {other.id for other in tx.nodes.find() if is_impaired(other)}
+    return _has_other_node(tx, task.spec, skipped | impaired)
 
 
 def inherit(task: api.Task, previous: api.Task) -> None:

@@ -14,6 +14,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import images, kinds, log_drivers, networks, options, task_logs
 from swarmd.api.engines import EngineKind, engine_of
+from swarmd.api.node_problems import ProblemKind
 from workers.manager.placement import constraints
 from workers.manager.scheduler.node_info import Demand, NodeInfo
 from workers.manager.scheduler.volumes import VolumeSet, cluster_mounts
@@ -55,6 +56,7 @@ def named_filters(
     """Return the applicable filters in order, by the names that `swarmctl explain` shows."""
     candidates = {
         "ready": _READY,
+        "health": _DOCKER_RUNS if _engine(task) is _NEEDS_DOCKER else None,
         "resources": _resources(demand),
         "plugin": _plugins(task),
         "engine": _engine(task),
@@ -94,6 +96,11 @@ def explain(rejected: Iterable[Rejected]) -> str:
 
 _PROVIDER_NAMES: Final = {networks.NODES: "swarmd nodes", networks.OVERLAY: "Docker Engines"}
 _READY: Final = Filter(lambda node: node.ready, "{} not available for new tasks", "ready")
+_DOCKER_RUNS: Final = Filter(
+    lambda node: ProblemKind.CONTAINERS not in node.problems,
+    "Docker Engine is unreachable on {}",
+    "health",
+)
 _NEEDS_HOST: Final = Filter(
     lambda node: EngineKind.SUPERVISOR in node.engines,
     "no engine for host tasks on {}",

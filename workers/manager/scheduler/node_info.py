@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import nodes
+from swarmd.api import node_problems, nodes
 from swarmd.api.engines import EngineKind
 from swarmd.api.host_tasks import taken_ports
 from swarmd.api.resources import GenericPool, wanted
@@ -85,8 +85,10 @@ class NodeInfo:
         "free_memory",
         "generic",
         "id",
+        "impaired",
         "node",
         "ports",
+        "problems",
         "ready",
         "tasks",
         "version",
@@ -107,6 +109,8 @@ class NodeInfo:
         self.version = node.meta.version.index
         self.ready = nodes.can_take_tasks(node)
         self.engines = _engines(node)
+        self.problems = node_problems.of(node)
+        self.impaired = node_problems.impaired_engines(self.problems)
         total = node.description.resources
         self.free_cpus, self.free_memory = total.nano_cpus, total.memory_bytes
         self.generic = GenericPool(total.generic)

@@ -28,6 +28,8 @@ class NodeSet:
     def __init__(self, full_networks: AbstractSet[str] = frozenset()) -> None:
         self.volumes = VolumeSet()
         self.full_networks = full_networks
+        self.degraded: set[str] = set()
+        """The IDs of the nodes that have an impaired engine."""
         self._nodes: dict[str, NodeInfo] = {}
         self._demands: WeakValueDictionary[GroupKey, Demand] = WeakValueDictionary()
         self._filter_cache: dict[Hashable, tuple[Sequence[NodeInfo], list[Rejected]]] = {}
@@ -62,15 +64,17 @@ class NodeSet:
         """Add or update a node. Return True if it is new, so its tasks still need to be added."""
         self._filter_cache.clear()
         info = self._nodes.get(node.id)
-        if info is not None:
+        if info is None:
+            self._nodes[node.id] = NodeInfo(node)
+        else:
             info.update(node)
-            return False
-        self._nodes[node.id] = NodeInfo(node)
-        return True
+        (self.degraded.add if self._nodes[node.id].impaired else self.degraded.discard)(node.id)
+        return info is None
 
     def drop(self, node_id: str) -> None:
         self._filter_cache.clear()
         self._nodes.pop(node_id, None)
+        self.degraded.discard(node_id)
 
     def add_task(self, task: api.Task) -> None:
         """Add a task to its node. If the node is unknown, only the volumes are reserved."""

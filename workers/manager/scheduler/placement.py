@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from swarmd import api
 from swarmd.api import labels
+from swarmd.api.engines import engine_of
 from workers.manager.scheduler.filters import apply_filters, explain, filters_for
 from workers.manager.scheduler.node_info import Demand, NodeInfo, Reservation
 from workers.manager.scheduler.node_set import NodeSet
@@ -49,7 +50,8 @@ def place(
 ) -> Placement:
     """Assign as many of the tasks as fit, following their placement preferences.
 
-    The `skipped` nodes are used only if no other node fits.
+    The `skipped` nodes are used only if no other node fits. So are degraded nodes, because a
+    program is better off there than not running.
     """
     if cluster_mounts(tasks[0]):
         return _place_one_by_one(nodes, tasks, now, skipped)
@@ -76,27 +78,36 @@ def _place(
 ) -> Placement:
     task, demand = tasks[0], nodes.demand(tasks[0])
     filters = filters_for(task, demand, nodes.volumes, nodes.full_networks)
-    distribute = partial(_distribute, demand=demand, now=now)
-    (eligible, rejected), preferences = (
-        nodes.find_eligible(filters),
-        task.spec.placement.preferences,
-    )
+    eligible, rejected = nodes.find_eligible(filters)
     if skipped:
         eligible = [node for node in eligible if node.id not in skipped] or eligible
-    if preferences:
-        capacity = {node.id: node.capacity(demand) for node in eligible}
-        shares = build_tree(nodes, capacity, demand.group.service_id, preferences).distribute(
-            len(tasks), distribute
-        )
-    else:
-        shares = distribute(eligible, len(tasks))
+    engine = engine_of(task)
+    degraded = [node for node in eligible if engine in node.impaired] if nodes.degraded else []
+    healthy = [node for node in eligible if engine not in node.impaired] if degraded else eligible
+    assigned = _spread(nodes, healthy, tasks, now)
+    if degraded and len(assigned) < len(tasks):
+        assigned += _spread(nodes, degraded, tasks[len(assigned) :], now)
     exclusions = explain(rejected)
-    assigned = _assign(shares, tasks, demand, nodes.volumes)
     if len(assigned) == len(tasks):
         return Placement(assigned, exclusions=exclusions)
     # The eligible nodes are now full. Filter again to find out which resource ran out.
     _, rejected = apply_filters(list(nodes), filters)
     return Placement(assigned, tasks[len(assigned) :], explain(rejected), exclusions)
+
+
+def _spread(
+    nodes: NodeSet, eligible: Sequence[NodeInfo], tasks: Sequence[api.Task], now: float
+) -> list[Assignment]:
+    """Assign as many of the tasks as fit on the eligible nodes."""
+    demand = nodes.demand(tasks[0])
+    distribute = partial(_distribute, demand=demand, now=now)
+    if preferences := tasks[0].spec.placement.preferences:
+        capacity = {node.id: node.capacity(demand) for node in eligible}
+        tree = build_tree(nodes, capacity, demand.group.service_id, preferences)
+        shares = tree.distribute(len(tasks), distribute)
+    else:
+        shares = distribute(eligible, len(tasks))
+    return _assign(shares, tasks, demand, nodes.volumes)
 
 
 def place_on_node(nodes: NodeSet, task: api.Task, node_id: str = "") -> Placement:

@@ -12,6 +12,7 @@ from swarmd import api
 from swarmd.api import kinds, networks, nodes, options, tasks
 from swarmd.api.engines import engine_of
 from swarmd.api.enums import enum_name
+from swarmd.api.node_problems import ProblemKind
 from swarmd.api.protos.explain_pb2 import FilterVerdict, NodeVerdict, Placement
 from workers.manager.placement import constraints
 from workers.manager.scheduler import filters
@@ -58,6 +59,8 @@ def explain_placement(query: Query, candidates: Sequence[NodeInfo], limit: int) 
     by_name = filters.named_filters(
         query.task, query.demand, query.nodes.volumes, query.nodes.full_networks
     )
+    if "health" in by_name and all(map(by_name["health"].passes, candidates)):
+        del by_name["health"]  # one column less in the usual case
     if query.pinned_to:
         by_name["pin"] = Filter(lambda node: node.id == query.pinned_to, "{} excluded by the pin")
     eligible, rejected = filters.apply_filters(candidates, by_name.values())
@@ -230,6 +233,7 @@ def _explain_encryption(_: Query, node: NodeInfo) -> str:
 
 _DETAILS: Final[Mapping[str, Callable[[Query, NodeInfo], str]]] = {
     "ready": lambda _, node: nodes.why_unavailable(node.node),
+    "health": lambda _, node: node.problems[ProblemKind.CONTAINERS],
     "pin": lambda _query, _node: "the replica is pinned to another node",
     "resources": _explain_resources,
     "plugin": _explain_plugins,
