@@ -57,17 +57,23 @@ class LocalTask:
 
 
 def summarize_services(
-    tasks: Iterable[LocalTask], usage: Mapping[int, tuple[float, int]]
+    tasks: Iterable[LocalTask], usage: Mapping[int, tuple[float, int]], replicas: Mapping[str, int]
 ) -> list[dict[str, Any]]:
-    """Return each service's local replica counts, resource usage and last failure."""
-    services: dict[str, list[LocalTask]] = {}
+    """Return each service's local replica counts, resource usage and last failure.
+
+    `replicas` has the agent's counts, which include the tasks that supervisord has no process for.
+    """
+    services: dict[str, list[LocalTask]] = {name: [] for name in replicas}
     for task in tasks:
         services.setdefault(task.service, []).append(task)
-    return [_summarize(name, members, usage) for name, members in sorted(services.items())]
+    return [
+        _summarize(name, members, usage, replicas.get(name, 0))
+        for name, members in sorted(services.items())
+    ]
 
 
 def _summarize(
-    name: str, tasks: list[LocalTask], usage: Mapping[int, tuple[float, int]]
+    name: str, tasks: list[LocalTask], usage: Mapping[int, tuple[float, int]], replicas: int
 ) -> dict[str, Any]:
     newest = {
         task.slot: task
@@ -79,7 +85,7 @@ def _summarize(
     return {
         "name": name,
         "running": len({task.slot for task in tasks if task.state == "RUNNING"}),
-        "wanted": len({task.slot for task in tasks if not task.ended}),
+        "wanted": max(replicas, len({task.slot for task in tasks if not task.ended})),
         "restarts": len(replaced),
         "cpu_percent": round(sum(cpu for cpu, _ in samples), 1) if samples else None,
         "memory_bytes": sum(memory for _, memory in samples) if samples else None,

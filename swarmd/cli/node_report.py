@@ -44,11 +44,22 @@ class NodeReport:
         return ""
 
     @property
+    def problems(self) -> list[dict[str, Any]]:
+        """The kind and message of each of the agent's problems, and whether it is a warning."""
+        return list(json.loads(self.fact("agent", "problems") or "[]")) if self.alive else []
+
+    @property
+    def errors(self) -> list[str]:
+        """The problems that keep the node from running tasks normally."""
+        return [problem["message"] for problem in self.problems if not problem["warning"]]
+
+    @property
     def warnings(self) -> list[str]:
         """Problems that do not prevent the node from running."""
         if not self.alive:
             return []
         warnings = [
+            *(problem["message"] for problem in self.problems if problem["warning"]),
             self.fact("agent", "manager_error"),
             self.fact("agent", "waiting_tasks"),
             *self.facts.get("warnings", ()),

@@ -6,10 +6,9 @@ unavailable.
 
 import asyncio
 import contextlib
-import errno
 import json
-import os
-import tempfile
+import subprocess
+import sys
 import time
 import xmlrpc.client
 from collections.abc import AsyncIterator
@@ -38,13 +37,14 @@ from swarmd.clock import time_limit
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.rpc.channel import dial_control
 from swarmd.state.state_dir import StateDir, supervisord_socket
+from swarmd.system import disks
 
 _API_SECONDS: Final = 2.0
 _MAX_BREAKERS: Final = 10
 _NO_QUORUM: Final = "no quorum: more than half of the managers must be running and reachable"
 _CPU_SECONDS: Final = 0.1
 _WATCH_SECONDS: Final = 1.0
-_PROBE_BYTES: Final = 1 << 20
+_DISK_SECONDS: Final = 5.0
 _FIRST_VERSION: Final = "0.1.0"  # its plugin has no getPlugin
 _KILLED: Final = "it was killed, or its host went down; `swarmd start` recovers it and its tasks"
 
@@ -58,7 +58,7 @@ _KILLED: Final = "it was killed, or its host went down; `swarmd start` recovers 
 def status(config: Path | None, state_dir: Path, as_json: bool, watch: bool, ended: bool) -> None:  # noqa: ARG001
     """Show the status of this node and its services, processes and tasks.
 
-    Exit status: 0 if the node is ready, 3 if it is stopped, 4 if it is running but not ready.
+    Exit status: 0 if the node is ready, 3 if it is stopped, 4 if it is not ready or degraded.
     """
     directory = StateDir(state_dir)
     try:
@@ -112,7 +112,10 @@ def gather(state_dir: StateDir) -> dict[str, Any]:
     return {
         "state": state,
         "reason": reason,
-        "warnings": [warning for warning in report.warnings if warning != reason],
+        "warnings": [
+            warning for warning in (*report.errors, *report.warnings) if warning not in reason
+        ],
+        "problems": report.problems,
         "local_restarts": int(_agent_fact("local_restarts", processes) or 0),
         "unit": unit and {"name": UNIT, "state": unit.active_state, "enabled": unit.enabled},
         "node": {
@@ -127,7 +130,7 @@ def gather(state_dir: StateDir) -> dict[str, Any]:
         "control_api": facts.get("control_api", ""),
         "state_dir": str(state_dir.root),
         "versions": _versions(facts, processes, supervisords) if report.alive else {},
-        "services": _services(state_dir, tasks, usage),
+        "services": _services(state_dir, tasks, usage, _agent_fact("replicas", processes)),
         "processes": [_process_row(process, usage) for process in processes],
         "tasks": [_task_row(task, usage) for task in tasks],
     }
@@ -138,7 +141,9 @@ def _state(report: NodeReport, state_dir: StateDir) -> tuple[str, str]:
     if not report.alive:
         return "stopped", describe_stale_node(state_dir) or _stop_reason(report.facts)
     if report.ready:
-        problem = _check_supervisord(state_dir) or _check_disk(state_dir)
+        problem = (
+            _check_supervisord(state_dir) or "; ".join(report.errors) or _check_disk(state_dir)
+        )
         return ("degraded", problem) if problem else ("ready", "")
     return report.facts.get("phase", "degraded"), report.facts.get("reason", "")
 
@@ -156,20 +161,24 @@ def _check_supervisord(state_dir: StateDir) -> str:
 
 
 def _check_disk(state_dir: StateDir) -> str:
-    """Return an error if the disk is full or read-only. The node only notices on a write."""
-    directories = (
-        state_dir.node_report.parent,
-        state_dir.store.parent,
-        state_dir.etcd,
-    )  # each may be a mount
-    for directory in filter(Path.is_dir, directories):
-        try:
-            with tempfile.TemporaryFile(dir=directory) as probe:
-                os.posix_fallocate(probe.fileno(), 0, _PROBE_BYTES)
-        except OSError as error:
-            if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
-                return f"cannot write to {directory}: {error.strerror}"
-    return ""
+    """Return an error if the disk accepts no writes. The node only notices on a write.
+
+    The test runs in another process, because a stalled disk would keep this one from exiting.
+    """
+    directories = (state_dir.node_report.parent, state_dir.store.parent, state_dir.etcd)
+    try:
+        probe = subprocess.Popen(  # noqa: S603 - a fixed program
+            [sys.executable, "-I", "-S", disks.__file__, *directories],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+        )
+        return probe.communicate(timeout=_DISK_SECONDS)[0].decode(errors="replace")
+    except subprocess.TimeoutExpired:
+        probe.kill()
+        return f"the disk of {state_dir.root} did not complete a write in {_DISK_SECONDS:g} s"
+    except OSError:
+        return ""  # The host is out of processes or descriptors, which the agent reports.
 
 
 def _agent_fact(fact: str, processes: list[dict[str, Any]]) -> str:
@@ -198,9 +207,11 @@ def _versions(
 
 
 def _services(
-    state_dir: StateDir, tasks: list[LocalTask], usage: dict[int, tuple[float, int]]
+    state_dir: StateDir, tasks: list[LocalTask], usage: dict[int, tuple[float, int]], replicas: str
 ) -> list[dict[str, Any]]:
-    rows = summarize_services([task for task in tasks if task.id], usage)
+    rows = summarize_services(
+        [task for task in tasks if task.id], usage, json.loads(replicas or "{}")
+    )
     for row in rows:
         if failure := row["last_failure"]:
             failure["said"] = last_line(state_dir.tasks / failure["task"])

@@ -9,13 +9,11 @@ import random
 from dataclasses import asdict
 from functools import partial
 from random import Random
-from typing import Final
 
 import psutil
 
 from swarmd import api
-from swarmd.api import exec_requests, restarts
-from swarmd.api import tasks as task_names
+from swarmd.api import exec_requests
 from swarmd.clock import Clock, SystemClock
 from swarmd.config import NodeConfig
 from swarmd.csi.driver import Drivers
@@ -27,7 +25,6 @@ from swarmd.ipc.messages import (
     Networked,
     NodeChanged,
     Ready,
-    Status,
     StopTasks,
     TasksStopped,
 )
@@ -49,6 +46,7 @@ from workers.agent.calls.stats import send_stats
 from workers.agent.certificates.enrollment import enroll
 from workers.agent.certificates.renewal import Renewal
 from workers.agent.csi.volume_set import VolumeSet
+from workers.agent.disk_monitor import DiskMonitor
 from workers.agent.executors.choose import Engines, choose_engines
 from workers.agent.leases.guard_client import GuardClient
 from workers.agent.networks import local_endpoints
@@ -56,14 +54,17 @@ from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress.mesh import RoutingMesh
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.overlay.encryption import Encryption
+from workers.agent.problems import Problems
 from workers.agent.session import description, peers_file, witness
 from workers.agent.session.address_monitor import watch_address
 from workers.agent.session.description import Describer
 from workers.agent.session.dialer import Dialer
 from workers.agent.session.manager_contact import STARTUP_GRACE_SECONDS
+from workers.agent.session.problem_publisher import ProblemPublisher
 from workers.agent.session.remotes import Remote, Remotes
 from workers.agent.session.reporter import Reporter
 from workers.agent.session.vitals import VitalsSampler
+from workers.agent.status import StatusReporter
 from workers.agent.task_logs.archive import LogArchive
 from workers.agent.task_logs.retained import RetainedLogs
 from workers.agent.tasks.config_cache import ConfigCache
@@ -75,17 +76,15 @@ from workers.program import run_worker
 
 log = get_logger(__name__)
 
-_STATUS_SECONDS: Final = 1.0
-_MAX_LISTED_TASKS: Final = 10
-
 
 async def main(link: ParentLink) -> None:
     """Join the cluster if necessary, then run the agent until cancelled."""
     clock, rng = SystemClock(), random.SystemRandom()
     state_dir = StateDir(link.config.state_dir)
+    problems = Problems()
     engines = choose_engines(link.config.engine_addr, state_dir, clock, rng, link.config)
     await join(link, clock, rng)
-    await run_agent(link, engines, clock, rng)
+    await run_agent(link, engines, clock, rng, problems)
 
 
 async def join(link: ParentLink, clock: Clock, rng: Random) -> None:
@@ -127,8 +126,12 @@ def known_managers(config: NodeConfig, state_dir: StateDir) -> list[Remote]:
     return known
 
 
-async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Random) -> None:
+async def run_agent(  # noqa: PLR0915 - one statement for each component
+    link: ParentLink, engines: Engines, clock: Clock, rng: Random, problems: Problems | None = None
+) -> None:
     """Assemble the agent's components and run them until cancelled."""
+    problems = problems or Problems()
+    publisher = ProblemPublisher(problems, clock)
     config, state_dir = link.config, StateDir(link.config.state_dir)
     dialer = Dialer(state_dir, clock)
     link.report(node_report(dialer.certificates, dialer.role))
@@ -140,6 +143,7 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
         await volumes.describe(description)
         await networks.describe(description)
         description.tls_info.CopyFrom(dialer.certificates.tls_info())
+        publisher.describe(description)
 
     def on_renewed() -> None:
         link.report(CertificateRenewed())
@@ -230,7 +234,12 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
             certificate_expiry=dialer.certificate_expiry,
             vitals=VitalsSampler(lambda: dialer.certificates).sample,
             watch_address=watch_address,
-            session_tasks=(discovery.follow, partial(witness.follow, clock=clock), calls.follow),
+            session_tasks=(
+                discovery.follow,
+                partial(witness.follow, clock=clock),
+                calls.follow,
+                publisher.follow,
+            ),
         )
         group.create_task(tasks.run())
         group.create_task(calls.run())
@@ -243,13 +252,15 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
         stop_requested = asyncio.Event()
         group.create_task(_handle_parent_messages(link, remotes, dialer, stop_requested))
         group.create_task(_stop_tasks_on_request(link, stop_requested, agent, tasks, clock))
-        group.create_task(
-            _report_status(link, agent, tasks, engines, networks=networks, mesh=mesh, clock=clock)
+        status = StatusReporter(
+            link, agent, tasks, engines, networks=networks, mesh=mesh, problems=problems
         )
+        group.create_task(status.run(clock))
+        group.create_task(DiskMonitor(state_dir, problems, clock).run())
         group.create_task(_report_dns_demand(link, discovery, dialer))
         group.create_task(agent.run())
         await _wait_ready(agent, has_joined=bool(db.records) or state_dir.remotes.exists())
-        link.report(Status({"manager": agent.manager, **_outage_status(agent, tasks)}))
+        status.report()
         link.report(Ready())
 
 
@@ -297,54 +308,6 @@ async def _report_dns_demand(link: ParentLink, discovery: Discovery, dialer: Dia
         if needed != reported:
             link.report(Networked(needed))
             reported = needed
-
-
-async def _report_status(
-    link: ParentLink,
-    agent: Agent,
-    tasks: TaskSet,
-    engines: Engines,
-    *,
-    networks: OverlayDriver,
-    mesh: RoutingMesh,
-    clock: Clock,
-) -> None:
-    """Send the parent the data for `swarmd status` whenever it changes."""
-    reported: dict[str, str] = {}
-    while True:
-        states = tasks.states()
-        by_state = [f"{count} {task_names.state_name(state)}" for state, count in states.items()]
-        status = {
-            "tasks": str(states.total()),
-            "task_states": ", ".join(sorted(by_state)),
-            "engines": ", ".join(engines.names),
-            "networks": networks.unavailable_reason or "carried",
-            "ports": mesh.unavailable_reason or mesh.port_conflicts or networks.ingress_error,
-            "manager": agent.manager,
-            "refused": agent.rejection,
-            **_outage_status(agent, tasks),
-        }
-        if status != reported:
-            link.report(Status(status))
-            reported = status
-        await clock.sleep(_STATUS_SECONDS)
-
-
-def _outage_status(agent: Agent, tasks: TaskSet) -> dict[str, str]:
-    error = ""
-    if not (agent.manager or agent.rejection) and (agent.last_error or tasks.contact.is_outage()):
-        reason = agent.last_error or "no response"
-        error = f"no manager is reachable ({reason}); this node restarts its tasks itself"
-    waiting = tasks.restarts.waiting()
-    if len(waiting) > _MAX_LISTED_TASKS:
-        waiting[_MAX_LISTED_TASKS:] = [f"and {len(waiting) - _MAX_LISTED_TASKS} more"]
-    managers = (manager for manager in tasks.managers() if manager.should_run)
-    count = sum(restarts.local_restarts(manager.status) for manager in managers)
-    return {
-        "manager_error": error,
-        "waiting_tasks": "; ".join(waiting),
-        "local_restarts": str(count or ""),
-    }
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
 """The current problems of this node, which the agent reports to its parent and the managers."""
 
 import asyncio
+from collections.abc import AsyncIterator
 
 from swarmd.api.node_problems import ProblemKind, clean
 from swarmd.logs import fields, get_logger
@@ -13,7 +14,8 @@ class Problems:
 
     def __init__(self) -> None:
         self._messages: dict[ProblemKind, dict[str, str]] = {kind: {} for kind in ProblemKind}
-        self._changed = asyncio.Event()
+        self.changed = asyncio.Event()
+        """Set, and replaced with a new event, when a problem is recorded, changed or cleared."""
 
     def set(self, kind: ProblemKind, message: str, *, source: str = "") -> None:
         """Record a problem, or clear it if the message is empty. Log when it starts and ends.
@@ -32,14 +34,17 @@ class Problems:
         else:
             del messages[source]
             log.info("node problem is resolved", extra=fields(kind=kind, reason=previous))
-        self._changed.set()
-        self._changed = asyncio.Event()
+        self.changed.set()
+        self.changed = asyncio.Event()
 
     @property
     def current(self) -> dict[ProblemKind, str]:
         """The message of each current problem."""
         return {kind: next(iter(texts.values())) for kind, texts in self._messages.items() if texts}
 
-    async def wait_change(self) -> None:
-        """Wait until a problem is next recorded, changed or cleared."""
-        await self._changed.wait()
+    async def changes(self) -> AsyncIterator[None]:
+        """Yield immediately, and then whenever a problem has changed since the previous yield."""
+        while True:
+            changed = self.changed
+            yield
+            await changed.wait()

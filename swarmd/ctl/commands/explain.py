@@ -19,7 +19,7 @@ from swarmd.api.protos.journal_pb2 import ListJournalRequest, ListJournalRespons
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.condition import get_condition, usage_section
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.resolve import NameCache, display_name, list_tasks, resolve
+from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve
 from swarmd.ctl.commands.service.resume import get_suspensions
 from swarmd.ctl.output import explanations
 from swarmd.ctl.output.render import show_details, show_table, to_dict
@@ -93,6 +93,9 @@ async def explain(
         _show_node(subject, explanation, usage_section(conditions[0]) if conditions else None)
     if kind != "node":
         tasks = [subject] if kind == "task" else await list_tasks(control, service_ids=[subject.id])
+        if problems := explanations.problem_lines(await list_all(control, "node"), tasks):
+            click.echo("\nNode problems:")
+            click.echo("\n".join(f"  {printable(line)}" for line in problems))
         if lines := await describe_last_failure(control, tasks):
             click.echo("\n" + "\n".join(lines))
     _show_journal(journal, nodes)

@@ -4,8 +4,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import journal, labels, runs, services, tasks
+from swarmd.api import journal, labels, node_problems, runs, services, tasks
+from swarmd.api.engines import EngineKind
 from swarmd.api.enums import enum_name
+from swarmd.api.node_problems import ProblemKind
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeResponse,
     ExplainServiceResponse,
@@ -101,7 +103,8 @@ def node_details(
         "ID": node.id,
         "State": color_state(status, node.status.message),
         "Availability": enum_name(api.NodeSpec.Availability, node.spec.availability),
-        "New Tasks": f"none: {explanation.closed}" if explanation.closed else "accepted",
+        "Problems": node_problems.summaries(node),
+        "New Tasks": f"none: {explanation.closed}" if explanation.closed else _acceptance(node),
         "Reserved": {
             "CPU": _format_reservation(
                 explanation.nano_cpus, explanation.free_nano_cpus, _format_cpus
@@ -113,6 +116,31 @@ def node_details(
         "In Use": usage,
         "Host Ports": list(explanation.host_ports),
     }
+
+
+def _acceptance(node: api.Node) -> str:
+    """Describe which new tasks an available node gets."""
+    problems = node_problems.of(node)
+    impaired = node_problems.impaired_engines(problems)
+    limits = []
+    if EngineKind.SUPERVISOR in impaired:
+        limits.append("host processes only if no healthy node fits")
+    if ProblemKind.CONTAINERS in problems:
+        limits.append("no containers")
+    elif EngineKind.DOCKER in impaired:
+        limits.append("containers only if no healthy node fits")
+    return "; ".join(limits) or "accepted"
+
+
+def problem_lines(nodes: Iterable[api.Node], subjects: Iterable[api.Task]) -> list[str]:
+    """Return the problems of the nodes that have one of the tasks."""
+    node_ids = {task.node_id for task in subjects}
+    return sorted(
+        f"{node.description.hostname or node.id}: {summary}"
+        for node in nodes
+        if node.id in node_ids
+        for summary in node_problems.summaries(node)
+    )
 
 
 def _format_reservation(total: int, free: int, format_amount: Any) -> str:

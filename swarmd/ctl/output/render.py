@@ -29,6 +29,7 @@ _COLORS: Final = {
     "FAILED": "red",
     "REJECTED": "red",
     "DOWN": "red",
+    "DEGRADED": "red",
     "PAUSED": "red",
     "ROLLBACK_PAUSED": "red",
     "ORPHANED": "red",

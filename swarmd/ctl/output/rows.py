@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import networks, services, stopping
+from swarmd.api import networks, node_problems, services, stopping
 from swarmd.api.enums import enum_name
 from swarmd.ctl.client.resolve import display_name
 from swarmd.ctl.output.render import color_state, format_age
@@ -32,6 +32,7 @@ NODE_TITLES: Final = {
     "EngineVersion": "ENGINE VERSION",
     "TLSStatus": "TLS STATUS",
     "Self": "SELF",
+    "Problems": "PROBLEMS",  # a default column only if a node has one
     **USAGE_TITLES,  # fetched only if a template uses them
 }
 NODE_DEFAULT_COLUMNS: Final = (
@@ -112,6 +113,7 @@ def node_fields(node: api.Node, self_id: str, root_ca: bytes) -> Fields:
         "EngineVersion": node.description.engine.engine_version,
         "TLSStatus": _tls_status(node.description.tls_info.trust_root, root_ca),
         "Self": node.id == self_id,
+        "Problems": "; ".join(node_problems.summaries(node)),
     }
 
 

@@ -1,7 +1,5 @@
 """The agent's record of its problems."""
 
-import asyncio
-
 from swarmd.api.node_problems import ProblemKind
 from workers.agent.problems import Problems
 
@@ -17,14 +15,12 @@ def test_problem_lasts_until_every_source_clears_it():
     assert {} == problems.current
 
 
-async def test_only_changes_wake_waiters():
+def test_only_changes_set_the_event():
     problems = Problems()
     problems.set(ProblemKind.STATE, "tasks.db was damaged")
-    waiter = asyncio.create_task(problems.wait_change())
-    await asyncio.sleep(0)
+    changed = problems.changed
     problems.set(ProblemKind.STATE, "tasks.db was damaged")
     problems.set(ProblemKind.STORAGE, "")
-    await asyncio.sleep(0)
-    assert not waiter.done()
+    assert not changed.is_set()
     problems.set(ProblemKind.STATE, "")
-    await waiter
+    assert changed.is_set()

@@ -10,6 +10,7 @@ from swarmd.cli import status, status_page
 from swarmd.cli.local_tasks import LocalTask, last_line, summarize_services
 from swarmd.cli.node_report import NodeReport
 from swarmd.state.state_dir import StateDir
+from tests.support.disks import fill, tmpfs_mounts
 
 NOW = time.time()
 
@@ -36,7 +37,7 @@ USAGE = {7: (12.0, 36 << 20), 8: (0.5, 1 << 20)}
 
 
 def test_service_summary():
-    other, api = summarize_services(TASKS, USAGE)
+    other, api = summarize_services(TASKS, USAGE, {})
     assert ("api", 1, 2, 2) == tuple(api[key] for key in ("name", "running", "wanted", "restarts"))
     assert (12.0, 36 << 20) == (api["cpu_percent"], api["memory_bytes"])
     assert {"task": "b" * 25, "exit_code": 3, "at": NOW - 6} == api["last_failure"]
@@ -45,7 +46,7 @@ def test_service_summary():
 
 def render(monkeypatch: pytest.MonkeyPatch, *, ended: bool = False) -> str:
     monkeypatch.setattr(status_page.time, "time", lambda: NOW)
-    services = summarize_services(TASKS, USAGE)
+    services = summarize_services(TASKS, USAGE, {})
     services[1]["last_failure"]["said"] = "ImportError: no module named payments " + "x" * 100
     facts = {
         "state": "ready",
@@ -111,19 +112,20 @@ def test_stopped_node_reports_the_reason(tmp_path, facts, prefix):
     assert reason.startswith(prefix)
 
 
-def test_full_disk_degrades_the_node(tmp_path, monkeypatch):
-    state_dir = StateDir(tmp_path)
-    state_dir.make()
+def test_service_without_a_process_is_listed():
+    rows = summarize_services(TASKS, USAGE, {"api": 3, "dead": 1})
+    assert [(1, 1), (1, 3), (0, 1)] == [(row["running"], row["wanted"]) for row in rows]
+
+
+def test_full_disk_degrades_the_node():
     report = NodeReport(alive=True, facts={"ready": True})
-    assert ("ready", "") == status._state(report, state_dir)
-
-    def raise_disk_full(*_: object) -> None:
-        raise OSError(28, "No space left on device")
-
-    monkeypatch.setattr("os.posix_fallocate", raise_disk_full)
-    state, reason = status._state(report, state_dir)
-    assert "degraded" == state
-    assert "No space left on device" in reason
+    with tmpfs_mounts() as mount:
+        state_dir = StateDir(mount("size=4m"))
+        state_dir.make()
+        assert ("ready", "") == status._state(report, state_dir)
+        fill(state_dir.root)
+        reason = f"cannot write to {state_dir.root}/run: No space left on device"
+        assert ("degraded", reason) == status._state(report, state_dir)
 
 
 def test_quorum_state_uses_raft_terms():

@@ -75,8 +75,8 @@ def test_node_view_counts_active_tasks_and_reservations():
 def test_problems_are_sorted_by_severity_and_suggest_command():
     ok = {"name": "web", "state": "ok", "why": ""}
     bad = {"name": "db", "state": "held", "why": "exit code 3"}
-    up = {"name": "one", "state": "ready", "manager": False}
-    down = {"name": "two", "state": "down", "manager": True}
+    up = {"name": "one", "state": "ready", "manager": False, "degraded": False, "problems": []}
+    down = up | {"name": "two", "state": "down", "manager": True}
     assert [] == [*find_problems({"a": up}, {"w": ok})]
     held = ("db is held: exit code 3", "swarmctl explain db")
     assert [held] == [*find_problems({}, {"w": ok, "d": bad})]

@@ -10,6 +10,7 @@ from swarmd.api import (
     breakers,
     labels,
     node_loss,
+    node_problems,
     nodes,
     restarts,
     runs,
@@ -18,6 +19,7 @@ from swarmd.api import (
     tasks,
     times,
 )
+from swarmd.api.node_problems import ProblemKind
 from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
 from swarmd.store import ReadTx, by
 
@@ -26,6 +28,7 @@ HEALTH: Final = "service"
 CRASH_LOOP_FAILURES: Final = restarts.FAILURES_BEFORE_BACKOFF + 1
 CRASH_LOOP_SECONDS: Final = 300.0
 _MAX_MESSAGE_CHARS: Final = 500
+_PROBLEM: Final = "problem-"
 _RESOLVED: Final = "resolved"
 _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
 _State = api.UpdateStatus.UpdateState
@@ -50,7 +53,7 @@ def has_failed(task: api.Task) -> bool:
 
 
 def observe_node(node: api.Node) -> Iterator[Observation]:
-    """Yield whether a node is down. Its state is unknown for a while after a leader change."""
+    """Yield whether a node is down or has problems. Both are unknown after a leader change."""
     name = node.description.hostname or node.id
     topic, alert = f"node/{node.id}", Alert(node_id=node.id, node_name=name)
     if nodes.is_down(node):
@@ -58,11 +61,27 @@ def observe_node(node: api.Node) -> Iterator[Observation]:
         yield _observation(topic, "down", alert, "node.down", f"node {name} is down: {reason}")
     elif nodes.is_ready(node):
         yield _observation(topic, _RESOLVED, alert, "node.recovered", f"node {name} is ready again")
+        problems = node_problems.of(node)
+        for kind in ProblemKind:
+            yield _node_problem(node.id, name, kind, problems.get(kind, ""))
+
+
+def _node_problem(node_id: str, name: str, kind: ProblemKind, message: str) -> Observation:
+    topic, alert = f"{_PROBLEM}{kind}/{node_id}", Alert(node_id=node_id, node_name=name)
+    if not message:
+        text = f"node {name} no longer has a {kind} problem"
+        return _observation(topic, _RESOLVED, alert, "node.problem-resolved", text)
+    event, state = (
+        ("node.warning", "has a warning") if kind.is_warning else ("node.degraded", "is degraded")
+    )
+    return _observation(topic, "active", alert, event, f"node {name} {state}: {message}")
 
 
 def observe_removal(topic: AlertTopic) -> Iterator[Observation]:
-    """Yield the end of a crash loop or outage whose service or node has been removed."""
+    """Yield the end of a crash loop, outage or problem whose service or node has been removed."""
     kind, alert = topic.id.partition("/")[0], Alert()
+    if kind.startswith(_PROBLEM):
+        kind = "node"
     if kind in (HEALTH, "node"):
         alert.CopyFrom(topic.latest)
         message = f"{kind} {alert.service_name or alert.node_name} was removed"

@@ -8,7 +8,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import restarts, times
+from swarmd.api import node_problems, restarts, times
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.node_loss_pb2 import Pause
@@ -202,7 +202,11 @@ def _awaits_recovery(topic: AlertTopic) -> bool:
 
 
 def _changes_node_state(event: Any) -> bool:
-    return isinstance(event, Deleted) or event.object.status.state != event.old.status.state
+    return (
+        isinstance(event, Deleted)
+        or event.object.status.state != event.old.status.state
+        or node_problems.of(event.object).keys() != node_problems.of(event.old).keys()
+    )
 
 
 def _changes_update_state(event: Any) -> bool:

@@ -13,7 +13,16 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.registry import Collector
 
 from swarmd import api
-from swarmd.api import breakers, labels, network_addresses, networks, runs, services, tasks
+from swarmd.api import (
+    breakers,
+    labels,
+    network_addresses,
+    networks,
+    node_problems,
+    runs,
+    services,
+    tasks,
+)
 from swarmd.clock import iter_cooperatively
 from swarmd.store import Created, Deleted, ReadTx, Select, Store, Updated, Watcher, by
 from workers.manager.guard import Guard
@@ -110,6 +119,7 @@ class StoreCollector(Collector):
         metrics = [
             *self._cluster_metrics(tx, states),
             *self._quota_metrics(),
+            *_node_metrics(tx),
             *_network_metrics(tx, guard),
             *_job_metrics(tx),
         ]
@@ -196,6 +206,21 @@ class StoreCollector(Collector):
             if service_id in names:
                 failures.add_metric([names[service_id], code], count)
         yield from (desired, running_gauge, suspended, restarts, failures)
+
+
+def _node_metrics(tx: ReadTx) -> Iterator[Metric]:
+    degraded = sum(map(node_problems.is_degraded, tx.nodes.find()))
+    help_text = "Number of nodes that cannot run tasks normally."
+    yield GaugeMetricFamily("swarm_nodes_degraded", help_text, degraded)
+    problems = GaugeMetricFamily(
+        "swarm_node_problem",
+        "1 for each problem or warning that a node reports.",
+        labels=["node", "node_id", "kind"],
+    )
+    for node in tx.nodes.find():
+        for kind in node_problems.of(node):
+            problems.add_metric([node.description.hostname, node.id, kind], 1)
+    yield problems
 
 
 def _network_metrics(tx: ReadTx, guard: Guard) -> Iterator[Metric]:

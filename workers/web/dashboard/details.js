@@ -104,8 +104,9 @@ function summaryRows(kind, item, cluster) {
   }
   const vitals = cluster.vitals.get(item.id);
   const role = item.leader ? "manager, leader" : item.manager ? "manager" : "worker";
+  const state = item.state === "ready" && item.degraded ? "degraded" : item.state;
   return [
-    ["State", `${item.state}, ${item.availability}`, item.state === "ready" ? "good" : "bad"],
+    ["State", `${state}, ${item.availability}`, state === "ready" ? "good" : "bad"],
     ["Role", vitals?.lag ? `${role}, ${vitals.lag} s behind the leader` : role],
     ["Rack", item.rack],
     ...describeResources(item, vitals).map((text) => text.split(": ")),
@@ -116,7 +117,7 @@ function summaryRows(kind, item, cluster) {
 function draw(kind, item, details, cluster) {
   const nodeName = (id) => cluster.node.get(id)?.name ?? id.slice(0, 12);
   $("waiting").replaceChildren(
-    ...(kind === "service" ? details.waiting.map(drawPlacement) : drawNodeLimits(details)),
+    ...(kind === "service" ? details.waiting.map(drawPlacement) : drawNodeLimits(item, details)),
   );
   $("slots").replaceChildren(
     ...(kind === "service" ? drawTaskSquares(item, details.tasks, nodeName) : []),
@@ -236,10 +237,11 @@ const abbreviate = (names) =>
     ? `${names.slice(0, 4).join(", ")} and ${names.length - 4} more`
     : names.join(", ");
 
-function drawNodeLimits(details) {
-  const parts = details.closed
-    ? [createElement("p", `Not accepting tasks: ${details.closed}`, "busy")]
-    : [];
+function drawNodeLimits(node, details) {
+  const tone = node.degraded ? "bad" : "busy";
+  const parts = node.problems.map((problem) => createElement("p", problem, tone));
+  if (details.closed)
+    parts.push(createElement("p", `Not accepting tasks: ${details.closed}`, "busy"));
   if (details.refused.length) {
     parts.push(
       createElement("h3", "Pending tasks that cannot run on this node"),

@@ -126,14 +126,16 @@ export function nodeTile(node, vitals, existing) {
   const [heading, bar, caption, cpu, memory] = button.children;
   const isReady = node.state === "ready";
   const isActive = node.availability === "active";
-  button.style.setProperty("--tone", `var(--${isReady ? (isActive ? "good" : "busy") : "bad"})`);
+  const isHealthy = isReady && !node.degraded;
+  const tone = isActive && !node.problems.length ? "good" : "busy";
+  button.style.setProperty("--tone", `var(--${isHealthy ? tone : "bad"})`);
   button.classList.toggle("down", !isReady);
   setText(heading.firstChild, node.name);
   const role = node.leader ? "leader" : node.manager ? "manager" : "";
   setText(
     heading.lastChild,
-    isReady ? (isActive ? role : node.availability) : node.state,
-    isReady ? "dim" : "bad",
+    isHealthy ? (isActive ? role : node.availability) : isReady ? "degraded" : node.state,
+    isHealthy ? "dim" : "bad",
   );
   const count = node.tasks.reduce((sum, [, number]) => sum + number, 0);
   const shares = JSON.stringify(node.tasks);
@@ -160,6 +162,7 @@ export function describeNode(node, vitals, nameOf) {
   return [
     node.name,
     `${node.state}, ${node.availability}`,
+    ...node.problems,
     ...describeResources(node, vitals),
     ...services,
   ].join("\n");

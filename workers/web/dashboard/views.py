@@ -6,7 +6,18 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import canaries, labels, listening, nodes, runs, services, stopping, tasks, times
+from swarmd.api import (
+    canaries,
+    labels,
+    listening,
+    node_problems,
+    nodes,
+    runs,
+    services,
+    stopping,
+    tasks,
+    times,
+)
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.condition_pb2 import GetConditionResponse, NodeCondition
 from swarmd.api.protos.governor_pb2 import Breaker
@@ -47,6 +58,8 @@ def node_view(node: api.Node, all_tasks: Iterable[api.Task]) -> View:
         "manager": nodes.is_manager(node),
         "leader": node.manager_status.leader,
         "state": NODE_STATES.name(node.status.state),
+        "degraded": node_problems.is_degraded(node),
+        "problems": node_problems.summaries(node),
         "availability": AVAILABILITIES.name(node.spec.availability),
         "cpus": [sum(resources.nano_cpus for resources in reserved) / 1e9, total.nano_cpus / 1e9],
         "memory": [sum(resources.memory_bytes for resources in reserved), total.memory_bytes],
@@ -169,6 +182,7 @@ def find_problems(
             f"{_format_subject(managers, 'manager')} down; to find the cause, run on the host",
             "swarmd status",
         )
+    yield from _node_problems(node for node in node_views.values() if node["degraded"])
     for state in STATES_BY_SEVERITY[:4]:
         for service in service_views.values():
             if service["state"] == state:
@@ -176,6 +190,16 @@ def find_problems(
                 yield message, f"swarmctl explain {service['name']}"
     if workers := [node["name"] for node in down if not node["manager"]]:
         yield f"{_format_subject(workers, 'node')} down", "swarmctl node ls"
+    yield from _node_problems(node for node in node_views.values() if not node["degraded"])
+
+
+def _node_problems(node_views: Iterable[View]) -> Iterator[tuple[str, str]]:
+    for node in node_views:
+        if node["problems"]:
+            state = "is degraded" if node["degraded"] else "has a warning"
+            # The ID, because the node chooses its name and the command is meant to be copied.
+            command = f"swarmctl explain {node['id']}"
+            yield f"node {node['name']} {state}: {'; '.join(node['problems'])}", command
 
 
 def _format_subject(names: Sequence[str], noun: str) -> str:

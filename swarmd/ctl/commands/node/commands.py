@@ -6,7 +6,7 @@ from typing import Any
 import click
 
 from swarmd import api
-from swarmd.api import nodes
+from swarmd.api import node_problems, nodes
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.condition_pb2 import NodeCondition
 from swarmd.ctl.click_extensions import AliasedGroup, LazyCommand
@@ -98,12 +98,17 @@ async def ls(control: Control, filters: tuple[str, ...], quiet: bool, output_for
     root_ca = cluster.root_ca.ca_cert
     usage = await get_usage_fields(control, output_format, selected)
     rows = [node_fields(node, local_id, root_ca) | usage.get(node.id, {}) for node in selected]
+    if output_format == "table":  # scripts that use --format expect Docker's states
+        for node, row in zip(selected, rows, strict=True):
+            if nodes.is_ready(node) and node_problems.is_degraded(node):
+                row["Status"] = color_state("Degraded")
+    extra_columns = ["Problems"] if any(row["Problems"] for row in rows) else []
     show_list(
         output_format,
         NODE_TITLES,
         rows,
         objects=selected,
-        default_columns=NODE_DEFAULT_COLUMNS,
+        default_columns=[*NODE_DEFAULT_COLUMNS, *extra_columns],
         optional_columns=NODE_OPTIONAL_COLUMNS,
         quiet=quiet,
     )
@@ -159,6 +164,7 @@ def _details(node: api.Node, condition: NodeCondition) -> dict[str, Any]:
         "Status": {
             "State": color_state(enum_name(api.NodeStatus.State, node.status.state)),
             "Message": node.status.message,
+            "Problems": node_problems.summaries(node),
             "Availability": enum_name(_Availability, node.spec.availability),
             "Address": node.status.addr,
             "Certificate valid until": certificate_expiry(condition),
@@ -212,7 +218,8 @@ def _format_csi_info(info: api.NodeCSIInfo) -> str:
 def _plugins_by_type(engine: api.EngineDescription) -> dict[str, list[str]]:
     kinds: dict[str, list[str]] = {}
     for plugin in sorted(engine.plugins, key=lambda plugin: (plugin.type, plugin.name)):
-        kinds.setdefault(plugin.type, []).append(plugin.name)
+        if plugin.type != node_problems.PLUGIN:
+            kinds.setdefault(plugin.type, []).append(plugin.name)
     return kinds
 
 

@@ -10,7 +10,8 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import canaries, labels, runs, stopping, tasks, times
+from swarmd.api import canaries, labels, node_problems, runs, stopping, tasks, times
+from swarmd.api.node_problems import ProblemKind
 from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.store import MemoryBackend, Store, WriteTx
@@ -234,6 +235,33 @@ async def test_flapping_node_is_reported_once_per_interval_and_ends_in_its_final
     await cluster.run_for(400)
     assert cluster.events[2:] == ["node.down"]
     assert cluster.sent[2]["count"] == 5
+
+
+async def test_each_node_problem_is_reported_and_resolved(cluster):
+    node = await new_node(cluster)
+
+    async def report(problems: dict[ProblemKind, str]) -> None:
+        def change(node: api.Node) -> None:
+            del node.description.engine.plugins[:]
+            node_problems.describe(node.description, problems)
+
+        await edit(cluster.store, node, change)
+        await cluster.run_for(1)
+
+    await report({ProblemKind.DISK_SPACE: "low"})
+    await report({ProblemKind.DISK_SPACE: "lower", ProblemKind.STORAGE: "disk is full"})
+    await cluster.elect()
+    await report({ProblemKind.DISK_SPACE: "low"})
+    await cluster.store.update(lambda tx: tx.nodes.delete(node.id))
+    await cluster.run_for(1)
+    assert [(alert["event"], alert["status"]) for alert in cluster.sent] == [
+        ("node.warning", "firing"),
+        ("node.degraded", "firing"),
+        ("node.problem-resolved", "resolved"),
+        ("node.removed", "resolved"),
+    ]
+    assert cluster.sent[1]["text"].endswith(" is degraded: disk is full")
+    assert len(cluster.store.view().alerts) == 0
 
 
 async def test_new_leader_reports_what_happened_without_a_leader_and_keeps_the_order(cluster):

@@ -5,7 +5,7 @@ Errors are logged and retried. Open connections and the last installed rules are
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from swarmd import api
@@ -82,6 +82,13 @@ class RoutingMesh(TrafficRouter):
     def port_conflicts(self) -> str:
         """A description of the published ports that other programs on this host are using."""
         return self._conflict_detector.summary
+
+    async def changes(self) -> AsyncIterator[None]:
+        """Yield immediately, and then after each attempt to install the rules."""
+        while True:
+            applied = self._applied
+            yield
+            await applied.wait()
 
     async def run(self, tasks: LocalTasks) -> None:
         self._tasks = tasks

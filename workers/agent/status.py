@@ -1,0 +1,130 @@
+"""Send the parent the agent's data for `swarmd status`."""
+
+import asyncio
+import json
+from collections import Counter
+from collections.abc import AsyncIterator
+from typing import Final
+
+from swarmd import api
+from swarmd.api import restarts
+from swarmd.api import tasks as task_helpers
+from swarmd.clock import Clock
+from swarmd.ipc.messages import Status
+from swarmd.ipc.parent_link import ParentLink
+from workers.agent.agent import Agent
+from workers.agent.executors.choose import Engines
+from workers.agent.networks.ingress.mesh import RoutingMesh
+from workers.agent.networks.overlay.driver import OverlayDriver
+from workers.agent.problems import Problems
+from workers.agent.tasks.task_set import TaskSet
+
+_INTERVAL_SECONDS: Final = 1.0
+_MAX_LISTED_TASKS: Final = 10
+
+
+class StatusReporter:
+    """A reporter of the agent's state, which is idle while nothing changes."""
+
+    def __init__(
+        self,
+        link: ParentLink,
+        agent: Agent,
+        tasks: TaskSet,
+        engines: Engines,
+        *,
+        networks: OverlayDriver,
+        mesh: RoutingMesh,
+        problems: Problems,
+    ) -> None:
+        self._link = link
+        self._agent = agent
+        self._tasks = tasks
+        self._engines = engines
+        self._networks = networks
+        self._mesh = mesh
+        self._problems = problems
+        self._reported: dict[str, str] = {}
+        self._changed = asyncio.Event()
+
+    async def run(self, clock: Clock) -> None:
+        """Report changes until cancelled, at most once a second."""
+        async with asyncio.TaskGroup() as group:
+            for source in (self._tasks, self._mesh, self._problems):
+                group.create_task(self._follow(source.changes()))
+            while True:
+                self._changed.clear()
+                self.report()
+                await clock.sleep(_INTERVAL_SECONDS)
+                if self._is_settled():
+                    await self._changed.wait()
+
+    def report(self) -> None:
+        """Send the status if it has changed."""
+        agent, networks, mesh = self._agent, self._networks, self._mesh
+        states = self._tasks.states()
+        by_state = [f"{count} {task_helpers.state_name(state)}" for state, count in states.items()]
+        problems = self._problems.current.items()
+        status = {
+            "tasks": str(states.total()),
+            "task_states": ", ".join(sorted(by_state)),
+            "replicas": json.dumps(_host_replicas(self._tasks), sort_keys=True),
+            "engines": ", ".join(self._engines.names),
+            "networks": networks.unavailable_reason or "carried",
+            "ports": mesh.unavailable_reason or mesh.port_conflicts or networks.ingress_error,
+            "manager": agent.manager,
+            "refused": agent.rejection,
+            "problems": json.dumps(
+                [
+                    {"kind": kind, "message": message, "warning": kind.is_warning}
+                    for kind, message in problems
+                ]
+            ),
+            **_outage_status(agent, self._tasks),
+        }
+        if status != self._reported:
+            self._link.report(Status(status))
+            self._reported = status
+
+    def _is_settled(self) -> bool:
+        """Return False during an outage or a pending restart, which change without events."""
+        return bool(self._reported["manager"]) and not any(
+            manager.should_run
+            and manager.has_exited
+            and not task_helpers.belongs_to_job(manager.task)
+            for manager in self._tasks.managers()
+        )
+
+    async def _follow(self, changes: AsyncIterator[None]) -> None:
+        async for _ in changes:
+            self._changed.set()
+
+
+def _host_replicas(tasks: TaskSet) -> Counter[str]:
+    """Count the host processes that each service should have on this node."""
+    slots = {
+        (task.service_annotations.name, task.slot)
+        for manager in tasks.managers()
+        if task_helpers.is_host_process(task := manager.task)
+        and task_helpers.is_wanted(task)
+        and not task_helpers.belongs_to_job(task)
+        and manager.status.state != api.TaskState.COMPLETE
+    }
+    return Counter(service for service, _ in slots)
+
+
+def _outage_status(agent: Agent, tasks: TaskSet) -> dict[str, str]:
+    error = ""
+    if not (agent.manager or agent.rejection) and (agent.last_error or tasks.contact.is_outage()):
+        reason = agent.last_error or "no response"
+        error = f"no manager is reachable ({reason}); this node restarts its tasks itself"
+    waiting = tasks.restarts.waiting()
+    if len(waiting) > _MAX_LISTED_TASKS:
+        waiting[_MAX_LISTED_TASKS:] = [f"and {len(waiting) - _MAX_LISTED_TASKS} more"]
+    managers = (manager for manager in tasks.managers() if manager.should_run)
+    count = sum(restarts.local_restarts(manager.status) for manager in managers)
+    return {
+        "manager_error": error,
+        "waiting_tasks": "; ".join(waiting),
+        "local_restarts": str(count or ""),
+    }
