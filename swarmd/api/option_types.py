@@ -12,8 +12,7 @@ _T_co = TypeVar("_T_co", covariant=True)
 _Choice = TypeVar("_Choice", bound=StrEnum)
 _TRUE: Final = ("true", "t", "yes", "on", "1")
 _FALSE: Final = ("false", "f", "no", "off", "0")
-_MIN_LEASE_SECONDS: Final = 5
-_MAX_LEASE_SECONDS: Final = 24 * 3600
+_DAY_SECONDS: Final = 24 * 3600
 
 
 class Condition(StrEnum):
@@ -71,6 +70,18 @@ def integer(minimum: int, maximum: int) -> OptionType[int]:
     return OptionType(f"{minimum}..{maximum}", parse)
 
 
+def interval(min_seconds: int) -> OptionType[float]:
+    """Return the type of durations from a minimum up to a day."""
+
+    def parse(text: str) -> float:
+        seconds = times.seconds(times.read_duration(text))
+        if not min_seconds <= seconds <= _DAY_SECONDS:
+            raise ValueError(f"must be from {min_seconds}s to 24h")
+        return seconds
+
+    return OptionType("DURATION", parse)
+
+
 def octal(maximum: int) -> OptionType[int]:
     """Return the type of file modes and masks."""
 
@@ -109,13 +120,6 @@ def _duration(text: str) -> float:
     seconds = times.seconds(times.read_duration(text))
     if seconds <= 0:
         raise ValueError("must be greater than 0")
-    return seconds
-
-
-def _lease(text: str) -> float:
-    seconds = times.seconds(times.read_duration(text))
-    if not _MIN_LEASE_SECONDS <= seconds <= _MAX_LEASE_SECONDS:
-        raise ValueError("must be from 5s to 24h")
     return seconds
 
 
@@ -181,7 +185,7 @@ COMMAND: Final = OptionType("COMMAND", str)
 SECRET: Final = OptionType("SECRET", str)
 ARTIFACT: Final = OptionType("URL|PATH", artifact_sources.parse)
 DURATION: Final = OptionType("DURATION", _duration)
-LEASE: Final = OptionType("DURATION", _lease)
+LEASE: Final = interval(5)
 TIMEOUT: Final = OptionType("DURATION", _timeout)
 MEMORY: Final = OptionType("SIZE", _memory)
 SIGNAL: Final = OptionType("SIGNAL", signals.parse)

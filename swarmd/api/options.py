@@ -173,6 +173,15 @@ class ServiceOptions:
         unset={},
         example="db=healthy,migrate=completed",
     )
+    restart_max_delay: float | None = _option(
+        "swarmd.restart-max-delay",
+        option_types.interval(1),
+        Scope.SERVICE,
+        "Limit of the restart backoff and of the circuit breaker's probe interval. 30s by default"
+        " for host processes, or 5m for containers",
+        example="2m",
+        feature="service.restart-max-delay",
+    )
     breaker: bool = _option(
         labels.BREAKER,
         option_types.ON_OFF,

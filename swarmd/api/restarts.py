@@ -9,11 +9,13 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, labels, tasks
+from swarmd.api import defaults, images, labels, options, tasks
 from swarmd.backoff import Backoff
 
 FAILURES_BEFORE_BACKOFF: Final = 2
 MAX_BACKOFF_SECONDS: Final = 300.0
+"""The default of `swarmd.restart-max-delay` for containers, which are expensive to create."""
+HOST_MAX_BACKOFF_SECONDS: Final = 30.0
 STABLE_SECONDS: Final = 60.0
 """The uptime after which a failure is no longer part of a crash loop."""
 HOST_STABLE_SECONDS: Final = 5.0
@@ -62,9 +64,21 @@ def delay(task: api.Task, failures: int, uptime: float, rng: Random) -> float:
     if failures <= FAILURES_BEFORE_BACKOFF or task.spec.restart.max_attempts:
         return base
     # Jitter takes off up to half, so start at twice the base delay.
-    backoff = Backoff(2 * max(base, _MIN_BACKOFF_SECONDS), MAX_BACKOFF_SECONDS, rng)
+    backoff = Backoff(2 * max(base, _MIN_BACKOFF_SECONDS), max_delay(task), rng)
     backoff.failures = failures - FAILURES_BEFORE_BACKOFF - 1
     return max(base, backoff.next())
+
+
+def max_delay(owner: api.Task | api.Service) -> float:
+    """Return the limit of the backoff. A longer restart delay takes precedence."""
+    if isinstance(owner, api.Task):
+        spec, values = owner.spec, options.of_task(owner)
+    else:
+        spec, values = owner.spec.task, options.of_service(owner.spec)
+    is_host = images.is_host(spec.container.image)
+    return values.restart_max_delay or (
+        HOST_MAX_BACKOFF_SECONDS if is_host else MAX_BACKOFF_SECONDS
+    )
 
 
 def _base_delay(task: api.Task, failures: int, uptime: float) -> float:

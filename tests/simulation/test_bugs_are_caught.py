@@ -73,9 +73,9 @@ def test_breaker_that_does_not_suspend_tasks(monkeypatch):
 
 
 def test_breaker_that_never_closes(monkeypatch):
-    monkeypatch.setattr(restart_breaker, "hold_seconds", lambda times_opened, rng: 1e6)
+    monkeypatch.setattr(restart_breaker, "hold_seconds", lambda *_: 1e6)
     # Otherwise the governor treats so long a hold as a clock that was set back.
-    monkeypatch.setattr(restart_governor, "MAX_BACKOFF_SECONDS", 2e6)
+    monkeypatch.setattr(restart_governor, "max_delay", lambda service: 2e6)
     assert "converged" == first_violation(Plan(faults=("alike",)))
 
 

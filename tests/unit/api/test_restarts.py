@@ -17,7 +17,9 @@ FAILED, COMPLETE = api.TaskState.FAILED, api.TaskState.COMPLETE
         ({}, FAILED, 6, 20, (0, 0)),
         ({}, FAILED, 0.1, 1, (0, 0)),
         ({}, FAILED, 0.1, 2, (1, 2)),
-        ({}, FAILED, 2, 20, (150, 300)),
+        ({}, FAILED, 2, 20, (15, 30)),
+        ({"delay": {"seconds": 5}}, FAILED, 20, 20, (15, 30)),
+        ({"delay": {"seconds": 90}}, FAILED, 2, 20, (90, 90)),
         ({}, COMPLETE, 1.2, 0, (0, 0)),
         ({}, COMPLETE, 0.1, 0, (5, 5)),
         ({"delay": {"seconds": 5}}, FAILED, 600, 0, (5, 5)),
@@ -30,6 +32,17 @@ def test_host_process_delay(policy, state, uptime, previous, bounds):
     task.spec.restart.MergeFrom(api.RestartPolicy(**policy))
     failures = restarts.count_failures(task, previous, uptime)
     assert bounds[0] <= restarts.delay(task, failures, uptime, Random(0)) <= bounds[1]
+
+
+@pytest.mark.parametrize(
+    ("image", "label", "limit"),
+    [("host", "", 30), ("nginx", "", 300), ("host", "10m", 600), ("nginx", "20s", 20)],
+)
+def test_backoff_limit(image, label, limit):
+    task = builders.task(state=FAILED)
+    task.spec.container.image = image
+    task.service_annotations.labels["swarmd.restart-max-delay"] = label
+    assert limit / 2 <= restarts.delay(task, 50, 2, Random(0)) <= limit
 
 
 def test_inserting_defaults_does_not_give_a_host_process_a_delay():

@@ -1,7 +1,7 @@
-"""Copies changed dependency and log retention labels to current tasks, without replacing them.
+"""Copies changed service options to current tasks, without replacing them.
 
-Agents read them from their tasks: to order a shutdown or a boot without a manager, and to limit the
-logs of removed tasks.
+Agents read them from their tasks: to order a shutdown or a boot without a manager, to limit the
+restart backoff, and to limit the logs of removed tasks.
 """
 
 from collections.abc import Sequence
@@ -17,6 +17,7 @@ from workers.manager.orchestrators.loop import Loop
 
 _LABELS: Final = (
     labels.DEPENDS_ON,
+    options.OPTIONS["restart_max_delay"].label,
     options.OPTIONS["log_retention"].label,
     options.OPTIONS["log_retention_size"].label,
 )

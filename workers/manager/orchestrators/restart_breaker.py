@@ -200,8 +200,8 @@ def record_failure(streak: Streak, task: api.Task, service: api.Service) -> None
         streak.add(failure)
 
 
-def hold_seconds(times_opened: int, rng: Random) -> float:
+def hold_seconds(service: api.Service, times_opened: int, rng: Random) -> float:
     """Return the hold period of a breaker that has opened `times_opened` times in a row."""
-    backoff = Backoff(FIRST_HOLD_SECONDS, restarts.MAX_BACKOFF_SECONDS, rng)
+    backoff = Backoff(FIRST_HOLD_SECONDS, restarts.max_delay(service), rng)
     backoff.failures = times_opened - 1
     return backoff.next()

@@ -13,7 +13,7 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import breakers, services, tasks, times
 from swarmd.api.protos.governor_pb2 import Breaker
-from swarmd.api.restarts import MAX_BACKOFF_SECONDS
+from swarmd.api.restarts import max_delay
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, WriteTx, by
@@ -125,7 +125,7 @@ class RestartGovernor(TimedLoop):
         if breaker.spec_version != service.spec_version.index or restart_breaker.is_exempt(service):
             return [_plan_close(breaker, UPDATED, now, _BreakerEvent.RESET)]
         if breaker.state == State.PROBING:
-            return self._evaluate_probe(tx, breaker, now)
+            return self._evaluate_probe(tx, service, breaker, now)
         return self._evaluate_open(tx, service, breaker, now)
 
     def _evaluate_closed(self, tx: ReadTx, service: api.Service, now: float) -> list[Change]:
@@ -156,7 +156,7 @@ class RestartGovernor(TimedLoop):
             nodes=len(streak.nodes - {""}),
             times_opened=1,
             opened_at=times.timestamp(now),
-            next_at=times.timestamp(now + restart_breaker.hold_seconds(1, self.rng)),
+            next_at=times.timestamp(now + restart_breaker.hold_seconds(service, 1, self.rng)),
             proof_seconds=streak.proof_seconds,
         )
 
@@ -164,7 +164,7 @@ class RestartGovernor(TimedLoop):
         self, tx: ReadTx, service: api.Service, breaker: Breaker, now: float
     ) -> list[Change]:
         held_until = times.seconds(breaker.next_at)
-        if now < held_until <= now + MAX_BACKOFF_SECONDS:  # otherwise expired, or clock set back
+        if now < held_until <= now + max_delay(service):  # otherwise expired, or clock set back
             self._wake_at[breaker.id] = held_until
             return []
         summary = summarize_tasks(tx, service, now)
@@ -178,13 +178,15 @@ class RestartGovernor(TimedLoop):
             self._wake_at[breaker.id] = now + breaker.proof_seconds
             return []
         due, delay = tasks.start_time(first), restart_policy.read_restart(first).delay_seconds
-        if now < due <= now + delay + MAX_BACKOFF_SECONDS:
+        if now < due <= now + delay + max_delay(service):
             self._wake_at[breaker.id] = due
             return []
         log.info("circuit breaker is starting a probe task", extra=fields(service=breaker.id))
         return [partial(probe, breaker=breaker, task_id=first.id, now=now)]
 
-    def _evaluate_probe(self, tx: ReadTx, breaker: Breaker, now: float) -> list[Change]:
+    def _evaluate_probe(
+        self, tx: ReadTx, service: api.Service, breaker: Breaker, now: float
+    ) -> list[Change]:
         task = tx.tasks.get(breaker.probe_task_id)
         if task is not None and task.status.state == api.TaskState.COMPLETE:
             return [_plan_close(breaker, RECOVERED, now, _BreakerEvent.RECOVERED)]
@@ -192,7 +194,7 @@ class RestartGovernor(TimedLoop):
         if task is None or failed or not tasks.is_wanted(task) or _needs_node(tx, task):
             # A probe that was stopped by a node drain or a user is inconclusive: retry at once.
             times_opened = breaker.times_opened + failed
-            hold = restart_breaker.hold_seconds(times_opened, self.rng) if failed else 0.0
+            hold = restart_breaker.hold_seconds(service, times_opened, self.rng) if failed else 0.0
             return [partial(reopen, breaker=breaker, times_opened=times_opened, at=now + hold)]
         if not tasks.is_running(task):
             return []

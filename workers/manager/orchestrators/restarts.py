@@ -14,7 +14,7 @@ from typing import Any, Final
 from swarmd import api, ids
 from swarmd.api import breakers, canaries, defaults, labels, nodes, runs, services, tasks
 from swarmd.api.protos.governor_pb2 import Breaker
-from swarmd.api.restarts import MAX_BACKOFF_SECONDS
+from swarmd.api.restarts import max_delay
 from swarmd.clock import Clock
 from swarmd.store import (
     Created,
@@ -261,7 +261,7 @@ class DelayedStarts(TimedLoop):
             tasks.start_time(task) - now,
         )
         wait_seconds = min(remaining, delay)
-        if wait_seconds > 0 and remaining <= delay + MAX_BACKOFF_SECONDS:
+        if wait_seconds > 0 and remaining <= delay + max_delay(service):
             heapq.heappush(self._delayed, (now + wait_seconds, task_id))
             return False
         return self._slot_is_free(tx, service, task, now)

@@ -158,6 +158,19 @@ async def test_crash_loop_backs_off(tmp_path, behaviour):
         assert 8 <= node.engine.count("reset") <= 10
 
 
+@pytest.mark.parametrize(("label", "limit"), [("", 30), ("4s", 4)])
+@virtual_time
+async def test_backoff_is_limited(tmp_path, label, limit):
+    node, task = Node(tmp_path), make_task()
+    task.service_annotations.labels["swarmd.restart-max-delay"] = label
+    node.engine.behaviour = TaskBehaviour(runs_for=0, exits_with=1)
+    async with node.agent(task):
+        await asyncio.sleep(600)
+        (before,) = node.starts(task)
+        await asyncio.sleep(10 * limit)
+        assert 9 <= node.starts(task)[0] - before <= 21
+
+
 @virtual_time
 async def test_max_attempts_counts_manager_and_earlier_agents(tmp_path):
     node, task = Node(tmp_path), make_task(max_attempts=3)

@@ -191,9 +191,9 @@ def test_signature_distinguishes_exit_codes():
 
 
 @given(st.integers(1, 10_000), st.integers(0, 2**32))
-def test_hold_period_doubles_up_to_five_minutes(times_opened, seed):
-    seconds = restart_breaker.hold_seconds(times_opened, Random(seed))
-    ceiling = min(300.0, 20.0 * 2 ** (min(times_opened, 64) - 1))
+def test_hold_period_doubles_up_to_the_limit(times_opened, seed):
+    seconds = restart_breaker.hold_seconds(builders.service(), times_opened, Random(seed))
+    ceiling = min(30.0, 20.0 * 2 ** (min(times_opened, 64) - 1))
     assert ceiling / 2 <= seconds <= ceiling
 
 

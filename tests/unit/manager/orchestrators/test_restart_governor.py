@@ -12,6 +12,7 @@ from workers.manager.orchestrators.restart_api import RESUMED, GovernorApi
 from workers.manager.orchestrators.restart_breaker import State as BreakerState
 
 NODES = 3
+MAX_DELAY = "swarmd.restart-max-delay"
 
 
 def always_fail(task: api.Task) -> int:
@@ -76,6 +77,7 @@ async def test_only_probes_start_while_open():
     async with Cluster() as cluster:
         cluster.behaviour = always_fail
         web = service(replicas=50)
+        web.spec.annotations.labels[MAX_DELAY] = "5m"
         await begin(cluster, web)
         await advance_until_open(cluster, web)
         await cluster.settle()
@@ -98,6 +100,31 @@ async def test_successful_probe_closes_breaker():
         stored = breaker(cluster, web)
         assert (BreakerState.CLOSED, restart_governor.RECOVERED) == (stored.state, stored.reason)
         assert 3 == len(cluster.running(web))
+
+
+@pytest.mark.parametrize("has_breaker", ["on", "off"])
+async def test_host_process_recovers_within_30_seconds_after_a_long_outage(has_breaker):
+    async with Cluster() as cluster:
+        cluster.behaviour = always_fail
+        web = service(replicas=1)
+        web.spec.annotations.labels["swarmd.breaker"] = has_breaker
+        await begin(cluster, web)
+        await cluster.advance(600)
+        cluster.behaviour = keep_running
+        await cluster.advance(31)
+        assert 1 == len(cluster.running(web))
+
+
+async def test_changed_backoff_limit_reaches_running_tasks():
+    async with Cluster() as cluster:
+        await begin(cluster, web := service())
+        await cluster.advance(1)
+        before = {task.id: "2m" for task in cluster.running(web)}
+        await cluster.update(web, lambda spec: spec.annotations.labels.update({MAX_DELAY: "2m"}))
+        await cluster.advance(60)
+        labels = {task.id: task.service_annotations.labels for task in cluster.running(web)}
+        assert len(before) == 3
+        assert before == {key: labels[key].get(MAX_DELAY) for key in labels}
 
 
 async def test_single_failing_slot_does_not_open_breaker():
