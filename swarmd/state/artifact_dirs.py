@@ -5,12 +5,12 @@ it, in STATE_DIR-apps. The tasks of any other node run as its own user, and use 
 """
 
 import os
-import shutil
 import stat
 from pathlib import Path
 from typing import Final
 
 from swarmd.state.state_dir import PRIVATE_DIR, StateDir
+from swarmd.system.trees import remove_tree
 
 _TRAVERSE_MODE: Final = 0o711
 _OTHERS_WRITE: Final = 0o022
@@ -44,13 +44,13 @@ class ArtifactDirs:
 
     def remove_artifacts(self) -> None:
         """Delete all uploads and cached artifacts, but not the data of replicas."""
-        shutil.rmtree(self.uploads.parent, ignore_errors=True)
+        remove_tree(self.uploads.parent)
         try:
             self.check_owner()
         except OSError:
             return
         for directory in (self.archives, self.releases):
-            shutil.rmtree(directory, ignore_errors=True)
+            remove_tree(directory)
 
 
 def make_traversable(directory: Path) -> None:

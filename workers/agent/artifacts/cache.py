@@ -31,8 +31,8 @@ from swarmd.logs import fields, get_logger
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import replace_file
 from swarmd.system.libc import LIBC
+from swarmd.system.trees import remove_tree
 from workers.agent.artifacts.managers import Managers
-from workers.agent.executors.supervisor.leftovers import remove_tree
 
 log = get_logger(__name__)
 
@@ -168,10 +168,7 @@ class ArtifactCache:
     async def _delete_release(self, name: str) -> None:
         with contextlib.suppress(OSError):
             self._record(name).unlink()  # before any await, so that no task starts to use it
-        try:
-            await asyncio.to_thread(remove_tree, self.dirs.releases / name)
-        except (OSError, RecursionError) as error:  # a task controls what the directory contains
-            log.warning("cannot delete a release", extra=fields(name=name, reason=error))
+        await asyncio.to_thread(remove_tree, self.dirs.releases / name)
 
     async def _install(self, request: Request, work: _Work) -> None:
         release, source = request.release, request.release.source

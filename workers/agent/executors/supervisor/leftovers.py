@@ -1,4 +1,4 @@
-"""Clean up the processes and files that tasks leave behind.
+"""Clean up the processes that tasks leave behind.
 
 Processes are identified by marker variables in their environment. This is the fallback for hosts
 without usable cgroups, which are more reliable. The module runs inside supervisord and must use
@@ -8,7 +8,6 @@ only the standard library.
 import contextlib
 import hashlib
 import os
-import shutil
 import signal
 import time
 from collections.abc import Iterable, Iterator
@@ -20,7 +19,6 @@ from workers.agent.executors.supervisor.cgroup import CgroupTree
 TASK_VARIABLE: Final = "SWARMD_TASK_ID"
 INSTANCE_VARIABLE: Final = "SWARMD_SUPERVISOR"
 _SWEEP_TIMEOUT: Final = 2.0
-_WRITABLE_DIR_MODE: Final = 0o700
 
 
 def instance_id(address: str) -> str:
@@ -79,14 +77,6 @@ def sweep(instance: str, tree: CgroupTree) -> bool:
             return True
         time.sleep(0.01)
     return False
-
-
-def remove_tree(directory: Path) -> None:
-    """Remove a possibly read-only directory if it exists, without following symlinks."""
-    if os.getuid() != 0:  # Users other than root must restore write permission first.
-        for path, _, _ in os.walk(directory):
-            Path(path).chmod(_WRITABLE_DIR_MODE)
-    shutil.rmtree(directory, ignore_errors=True)
 
 
 def _pids() -> Iterator[int]:

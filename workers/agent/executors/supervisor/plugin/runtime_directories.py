@@ -6,11 +6,11 @@ supervisord.
 
 import contextlib
 import os
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from swarmd.system.trees import remove_entry
 from workers.agent.executors.supervisor.messages import ProgramSettings
 
 _OPEN_FLAGS: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
@@ -46,7 +46,7 @@ class RuntimeDirectories:
         for path in self._created - in_use - parents:
             self._created.remove(path)
             with contextlib.suppress(OSError), _open_directory(path.parent, create=False) as parent:
-                shutil.rmtree(path.name, ignore_errors=True, dir_fd=parent)
+                remove_entry(parent, path.name)
 
 
 @contextlib.contextmanager

@@ -19,13 +19,13 @@ from typing import Any, ClassVar, Final
 from supervisor import events
 from supervisor.states import RUNNING_STATES, ProcessStates, SupervisorStates
 
+from swarmd.system.trees import remove_tree
 from workers.agent.executors.errors import RestartRequestedError
 from workers.agent.executors.supervisor.cgroup import CgroupTree
 from workers.agent.executors.supervisor.leftovers import (
     find_processes,
     kill_processes,
     orphans,
-    remove_tree,
     sweep,
 )
 from workers.agent.executors.supervisor.messages import Changes, HostInfo, ProgramSettings
