@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import BinaryIO, Self
 
 from workers.agent.executors.supervisor import line_times
+from workers.agent.executors.supervisor.rotating_log import rotate
 
 
 class LogWriter:
@@ -28,7 +29,8 @@ class LogWriter:
         """Append data that was produced at the given time."""
         log, index = self._files or self._open()
         if log.tell() + index.tell() >= self._file_bytes:
-            self._rotate()
+            self.close()
+            rotate(str(self._path), self._backups)
             log, index = self._open()
         if time != self._last_time:
             index.write(line_times.pack(log.tell(), time))
@@ -44,11 +46,3 @@ class LogWriter:
         index = self._closer.enter_context(Path(line_times.path(str(self._path))).open("ab"))  # noqa: SIM115
         self._files = log, index
         return log, index
-
-    def _rotate(self) -> None:
-        self.close()
-        for number in reversed(range(self._backups)):
-            source = f"{self._path}.{number}" if number else str(self._path)
-            with contextlib.suppress(FileNotFoundError):
-                Path(source).replace(f"{self._path}.{number + 1}")
-                line_times.move(source, f"{self._path}.{number + 1}")

@@ -109,10 +109,10 @@ class TaskCgroup:
             if version == V2:
                 (path / "cgroup.kill").write_text("1")
                 return
-        if (path / "pids.max").exists():
-            _write(path / "pids.max", "0")  # Prevent processes from escaping by forking.
+        with contextlib.suppress(OSError):  # Prevent processes from escaping by forking.
+            _write(path / "pids.max", "0", optional=True)
         for pid in self.members():
-            with contextlib.suppress(ProcessLookupError):
+            with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.kill(pid, signal.SIGKILL)
 
     def members(self) -> list[int]:

@@ -436,6 +436,8 @@ def _waits_for_dependencies(task: api.Task) -> bool:
 
 def exit_error(status: ProgramStatus, codes: Collection[int]) -> ExecutorError | None:
     """Return the error for an exited program, or None if its exit code is in `codes`."""
+    if status.state == "UNKNOWN" and status.failure:
+        return ExecutorError(f"task: {status.failure}")
     if status.failure:
         return ExecutorError(f"task: cannot start: {status.failure}")
     if not status.signal and status.exit_code in codes:

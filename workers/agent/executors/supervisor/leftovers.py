@@ -40,15 +40,14 @@ def find_processes(instance: str) -> Iterator[tuple[int, str]]:
             yield pid, ids[0].decode(errors="replace") if ids else ""
 
 
-def kill_processes(instance: str, task_ids: set[str] | None = None) -> set[str]:
-    """Kill the processes of the given tasks, or of all tasks. Return the affected task IDs."""
-    killed = set()
-    for pid, task_id in find_processes(instance):
-        if task_ids is None or task_id in task_ids:
-            killed.add(task_id)
-            with contextlib.suppress(ProcessLookupError, PermissionError):
-                os.kill(pid, signal.SIGKILL)
-    return killed
+def _kill_processes(instance: str) -> bool:
+    """Kill the processes of all tasks, and return whether there were any."""
+    found = False
+    for pid, _ in find_processes(instance):
+        found = True
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.kill(pid, signal.SIGKILL)
+    return found
 
 
 def orphans(pids: Iterable[int]) -> set[int]:
@@ -73,7 +72,7 @@ def sweep(instance: str, tree: CgroupTree) -> bool:
         for group in groups:
             group.kill()
         removed = [group.remove() for group in groups]
-        if not kill_processes(instance) and all(removed):
+        if not _kill_processes(instance) and all(removed):
             return True
         time.sleep(0.01)
     return False

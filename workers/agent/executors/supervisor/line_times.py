@@ -41,13 +41,14 @@ class IndexWriter:
         """Start a new index after the log was rotated or truncated."""
         self.close()
         with contextlib.suppress(OSError):
-            os.unlink(path(self._log))  # noqa: PTH108 - avoids Path overhead in supervisord's loop
+            os.unlink(path(self._log))  # noqa: PTH108
         self._bytes, self._last = 0, 0.0
 
     def close(self) -> None:
         if self._file >= 0:
-            os.close(self._file)
-            self._file = -1
+            descriptor, self._file = self._file, -1
+            with contextlib.suppress(OSError):
+                os.close(descriptor)
 
 
 def move(log: str, destination: str) -> None:

@@ -197,10 +197,11 @@ class Changes:
     number: int
     whole: bool
     programs: list[ProgramStatus]
+    shortage: str = ""  # why no task can start; only `getChanges` returns it
 
-    def to_json(self) -> str:
+    def to_json(self, **extensions: str) -> str:
         programs = [status.to_dict() for status in self.programs]
-        return json.dumps(_fields(self) | {"programs": programs})
+        return json.dumps(_non_default_fields(self) | {"programs": programs} | extensions)
 
     @classmethod
     def from_json(cls, text: str) -> Self:

@@ -49,6 +49,7 @@ class SupervisorClient:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="supervisord")
         self._proxy = _proxy(url)
         self._is_closed = False
+        self._has_get_changes = True
         self._add = _Batch(partial(self._call_batch, "addTasks"))
         self._by_id = {
             method: _Batch(partial(self._call_batch, method))
@@ -67,6 +68,13 @@ class SupervisorClient:
             return FIRST_PLUGIN
 
     async def changes(self, boot: str, number: int, notify_path: str) -> Changes:
+        if self._has_get_changes:
+            try:
+                text = await self.call("swarmd.getChanges", boot, number, notify_path)
+            except NoPluginError:  # a plugin before 0.4.0
+                self._has_get_changes = False
+            else:
+                return Changes.from_json(text)
         return Changes.from_json(await self.call("swarmd.changes", boot, number, notify_path))
 
     async def is_shutting_down(self, boot: str) -> bool:

@@ -33,6 +33,7 @@ SETTINGS = ProgramSettings(
     gid=4242,
     groups=[],
 )
+INLINE_QUEUE = SimpleNamespace(submit=lambda call, size=0: call(), size=0)
 NOBODY = 65534
 requires_root = pytest.mark.skipif(os.geteuid() != 0, reason="changing owners requires root")
 
@@ -51,10 +52,10 @@ class Plugin:
     def __init__(self) -> None:
         self.now = 0.0
         self.warnings: list[str] = []
-        self.forwarder = LogForwarder(lambda _: None, self.warnings.append)
+        self.forwarder = LogForwarder(INLINE_QUEUE, lambda _: None, self.warnings.append)
 
     def open(self, target: LogTarget, task_id: str = "task1"):
-        write = self.forwarder.open(replace(SETTINGS, id=task_id), target)
+        write, _ = self.forwarder.open(replace(SETTINGS, id=task_id), target)
         return lambda data: write(data, 77)
 
     def tick(self) -> None:

@@ -4,14 +4,13 @@ import os
 from pathlib import Path
 
 import pytest
-from supervisor.loggers import LogRecord
 
 from swarmd import api
 from swarmd.api import times
 from tests.fakes.clock import START, FakeClock
 from workers.agent.executors.supervisor import line_times, output
 from workers.agent.executors.supervisor.output import Line
-from workers.agent.executors.supervisor.plugin import output as plugin_output
+from workers.agent.executors.supervisor.rotating_log import RotatingLog
 
 OUT, ERR = api.LogStream.LOG_STREAM_STDOUT, api.LogStream.LOG_STREAM_STDERR
 
@@ -65,13 +64,11 @@ async def test_since_skips_older_files(directory: Path) -> None:
 
 
 def write_log(file: Path, *chunks: tuple[float, str], backups: int = 1) -> None:
-    """Write (time, text) chunks through the plugin's log handler."""
-    with pytest.MonkeyPatch.context() as patch:
-        handler = plugin_output.TimedFile(str(file), "ab", 10, backups)
-        for now, text in chunks:
-            patch.setattr(plugin_output.time, "time", lambda now=now: now)
-            handler.emit(LogRecord(20, text))
-        handler.close()
+    """Write (time, text) chunks as the plugin does."""
+    log = RotatingLog(str(file), 10, backups, pytest.fail, indexed=True)
+    for now, text in chunks:
+        log.write(text.encode(), now)
+    log.close()
 
 
 async def test_index_provides_line_times(tmp_path: Path) -> None:

@@ -1,6 +1,7 @@
 """The supervisord plugin that runs host processes as programs.
 
-This code runs on supervisord's only thread, so it must not block or import gRPC or protobuf.
+This code runs in supervisord's loop, so it must not block or import gRPC or protobuf. File work
+goes to a `WorkQueue`.
 """
 
 from typing import Any

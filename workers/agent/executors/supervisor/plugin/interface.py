@@ -22,7 +22,7 @@ from supervisor.xmlrpc import Faults, RPCError
 
 import swarmd
 from workers.agent.executors.supervisor.leftovers import instance_id
-from workers.agent.executors.supervisor.messages import PluginInfo, ProgramSettings
+from workers.agent.executors.supervisor.messages import Changes, PluginInfo, ProgramSettings
 from workers.agent.executors.supervisor.plugin.tasks import Tasks
 
 _TASKS_ATTRIBUTE = "swarmd_tasks"
@@ -123,9 +123,25 @@ class SwarmdInterface:
         @param string notify_path The datagram socket to notify, or an empty string
         @return string result     JSON
         """
-        if notify_path:
-            self._tasks.notifier.subscribe(notify_path)
-        return self._tasks.changes(boot, number).to_json()
+        return self._changes(boot, number, notify_path).to_json()
+
+    def getChanges(self, boot: str, number: int, notify_path: str) -> str:
+        """Like `changes`, but also return the reason if no task can start at present.
+
+        @param string boot        As for `changes`
+        @param int number         As for `changes`
+        @param string notify_path As for `changes`
+        @return string result     JSON
+        """
+        return self._changes(boot, number, notify_path).to_json(shortage=self._tasks.shortage)
+
+    def getUnwrittenLog(self, path: str) -> str:
+        """Return the latest output of a configured program that could not be written to its log.
+
+        @param string path        The path of the log
+        @return string result     JSON
+        """
+        return json.dumps(self._tasks.own_logs.unwritten(path).decode(errors="replace"))
 
     def stopAllTasks(self) -> Callable[[], Any]:
         """Stop and remove all tasks gracefully, and respond when they are gone.
@@ -149,6 +165,11 @@ class SwarmdInterface:
             return False
         self._supervisord.options.mood = SupervisorStates.SHUTDOWN
         return True
+
+    def _changes(self, boot: str, number: int, notify_path: str) -> Changes:
+        if notify_path:
+            self._tasks.notifier.subscribe(notify_path)
+        return self._tasks.changes(boot, number)
 
     def _add(self, fields: dict[str, Any]) -> None:
         self._tasks.add(ProgramSettings.from_dict(fields))

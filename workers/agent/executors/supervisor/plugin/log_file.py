@@ -41,13 +41,18 @@ class LogFile:
             self._has_failed = False
 
     def close(self) -> None:
+        """Close the file. The next write opens it again."""
+        self._next_check = 0.0
+        self._close_file()
+
+    def _close_file(self) -> None:
         if self._file >= 0:
             descriptor, self._file = self._file, -1
             with contextlib.suppress(OSError):
                 os.close(descriptor)
 
     def _open(self, groups: Collection[int], rotate: int | None = None) -> None:
-        self.close()
+        self._close_file()
         directory, name = log_paths.open_parent(self._path, groups)
         try:
             if rotate is not None:
@@ -58,7 +63,10 @@ class LogFile:
 
 
 def _rotate(directory: int, name: str, backups: int) -> None:
-    for number in reversed(range(backups)):
+    count = 0  # A spec can set a huge number of backups, so visit only those that exist.
+    while count + 1 < backups and os.access(f"{name}.{count + 1}", os.F_OK, dir_fd=directory):
+        count += 1
+    for number in reversed(range(min(backups, count + 1))):
         source = f"{name}.{number}" if number else name
         with contextlib.suppress(FileNotFoundError):
             os.rename(source, f"{name}.{number + 1}", src_dir_fd=directory, dst_dir_fd=directory)

@@ -5,23 +5,31 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
+from swarmd.system.work_queue import WorkQueue
 from workers.agent.executors.supervisor.messages import LogTarget, ProgramSettings
 from workers.agent.executors.supervisor.plugin.log_file import LogFile
+from workers.agent.executors.supervisor.plugin.log_queue import QueuedLog
 from workers.agent.executors.supervisor.plugin.log_socket import LogSocket, LogStream
 
 _LINGER_SECONDS: Final = 60.0  # for queued output after the last task of a receiver has exited
 _EXIT_SECONDS: Final = 1.0
 
-Write = Callable[[bytes, int], None]
+Forward = Callable[[bytes, int], None]
 """Copies a chunk of output from the process with the given PID. Never blocks on a receiver."""
 
 _Key = tuple[str, str, int]
 
 
 class LogForwarder:
-    """The log targets in use. `wake` requests a call to `flush` within some seconds."""
+    """The log targets in use. Files are written by `queue`.
 
-    def __init__(self, wake: Callable[[float], None], warn: Callable[[str], None]) -> None:
+    `wake` requests a call to `flush` within some seconds.
+    """
+
+    def __init__(
+        self, queue: WorkQueue, wake: Callable[[float], None], warn: Callable[[str], None]
+    ) -> None:
+        self.queue = queue
         self._wake = wake
         self._warn = warn
         self._files: dict[_Key, LogFile] = {}
@@ -30,8 +38,10 @@ class LogForwarder:
         self._by_task: dict[str, list[tuple[_Key, LogStream | None]]] = {}
         self._unused_until: dict[_Key, float] = {}
 
-    def open(self, settings: ProgramSettings, target: LogTarget) -> Write:
-        """Return the function that writes one stream of a task, until it is released."""
+    def open(
+        self, settings: ProgramSettings, target: LogTarget
+    ) -> tuple[Forward, QueuedLog | None]:
+        """Return the function that writes one stream of a task, and the backlog of its file."""
         key = target.protocol, target.address, target.port
         self._users[key] += 1
         uses = self._by_task.setdefault(settings.id, [])
@@ -39,7 +49,11 @@ class LogForwarder:
             file = self._files.setdefault(key, LogFile(target.address, self._warn))
             groups = (settings.gid, *settings.groups)
             uses.append((key, None))
-            return lambda data, _: file.write(data, target.max_bytes, target.backups, groups)
+            backlog = QueuedLog(
+                self.queue,
+                lambda data, _: file.write(data, target.max_bytes, target.backups, groups),
+            )
+            return lambda data, _: backlog.put(data), backlog
         self._unused_until.pop(key, None)
         queue = self._sockets.setdefault(key, LogSocket(target, self._warn))
         stream = LogStream(target, settings.group, settings.id, queue)
@@ -50,10 +64,14 @@ class LogForwarder:
             stream.write(data)
             self._flush(key)
 
-        return write
+        return write, None
 
-    def release(self, task_id: str) -> None:
-        """Send a task's last unterminated lines, and close the targets that only it used."""
+    def release(self, task_id: str) -> int:
+        """Send a task's last unterminated lines, and close the targets that only it used.
+
+        Return the queue's ticket for the task's output.
+        """
+        ticket = 0
         for key, stream in self._by_task.pop(task_id, ()):
             self._users[key] -= 1
             is_unused = not self._users[key]
@@ -64,8 +82,10 @@ class LogForwarder:
                 if is_unused:
                     self._unused_until[key] = time.monotonic() + _LINGER_SECONDS
                 self._flush(key)
-            elif is_unused:
-                self._files.pop(key).close()
+            else:  # The next write of another task opens the file again.
+                file = self._files.pop(key) if is_unused else self._files[key]
+                ticket = self.queue.submit(file.close)
+        return ticket
 
     def flush(self) -> None:
         """Continue sending queued output."""
@@ -78,11 +98,7 @@ class LogForwarder:
         for queue in self._sockets.values():
             while (delay := queue.flush()) and time.monotonic() + delay < deadline:
                 time.sleep(delay)
-
-    def abandon(self) -> None:
-        """Drop the descriptors without closing them."""
-        for queue in self._sockets.values():
-            queue.abandon()
+            queue.discard()
 
     def _flush(self, key: _Key) -> None:
         if key not in self._sockets:

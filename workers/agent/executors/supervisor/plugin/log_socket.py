@@ -139,10 +139,6 @@ class LogSocket:
         self._overflowed.clear()
         self._messages = iter(())
 
-    def abandon(self) -> None:
-        if self._socket:
-            self._socket.detach()
-
     def _next_message(self) -> bool:
         while not (message := next(self._messages, b"")):
             if self._chunks:

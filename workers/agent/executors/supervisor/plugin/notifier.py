@@ -32,8 +32,8 @@ class ChangeNotifier:
             if not notified:
                 self._send(path)
 
-    def abandon(self) -> None:
-        self._socket.detach()
+    def close(self) -> None:
+        self._socket.close()
 
     def _send(self, path: str) -> None:
         self._notified[path] = True

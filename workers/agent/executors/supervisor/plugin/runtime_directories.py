@@ -6,11 +6,14 @@ supervisord.
 
 import contextlib
 import os
+import secrets
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from swarmd.system.trees import remove_entry
+from swarmd.system.work_queue import WorkQueue
 from workers.agent.executors.supervisor.messages import ProgramSettings
 
 _OPEN_FLAGS: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
@@ -20,7 +23,8 @@ _PARENT_MODE: Final = 0o755
 class RuntimeDirectories:
     """Tracks which tasks use each directory, because replicas and their replacements share one."""
 
-    def __init__(self) -> None:
+    def __init__(self, deletions: WorkQueue) -> None:
+        self._deletions = deletions
         self._in_use: dict[str, list[Path]] = {}
         self._created: set[Path] = set()
 
@@ -43,10 +47,29 @@ class RuntimeDirectories:
             return
         in_use = {path for paths in self._in_use.values() for path in paths}
         parents = {parent for path in in_use for parent in path.parents}
-        for path in self._created - in_use - parents:
+        for path in sorted(self._created - in_use - parents):  # A parent includes its children.
             self._created.remove(path)
-            with contextlib.suppress(OSError), _open_directory(path.parent, create=False) as parent:
-                remove_entry(parent, path.name)
+            discard_tree(path, self._deletions)
+
+
+def discard_tree(path: Path, deletions: WorkQueue) -> int:
+    """Free a directory's name now, and queue its deletion. Return the queue's ticket.
+
+    The directory is on a tmpfs, so renaming it does not block. A task controls the duration of the
+    deletion.
+    """
+    aside = f".deleted-{secrets.token_hex(8)}"
+    try:
+        with _open_directory(path.parent, create=False) as parent:
+            os.rename(path.name, aside, src_dir_fd=parent, dst_dir_fd=parent)
+    except OSError:
+        return 0
+    return deletions.submit(partial(_delete, path.parent, aside))
+
+
+def _delete(directory: Path, name: str) -> None:
+    with contextlib.suppress(OSError), _open_directory(directory, create=False) as parent:
+        remove_entry(parent, name)
 
 
 @contextlib.contextmanager

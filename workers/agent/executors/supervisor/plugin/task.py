@@ -1,24 +1,27 @@
-"""The Supervisor subclasses that represent a task: its config, its process and its group.
+"""The Supervisor subclasses that represent a task: its config and its process.
 
-Supervisor provides the state machine, log rotation, the stop signal and the final SIGKILL. A task
-differs from an ordinary program in three ways: it runs only once, it is running as soon as exec
-succeeds, and it has ended only when all its descendants have exited.
+Supervisor provides the state machine and the stop signal. A task differs from an ordinary program
+in three ways: it runs only once, it is running as soon as exec succeeds, and it has ended only when
+all its descendants have exited.
 """
 
 import contextlib
+import math
 import os
 import shlex
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Iterable
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, Final, Protocol
 
 from supervisor.events import ProcessCommunicationStderrEvent, ProcessCommunicationStdoutEvent
-from supervisor.options import ProcessConfig, ProcessGroupConfig
-from supervisor.process import ProcessGroup, Subprocess
+from supervisor.options import ProcessConfig
+from supervisor.process import Subprocess
 from supervisor.states import ProcessStates, getProcessStateDescription
 
+from swarmd.system.work_queue import WorkQueue
 from workers.agent.executors.supervisor.cgroup import CgroupTree, TaskCgroup
 from workers.agent.executors.supervisor.leftovers import INSTANCE_VARIABLE, TASK_VARIABLE
 from workers.agent.executors.supervisor.messages import ProgramSettings, ProgramStatus
@@ -32,24 +35,23 @@ from workers.agent.executors.supervisor.plugin.log_forwarder import LogForwarder
 from workers.agent.executors.supervisor.plugin.manual_restarts import PendingRestart
 from workers.agent.executors.supervisor.plugin.notify import NotifySocket
 from workers.agent.executors.supervisor.plugin.output import TaskOutput
-from workers.agent.executors.supervisor.plugin.process_table import EVENTS, ProcessTable
+from workers.agent.executors.supervisor.plugin.process_table import EVENTS
 from workers.agent.executors.supervisor.plugin.runtime_directories import RuntimeDirectories
 from workers.agent.executors.supervisor.plugin.zygote import NoZygoteError, Zygote
 
 _SIGNAL_BASE: Final = 128
-_PRIORITY: Final = 999  # supervisor's default
-_TRANSITIONAL_STATES: Final = (
-    ProcessStates.STARTING,
-    ProcessStates.BACKOFF,
-    ProcessStates.STOPPING,
-)
+PRIORITY: Final = 999  # supervisor's default
+KILL_TIMEOUT: Final = 2.0  # Only a process that is stuck in the kernel takes longer.
 
 
 class TaskOptions:
     """A proxy for supervisord's options with a replaceable `fork`.
 
-    Its `kill` also reaches a child that has not created its process group yet.
+    Its `kill` also reaches a child that has not created its process group yet. If a signal is
+    not permitted, the process keeps its state, which Supervisor would change to UNKNOWN.
     """
+
+    is_denied = False
 
     def __init__(self, options: Any) -> None:
         self._options = options
@@ -57,11 +59,18 @@ class TaskOptions:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._options, name)
 
+    def warn(self, message: str) -> None:
+        self._options.logger.warn(message)  # noqa: G010 - Supervisor's logger
+
     def kill(self, pid: int, signum: int) -> None:
         try:
-            os.kill(pid, signum)
-        except ProcessLookupError:
-            os.kill(abs(pid), signum)
+            try:
+                os.kill(pid, signum)
+            except ProcessLookupError:
+                os.kill(abs(pid), signum)
+        except PermissionError as error:
+            self.is_denied = True
+            self.warn(f"cannot send signal {signum} to {abs(pid)}: {error.strerror}")
 
 
 class Owner(Protocol):
@@ -71,7 +80,11 @@ class Owner(Protocol):
     tree: CgroupTree
     zygote: Zygote
     runtime_directories: RuntimeDirectories
+    log_queue: WorkQueue
     log_forwarder: LogForwarder
+
+    def guard(self, process: "TaskProcess") -> AbstractContextManager[None]:
+        """Confine an exception to this task. Every entry from supervisord's loop needs this."""
 
     def on_change(self, process: "TaskProcess") -> None:
         """Record that the process's state has changed."""
@@ -112,7 +125,7 @@ class TaskConfig(ProcessConfig):  # type: ignore[misc]
             uid=None,
             directory=settings.directory,
             umask=None,
-            priority=_PRIORITY,
+            priority=PRIORITY,
             autostart=False,
             autorestart=False,
             startsecs=0,
@@ -203,6 +216,8 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
     """The single run of a task."""
 
     pid: int
+    state: int
+    laststart: float
     pipes: dict[str, int]
     dispatchers: dict[int, Any]
     event_map = EVENTS
@@ -224,6 +239,8 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         self.failure = ""
         self.settled = False  # True once all of its processes are gone.
         self.out_of_memory = ""
+        self.queued_work: list[tuple[WorkQueue, int]] = []  # Tickets to wait for before it ends.
+        self._kill_at = math.inf  # Monotonic, unlike Supervisor's own deadline.
 
     def spawn(self) -> int | None:
         """Fork and exec, at most once. The result of exec arrives in a later loop iteration."""
@@ -245,8 +262,10 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
     def stop(self) -> str | None:
         """Stop the process for a client of supervisord, such as supervisorctl."""
         self.stopped_by_operator = True
-        message: str | None = super().stop()
-        return message
+        message: str | None = None
+        with self.config.owner.guard(self):
+            message = super().stop()
+        return message  # noqa: RET504 - the guard may suppress an exception
 
     def shut_down(self) -> None:
         """Stop the process for good."""
@@ -256,8 +275,9 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         return self.pending_restart.state(self) if self.pending_restart else int(self.state)
 
     def _spawn(self) -> int | None:
-        try:
+        with contextlib.suppress(OSError):  # Running matters more than recording it.
             Path(self.settings.started_mark).touch()
+        try:
             self.config.owner.runtime_directories.acquire(self.settings)
             self.cgroup = self.config.owner.tree.create(self.settings.id, self.settings.limits)
         except OSError as error:
@@ -314,7 +334,10 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         return changed
 
     def transition(self) -> None:
-        if self.state != ProcessStates.STARTING:
+        if self.state == ProcessStates.STOPPING:
+            if time.monotonic() >= self._kill_at:
+                self._kill_overdue()
+        elif self.state != ProcessStates.STARTING:
             super().transition()
         elif self.notify and not self.notify.is_ready:
             if self.notify.has_timed_out():
@@ -322,6 +345,14 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
                 self.shut_down()
         elif self.exec_finished:
             super().transition()
+
+    def _kill_overdue(self) -> None:
+        if self.is_killed and self.config.options.is_denied:
+            self.abort(f"supervisord is not permitted to signal process {self.pid}")
+            self.config.owner.on_exit(self)
+        else:
+            self.config.options.warn(f"killing {self.config.name} ({self.pid}) with SIGKILL")
+            self.kill(signal.SIGKILL)
 
     def is_own_sender(self, pid: int, uid: int) -> bool:
         """Return whether a notification comes from this task, its user or root.
@@ -339,10 +370,13 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
 
     def drain(self) -> None:
         for dispatcher in list(self.dispatchers.values()):  # The exec pipe removes itself.
-            if dispatcher.readable():
+            is_paused = isinstance(dispatcher, TaskOutput) and not dispatcher.closed
+            if is_paused or dispatcher.readable():
                 dispatcher.handle_read_event()
 
     def kill(self, sig: int) -> str | None:
+        seconds = KILL_TIMEOUT if sig == signal.SIGKILL else self.settings.grace_seconds
+        self._kill_at = time.monotonic() + seconds
         if sig == signal.SIGKILL:
             self.is_killed = True
             if self.cgroup:
@@ -352,19 +386,23 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
                 return None
         if self.is_reaped:  # The owner signals the remaining processes.
             self.killing = True
-            self.delay = time.time() + self.settings.grace_seconds
             self.change_state(ProcessStates.STOPPING)
+            if not self.config.owner.watch_descendants(self):
+                self.finalize()
             return None
         message: str | None = super().kill(sig)
         return message
 
     def finish(self, _pid: int, sts: int) -> None:
         """Handle the exit of the main process. supervisord calls this after reaping it."""
+        if not self.pid:
+            return  # It was aborted.
         self.wait_status = sts
         self.is_reaped = True
         waits = self.state == ProcessStates.STOPPING or self.settings.wait_for_children
-        if self.is_killed or not waits or not self.config.owner.watch_descendants(self):
-            self.finalize()
+        with self.config.owner.guard(self):
+            if self.is_killed or not waits or not self.config.owner.watch_descendants(self):
+                self.finalize()
 
     def finalize(self) -> None:
         """Kill the remaining process group and record the exit, unless that is already done."""
@@ -372,14 +410,37 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             return
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(self.pid, signal.SIGKILL)
-        outputs = [item for item in self.dispatchers.values() if isinstance(item, TaskOutput)]
+        dispatchers = list(self.dispatchers.values())
         super().finish(self.pid, self.wait_status)
-        for output in outputs:
-            output.close_log()
+        self._close_logs(dispatchers)
         if self.state == ProcessStates.EXITED and not self.wait_status:
             self._fail_unready("before it exited")
         self._close_channels()
         self.config.owner.on_exit(self)
+
+    def abort(self, reason: str) -> None:
+        """Kill the process group and leave the state machine, whatever its state. Never raises."""
+        if self.state == ProcessStates.UNKNOWN or self.settled:
+            return
+        pid, pipes, dispatchers = self.pid, self.pipes, self.dispatchers
+        self.failure, self.state = reason, ProcessStates.UNKNOWN
+        self.pid, self.pipes, self.dispatchers = 0, {}, {}
+        self.laststart, self.laststop = self.laststart or time.time(), time.time()
+        if not self.is_reaped:
+            self.wait_status = signal.SIGKILL
+        steps = (
+            lambda: pid and self.config.options.kill(-pid, signal.SIGKILL),
+            lambda: self._close_logs(dispatchers.values()),
+            self._close_channels,
+            lambda: self.config.options.close_parent_pipes(pipes),
+        )
+        for step in steps:
+            with contextlib.suppress(Exception):
+                step()
+
+    def _close_logs(self, dispatchers: Iterable[Any]) -> None:
+        outputs = (item for item in dispatchers if isinstance(item, TaskOutput))
+        self.queued_work += [(self.config.owner.log_queue, item.close_log()) for item in outputs]
 
     def _close_channels(self) -> None:
         if self.exec_pipe:
@@ -406,32 +467,3 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             ended_at=self.laststop,
             cgroups=self.cgroup.join_files() if self.cgroup else [],
         )
-
-
-class TaskGroup(ProcessGroup):  # type: ignore[misc]
-    """The tasks of one service."""
-
-    def __init__(self, config: "TaskGroupConfig") -> None:
-        super().__init__(config)
-        self.processes = ProcessTable(config.name)
-
-    def transition(self) -> None:
-        # Most tasks are skipped in each iteration. A transition can remove a task from the table.
-        changing = [task for task in self.processes.values() if task.state in _TRANSITIONAL_STATES]
-        for process in changing:
-            process.transition()
-
-    def before_remove(self) -> None:
-        for process in self.processes.all():
-            self.config.on_remove(process.settings.id)
-
-
-class TaskGroupConfig(ProcessGroupConfig):  # type: ignore[misc]
-    """A group that starts out empty and is filled at run time."""
-
-    def __init__(self, options: Any, name: str, on_remove: Callable[[str], None]) -> None:
-        super().__init__(options, name, _PRIORITY, [])
-        self.on_remove = on_remove
-
-    def make_group(self) -> TaskGroup:
-        return TaskGroup(self)

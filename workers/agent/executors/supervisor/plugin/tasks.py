@@ -1,94 +1,89 @@
 """The registry of tasks in one supervisord, and their pending work.
 
-Slow work is spread over iterations of supervisord's loop. Forking has a time budget per iteration,
-so that RPCs are served and children are reaped while a large batch is starting.
+supervisord's loop only forks, signals and reaps. Forking has a time budget per iteration, so that
+RPCs are served while a large batch is starting. Anything that can block runs in a `WorkQueue`.
 """
 
-import atexit
 import contextlib
 import os
 import secrets
 import signal
 import time
+import traceback
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any, ClassVar, Final
+from typing import Any, Final
 
 from supervisor import events
+from supervisor.medusa.asyncore_25 import ExitNow
 from supervisor.states import RUNNING_STATES, ProcessStates, SupervisorStates
 
-from swarmd.system.trees import remove_tree
+from swarmd.system.work_queue import WorkQueue
 from workers.agent.executors.errors import RestartRequestedError
 from workers.agent.executors.supervisor.cgroup import CgroupTree
-from workers.agent.executors.supervisor.leftovers import (
-    find_processes,
-    kill_processes,
-    orphans,
-    sweep,
-)
+from workers.agent.executors.supervisor.leftovers import sweep
 from workers.agent.executors.supervisor.messages import Changes, HostInfo, ProgramSettings
 from workers.agent.executors.supervisor.plugin import manual_restarts
+from workers.agent.executors.supervisor.plugin.descendants import Descendants
+from workers.agent.executors.supervisor.plugin.groups import TaskGroups
 from workers.agent.executors.supervisor.plugin.log_forwarder import LogForwarder
 from workers.agent.executors.supervisor.plugin.notifier import ChangeNotifier
-from workers.agent.executors.supervisor.plugin.runtime_directories import RuntimeDirectories
-from workers.agent.executors.supervisor.plugin.shutdown import stop_node_first
-from workers.agent.executors.supervisor.plugin.task import (
-    TaskConfig,
-    TaskGroup,
-    TaskGroupConfig,
-    TaskProcess,
+from workers.agent.executors.supervisor.plugin.own_logs import OwnLogs
+from workers.agent.executors.supervisor.plugin.process_scanner import ProcessScanner
+from workers.agent.executors.supervisor.plugin.runtime_directories import (
+    RuntimeDirectories,
+    discard_tree,
 )
+from workers.agent.executors.supervisor.plugin.shortages import describe_shortage
+from workers.agent.executors.supervisor.plugin.shutdown import stop_node_first
+from workers.agent.executors.supervisor.plugin.task import TaskConfig, TaskProcess
 from workers.agent.executors.supervisor.plugin.wakeup import Wakeup
 from workers.agent.executors.supervisor.plugin.zygote import Zygote
 
 _FORK_BUDGET_SECONDS: Final = 0.05  # Per loop iteration.
-_RECHECK_SECONDS: Final = 0.01
-_DESCENDANT_POLL_SECONDS: Final = 0.1  # For processes that outlive a stopping task's main process.
-_BACKGROUND_SECONDS: Final = 0.5  # The same for running tasks, which may continue for months.
-_KILL_TIMEOUT: Final = 2.0  # Only a process that is stuck in the kernel takes longer.
+_RETRY_SECONDS: Final = 0.2
+_SHORTAGE_POLL_SECONDS: Final = 1.0
+_MAX_LAG_SECONDS: Final = 2.0  # The longest that a queue delays the end of a task.
+_EXIT_SECONDS: Final = 5.0
 
 
 class Tasks:
     """All tasks by ID, in the order they were added."""
 
-    _current: ClassVar["Tasks | None"] = None
-
     def __init__(self, supervisord: Any, instance: str) -> None:
-        if Tasks._current:
-            Tasks._current.abandon()  # A reload creates a new instance in the same process.
-        Tasks._current = self
         self._supervisord = supervisord
         self._log = supervisord.options.logger
+        self._wakeup = Wakeup(self._run_pending, self._log)
+        self._queues: list[WorkQueue] = []
+        self.log_queue = self._add_queue("logs")
+        self._deletions = self._add_queue("deletions")
+        self.own_logs = OwnLogs(self._log, self.log_queue)
+        self.log_forwarder = LogForwarder(
+            self._add_queue("log drivers"), self._wakeup.within, self._log.warn
+        )
         self.instance = instance
         self.boot = secrets.token_hex(8)
         self.tree = CgroupTree.detect(instance)
         self.zygote = Zygote()
-        self.runtime_directories = RuntimeDirectories()
+        self.runtime_directories = RuntimeDirectories(self._deletions)
         self.processes: dict[str, TaskProcess] = {}
         self.notifier = ChangeNotifier()
+        self.shortage = ""
+        """Why no task can start at present, or an empty string."""
+        self._shortage_checked_at = 0.0
         self._sequence = 0
         self._to_start: deque[str] = deque()
-        self._stopping: dict[str, set[int]] = {}  # Task ID -> descendants already signalled.
-        self._background: dict[str, float] = {}  # Task ID -> time of the next check.
-        self._settling: dict[str, float] = {}  # Task ID -> deadline for its processes to die.
+        self._ending: dict[str, TaskProcess] = {}  # Waiting only for their queued work.
         self._to_remove: set[str] = set()
+        self._groups = TaskGroups(supervisord, self.discard)
         self._held = manual_restarts.HeldTasks(supervisord)
+        scanner = ProcessScanner(instance, self._add_queue("process scans"))
+        self._descendants = Descendants(scanner, self.guard, self._clean_up)
         self._sweep()
-        self._wakeup = Wakeup(self._run_pending, self._log)
-        self.log_forwarder = LogForwarder(self._wakeup.within, self._log.warn)
-        self._exclude_from_updates()
         events.subscribe(events.SupervisorStoppingEvent, self._on_stopping)
-        atexit.register(self._clean_up)
-
-    def abandon(self) -> None:
-        """Drop the descriptors without closing them: supervisord has closed and reused them."""
-        atexit.unregister(self._clean_up)
-        self._wakeup.abandon()
-        self.zygote.abandon()
-        self.notifier.abandon()
-        self.log_forwarder.abandon()
+        supervisord.runforever = partial(self._run_loop, supervisord.runforever)
 
     def info(self, version: str) -> HostInfo:
         return HostInfo(
@@ -110,15 +105,10 @@ class Tasks:
     # Requests from the agent. All are idempotent.
 
     def add(self, settings: ProgramSettings) -> None:
-        if settings.id in self.processes:
-            return
-        group = self._group(settings.group)
-        config = TaskConfig(self._supervisord.options, settings, self)
-        process = config.make_process(group)
-        group.config.process_configs.append(config)
-        group.processes[settings.name] = process
-        self.processes[settings.id] = process
-        self.on_change(process)
+        if settings.id not in self.processes:
+            config = TaskConfig(self._supervisord.options, settings, self)
+            process = self.processes[settings.id] = self._groups.add(config)
+            self.on_change(process)
 
     def start(self, task_id: str) -> None:
         process = self._process(task_id)
@@ -128,20 +118,22 @@ class Tasks:
 
     def stop(self, task_id: str) -> None:
         process = self._process(task_id)
-        self._release(process)
-        if process.state in RUNNING_STATES:
-            process.shut_down()
-            self._wakeup.within(process.settings.grace_seconds + _RECHECK_SECONDS)
-        elif not process.laststart:
-            self._cancel_start(process)
+        with self.guard(process):
+            self._release(process)
+            if process.state in RUNNING_STATES:
+                process.shut_down()
+                self._wakeup.within(process.settings.grace_seconds)
+            elif not process.laststart:
+                self._cancel_start(process)
 
     def kill(self, task_id: str) -> None:
         process = self._process(task_id)
-        self._release(process)
-        if process.state in (*RUNNING_STATES, ProcessStates.STOPPING):
-            process.kill(signal.SIGKILL)
-        elif not process.laststart:
-            self._cancel_start(process)
+        with self.guard(process):
+            self._release(process)
+            if process.state in (*RUNNING_STATES, ProcessStates.STOPPING):
+                process.kill(signal.SIGKILL)
+            elif not process.laststart:
+                self._cancel_start(process)
 
     def remove(self, task_id: str) -> None:
         with contextlib.suppress(LookupError):
@@ -158,43 +150,51 @@ class Tasks:
 
     def discard(self, task_id: str) -> None:
         self.processes.pop(task_id, None)
-        self._stopping.pop(task_id, None)
-        self._background.pop(task_id, None)
-        self._settling.pop(task_id, None)
+        self._ending.pop(task_id, None)
         self._held.discard(task_id)
+        self._to_remove.discard(task_id)
         self.runtime_directories.release(task_id)
         self.log_forwarder.release(task_id)
-        self._to_remove.discard(task_id)
 
-    # Process events and background work.
+    # Process events.
+
+    @contextlib.contextmanager
+    def guard(self, process: TaskProcess) -> Iterator[None]:
+        """Confine an exception to one task, which is killed and still ends."""
+        try:
+            yield
+        except Exception as error:  # noqa: BLE001 - the other tasks would die with supervisord
+            self._log.critical(f"error in task {process.settings.id}: {traceback.format_exc()}")
+            is_repeated = process.state == ProcessStates.UNKNOWN
+            process.abort(f"killed after an error in supervisord: {error!r}")
+            self._wakeup.now()
+            if is_repeated or process.settled:
+                self._descendants.discard(process.settings.id)
+                self._mark_ended(process)
+            else:
+                with self.guard(process):
+                    self._descendants.kill(process)
 
     def on_change(self, process: TaskProcess) -> None:
         self._sequence += 1
         process.sequence = self._sequence
         self.notifier.notify()
-        if process.state == ProcessStates.STOPPING and process.settings.id in self._background:
-            del self._background[process.settings.id]
-            self._stopping[process.settings.id] = set()
-            self._wakeup.now()
 
     def watch_descendants(self, process: TaskProcess) -> bool:
         """Watch the processes that outlive the main one, and stop them if the task is stopping."""
         if process.cgroup and process.cgroup.is_empty():
             return False
         if process.state == ProcessStates.STOPPING:
-            self._stopping[process.settings.id] = set()
-        else:  # Delay the first check: a child's environment is unreadable during exec.
-            self._background[process.settings.id] = time.monotonic() + _DESCENDANT_POLL_SECONDS
+            self._descendants.stop(process)
+        else:
+            self._descendants.wait(process)
         self._wakeup.now()
         return True
 
     def on_exit(self, process: TaskProcess) -> None:
         """Handle a reaped process. Its task ends once the descendants are gone too."""
-        self._background.pop(process.settings.id, None)
-        self._settling[process.settings.id] = time.monotonic() + _KILL_TIMEOUT
-        if process.cgroup and process.cgroup.is_empty():
-            self._settle({process.settings.id})
         self._wakeup.now()  # Always needed: supervisord reaps at most 100 children per iteration.
+        self._descendants.kill(process)
 
     def restart(self, process: TaskProcess) -> manual_restarts.PendingRestart:
         process.failure = RestartRequestedError.MESSAGE
@@ -205,142 +205,115 @@ class Tasks:
         """Stop waiting for an operator to start the task again."""
         process.stopped_by_operator = False
         if self._held.discard(process.settings.id):
-            self._mark_ended(process)
+            self._clean_up(process)
+
+    # The loop.
+
+    def _run_loop(self, runforever: Any) -> None:
+        """Run supervisord's loop until it exits or reloads, and continue after any error."""
+        for queue in self._queues:
+            queue.open()
+        try:
+            while True:
+                try:
+                    runforever()
+                except ExitNow:
+                    raise
+                except Exception:  # noqa: BLE001 - every task would die with supervisord
+                    self._log.critical(traceback.format_exc())
+                    time.sleep(_RETRY_SECONDS)
+        finally:
+            self._close()
 
     def _run_pending(self) -> None:
         deadline = time.monotonic() + _FORK_BUDGET_SECONDS
         while self._to_start and time.monotonic() < deadline:
-            self._start_one(self._to_start.popleft())
-        self._check_background()
-        self.log_forwarder.flush()
-        self._stop_descendants()
-        self._settle(set(self._settling))
-        if self._held:
-            for task_id in self._held.expired():
-                self._release(self.processes[task_id])
-            self._wakeup.within(manual_restarts.POLL_SECONDS)
-        for task_id in [task_id for task_id in self._to_remove if self._is_removable(task_id)]:
-            self._drop(self.processes[task_id])
+            if process := self.processes.get(self._to_start.popleft()):
+                with self.guard(process):
+                    self._start_one(process)
         if self._to_start:
             self._wakeup.now()
-        if self._settling:
-            self._wakeup.within(_RECHECK_SECONDS)
+        if (seconds := self._descendants.check()) is not None:
+            self._wakeup.within(seconds)
+        if self._held:
+            self._wakeup.within(manual_restarts.POLL_SECONDS)
+            for process in map(self._process, self._held.expired()):
+                with self.guard(process):
+                    self._release(process)
+        for process in list(self._ending.values()):
+            self._end_after_queued_work(process)
+        for process in [
+            process for process in map(self._process, self._to_remove) if process.settled
+        ]:
+            self.discard(process.settings.id)
+            self._groups.remove(process)
+        if self.shortage:
+            self._check_shortage()
+        self.log_forwarder.flush()
 
-    def _start_one(self, task_id: str) -> None:
-        process = self.processes.get(task_id)
-        if process is None or process.laststart or process.settled:
+    def _start_one(self, process: TaskProcess) -> None:
+        if process.laststart or process.failure:
             return
+        self._descendants.discard(process.settings.id)
         process.spawn()
         process.transition()
         if process.state == ProcessStates.FATAL:
+            self._check_shortage()
             self.on_exit(process)
 
-    def _check_background(self) -> None:
-        """End the wait-for-children tasks whose last process has exited."""
+    def _check_shortage(self) -> None:
         now = time.monotonic()
-        due = [task_id for task_id, when in self._background.items() if when <= now]
-        for process, pids in self._members(due):
-            if not pids:
-                process.finalize()
-                continue
-            # Align the checks, so that all tasks share one wake-up.
-            next_check = (now // _BACKGROUND_SECONDS + 1) * _BACKGROUND_SECONDS
-            self._background[process.settings.id] = next_check
-            if process.pid not in pids:  # Report and signal a live PID, never a reused one.
-                process.pid = min(orphans(pids))
-                self.on_change(process)
-        if self._background:
-            self._wakeup.within(max(min(self._background.values()) - now, _RECHECK_SECONDS))
-
-    def _members(self, task_ids: Iterable[str]) -> Iterator[tuple[TaskProcess, list[int]]]:
-        """Yield each task with its PIDs. One scan of /proc serves all tasks without a cgroup."""
-        processes = [self.processes[task_id] for task_id in task_ids]
-        scanned = (
-            []
-            if all(process.cgroup for process in processes)
-            else list(find_processes(self.instance))
-        )
-        for process in processes:
-            if process.cgroup:
-                yield process, process.cgroup.members()
-            else:
-                yield process, [pid for pid, task_id in scanned if task_id == process.settings.id]
-
-    def _stop_descendants(self) -> None:
-        """Send the stop signal to each remaining process that has no parent in its task.
-
-        A parent is expected to stop its own children, so they are signalled only after it exits.
-        """
-        for process, pids in self._members(self._stopping):
-            task_id = process.settings.id
-            if not pids or process.is_killed:
-                del self._stopping[task_id]
-                process.finalize()
-            else:
-                self._send_stop_signal(orphans(pids) - self._stopping[task_id], process)
-        if self._stopping:
-            self._wakeup.within(_DESCENDANT_POLL_SECONDS)
-
-    def _send_stop_signal(self, pids: set[int], process: TaskProcess) -> None:
-        self._stopping[process.settings.id] |= pids
-        for pid in pids:
-            with contextlib.suppress(ProcessLookupError, PermissionError):
-                os.kill(pid, process.settings.stop_signal)
-
-    def _settle(self, task_ids: set[str]) -> None:
-        """Kill the tasks' remaining processes, and mark the tasks that have none as ended."""
-        untracked = {task_id for task_id in task_ids if self.processes[task_id].cgroup is None}
-        busy = kill_processes(self.instance, untracked) if untracked else set()
-        for task_id in task_ids:
-            process = self.processes[task_id]
-            gone = self._is_gone(process) if process.cgroup else task_id not in busy
-            if gone or time.monotonic() > self._settling[task_id]:
-                if not gone:
-                    self._log.warn(f"a process of task {task_id} cannot be killed")
-                del self._settling[task_id]
-                self._mark_ended(process)
-
-    def _is_gone(self, process: TaskProcess) -> bool:
-        group = process.cgroup
-        if group is None:
-            return True
-        if not group.is_empty():
-            group.kill()
-            return False
-        process.out_of_memory = process.out_of_memory or group.out_of_memory()
-        return group.remove()
-
-    def _mark_ended(self, process: TaskProcess) -> None:
-        self.log_forwarder.release(process.settings.id)
-        is_running = self._supervisord.options.mood >= SupervisorStates.RUNNING
-        if process.stopped_by_operator and is_running:
-            self._held.add(process.settings.id)
-            self._wakeup.now()
-            return
-        process.settled = True
-        process.group.processes.hide(process.settings.name)
-        self.runtime_directories.release(process.settings.id)
-        if process.settings.credentials:
-            remove_tree(Path(process.settings.credentials))  # On a tmpfs, so it does not block.
-        self.on_change(process)
-        if process.settings.id in self._to_remove:
-            self._wakeup.now()
+        if now >= self._shortage_checked_at + _SHORTAGE_POLL_SECONDS:
+            previous, self.shortage = self.shortage, describe_shortage()
+            self._shortage_checked_at = now
+            if self.shortage != previous:
+                self.notifier.notify()
+        if self.shortage:
+            self._wakeup.within(_SHORTAGE_POLL_SECONDS)
 
     def _cancel_start(self, process: TaskProcess) -> None:
         process.failure = process.failure or "stopped before it started"
+        self._clean_up(process)
+
+    def _clean_up(self, process: TaskProcess) -> None:
+        """Release the files of a task that has no processes left, and then end it."""
+        task_id = process.settings.id
+        if process.settled or task_id in self._ending or self.processes.get(task_id) is not process:
+            return
+        process.queued_work.append((self.log_forwarder.queue, self.log_forwarder.release(task_id)))
+        is_running = self._supervisord.options.mood >= SupervisorStates.RUNNING
+        if process.stopped_by_operator and is_running:
+            self._held.add(task_id)
+            self._wakeup.now()
+            return
+        self.runtime_directories.release(task_id)
+        if process.settings.credentials:
+            ticket = self._discard_credentials(process)
+            process.queued_work.append((self._deletions, ticket))
+        self._ending[task_id] = process
+        self._end_after_queued_work(process)
+
+    def _discard_credentials(self, process: TaskProcess) -> int:
+        path = Path(process.settings.credentials)
+        return discard_tree(path.parent.resolve() / path.name, self._deletions)
+
+    def _end_after_queued_work(self, process: TaskProcess) -> None:
+        """End a task once its output is written and its secrets are deleted, unless that lags."""
+        for queue, ticket in process.queued_work:
+            if not queue.is_done(ticket):
+                queue.request_progress()
+                if not queue.is_done(ticket) and (lag := queue.lag) < _MAX_LAG_SECONDS:
+                    self._wakeup.within(_MAX_LAG_SECONDS - lag)
+                    return
         self._mark_ended(process)
 
-    def _is_removable(self, task_id: str) -> bool:
-        process = self.processes[task_id]
-        return process.settled or not process.laststart
-
-    def _drop(self, process: TaskProcess) -> None:
-        group = process.group
-        group.processes.discard(process.settings.name)
-        group.config.process_configs.remove(process.config)
-        self.discard(process.settings.id)
-        if not group.processes and not group.processes.ended:
-            self._supervisord.remove_process_group(group.config.name)
+    def _mark_ended(self, process: TaskProcess) -> None:
+        self._ending.pop(process.settings.id, None)
+        process.settled = True
+        process.group.processes.hide(process.settings.name)
+        self.on_change(process)
+        if process.settings.id in self._to_remove:
+            self._wakeup.now()
 
     def _on_stopping(self, _event: Any) -> None:
         # All remaining tasks stop together; supervisord would wait for one group after another.
@@ -350,39 +323,32 @@ class Tasks:
         if not sweep(self.instance, self.tree):
             self._log.warn("a process left by an earlier run cannot be killed")
 
-    def _clean_up(self) -> None:
-        self._sweep()
+    def _close(self) -> None:
+        """Release everything. A reload creates a new instance in the same process."""
+        with contextlib.suppress(OSError):
+            self._sweep()
         self.tree.close()
+        for process in list(self.processes.values()):
+            self.discard(process.settings.id)
+            if process.settings.credentials:
+                self._discard_credentials(process)
         self.log_forwarder.finish()
-        for task_id in self.processes:
-            self.runtime_directories.release(task_id)
+        self.own_logs.close()
+        # A reload closes and reuses all descriptors, so no thread may outlast it.
+        is_reloading = self._supervisord.options.mood == SupervisorStates.RESTARTING
+        deadline = time.monotonic() + _EXIT_SECONDS
+        for queue in reversed(self._queues):
+            queue.close(None if is_reloading else max(0.0, deadline - time.monotonic()))
+        self.zygote.close()
+        self.notifier.close()
+        self._wakeup.close()
+
+    def _add_queue(self, name: str) -> WorkQueue:
+        self._queues.append(WorkQueue(name, self._log.critical, self._wakeup.now))
+        return self._queues[-1]
 
     def _process(self, task_id: str) -> TaskProcess:
         process = self.processes.get(task_id)
         if process is None:
             raise LookupError(task_id)
         return process
-
-    def _group(self, name: str) -> TaskGroup:
-        groups = self._supervisord.process_groups
-        while name in groups and not isinstance(groups[name], TaskGroup):
-            name += "-tasks"  # A program in supervisord's configuration uses this name.
-        if name not in groups:
-            config = TaskGroupConfig(self._supervisord.options, name, self.discard)
-            self._supervisord.add_process_group(config)
-        group: TaskGroup = groups[name]
-        return group
-
-    def _exclude_from_updates(self) -> None:
-        """Prevent `supervisorctl update` from removing task groups, which are in no config file."""
-        compare = self._supervisord.diff_to_active
-
-        def diff_without_tasks() -> tuple[list[Any], list[Any], list[Any]]:
-            added, changed, removed = compare()
-            return (
-                added,
-                changed,
-                [config for config in removed if not isinstance(config, TaskGroupConfig)],
-            )
-
-        self._supervisord.diff_to_active = diff_without_tasks

@@ -14,9 +14,12 @@ import time
 import traceback
 from collections.abc import Callable
 from types import FrameType
-from typing import Any
+from typing import Any, Final
 
 from supervisor.medusa import asyncore_25 as asyncore
+
+_MIN_SECONDS: Final = 0.001  # A timer of 0 would be disabled.
+_RETRY_SECONDS: Final = 0.2
 
 
 class Wakeup:
@@ -34,8 +37,8 @@ class Wakeup:
         signal.signal(signal.SIGALRM, _ignore_signal)  # Only the byte in the pipe matters.
 
     def now(self) -> None:
-        """Wake up right after this pass of the loop."""
-        with contextlib.suppress(BlockingIOError):  # A full pipe already guarantees a wake-up.
+        """Wake up right after this pass of the loop. Any thread may call this."""
+        with contextlib.suppress(OSError):  # A full pipe already guarantees a wake-up.
             os.write(self._writer, b"\0")
 
     def within(self, seconds: float) -> None:
@@ -43,12 +46,15 @@ class Wakeup:
         due = time.monotonic() + seconds
         if not self._due or due < self._due:
             self._due = due
-            signal.setitimer(signal.ITIMER_REAL, seconds)
+            signal.setitimer(signal.ITIMER_REAL, max(seconds, _MIN_SECONDS))
 
-    def abandon(self) -> None:
+    def close(self) -> None:
         signal.setitimer(signal.ITIMER_REAL, 0)
-        if asyncore.socket_map.get(self._reader) is self:
-            del asyncore.socket_map[self._reader]
+        signal.set_wakeup_fd(-1)
+        del asyncore.socket_map[self._reader]
+        writer, self._writer = self._writer, -1
+        os.close(writer)
+        os.close(self._reader)
 
     # The dispatcher interface that supervisord's loop requires.
 
@@ -69,8 +75,9 @@ class Wakeup:
         """Do nothing; the dispatcher is never writable."""
 
     def handle_error(self) -> None:
-        """Log an exception from the callback. Crashing supervisord would kill every task."""
+        """Log an exception from the callback, and run it again for the work that it skipped."""
         self._log.critical(traceback.format_exc())
+        self.within(_RETRY_SECONDS)
 
 
 def _ignore_signal(_signal: int, _frame: FrameType | None) -> None:

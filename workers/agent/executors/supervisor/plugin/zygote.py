@@ -73,11 +73,6 @@ class Zygote:
             libc.pidfd_send_signal(self._pidfd, signal.SIGKILL)
         os.close(self._pidfd)
 
-    def abandon(self) -> None:
-        if self._socket:
-            self._socket.detach()
-            self._socket = None
-
     def _receive_pid(self, requests: socket.socket) -> int:
         try:
             result = int(requests.recv(64) or -errno.EPIPE)
@@ -92,10 +87,14 @@ class Zygote:
         parent_end, child_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         parent_end.settimeout(_RESPONSE_TIMEOUT)
         parent = os.getpid()
-        pid = os.fork()
-        if pid == 0:
-            _serve(child_end, parent)
-        child_end.close()
+        with child_end:
+            try:
+                pid = os.fork()
+            except OSError:
+                parent_end.close()
+                raise
+            if pid == 0:
+                _serve(child_end, parent)
         self._pidfd = libc.pidfd_open(pid)
         self._socket = parent_end
         return parent_end

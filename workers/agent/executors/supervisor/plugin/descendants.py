@@ -1,0 +1,157 @@
+"""Follow the processes that outlive a task's main process, until none is left."""
+
+import contextlib
+import enum
+import os
+import signal
+import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from dataclasses import dataclass, field
+from typing import Final
+
+from workers.agent.executors.supervisor.leftovers import orphans
+from workers.agent.executors.supervisor.plugin.process_scanner import ProcessScanner
+from workers.agent.executors.supervisor.plugin.task import KILL_TIMEOUT, TaskProcess
+
+_KILL_POLL_SECONDS: Final = 0.01
+_STOP_POLL_SECONDS: Final = 0.1
+_RUN_POLL_SECONDS: Final = 0.5
+_ABANDONED_POLL_SECONDS: Final = 2.0
+
+
+class _Phase(enum.Enum):
+    RUNNING = enum.auto()  # a wait-for-children task, which may continue for months
+    STOPPING = enum.auto()
+    KILLING = enum.auto()
+    ABANDONED = enum.auto()  # reported as gone after the timeout, but still being killed
+
+
+@dataclass(slots=True)
+class _Watch:
+    process: TaskProcess
+    phase: _Phase
+    due: float
+    began: float
+    signalled: set[int] = field(default_factory=set)
+
+
+class Descendants:
+    """The tasks whose main process was reaped. `on_gone` receives each once nothing is left."""
+
+    def __init__(
+        self,
+        scanner: ProcessScanner,
+        guard: Callable[[TaskProcess], AbstractContextManager[None]],
+        on_gone: Callable[[TaskProcess], None],
+    ) -> None:
+        self._scanner = scanner
+        self._guard = guard
+        self._on_gone = on_gone
+        self._watches: dict[str, _Watch] = {}
+
+    def wait(self, process: TaskProcess) -> None:
+        """Finalize a running task once its last process has exited."""
+        # Delay the first check: a child's environment is unreadable during exec.
+        self._watch(process, _Phase.RUNNING, _STOP_POLL_SECONDS)
+
+    def stop(self, process: TaskProcess) -> None:
+        """Send the stop signal to a task's processes, and finalize it once they have exited."""
+        self._watch(process, _Phase.STOPPING)
+
+    def kill(self, process: TaskProcess) -> None:
+        """Kill the processes of a finalized task."""
+        watch = self._watch(process, _Phase.KILLING)
+        if process.cgroup:
+            self._kill(watch)
+
+    def discard(self, task_id: str) -> None:
+        """Stop watching a task, because it is about to run again or cannot be watched."""
+        self._watches.pop(task_id, None)
+
+    def check(self) -> float | None:
+        """Check the tasks that are due, and return the seconds until the next call, if any."""
+        now = time.monotonic()
+        for watch in [watch for watch in self._watches.values() if watch.due <= now]:
+            with self._guard(watch.process):
+                if watch.phase is _Phase.RUNNING:
+                    self._check_running(watch)
+                elif watch.phase is _Phase.STOPPING:
+                    self._check_stopping(watch)
+                else:
+                    self._kill(watch)
+        # A watch that is still due waits for a scan, which normally ends the wait itself.
+        waits = (watch.due - now for watch in self._watches.values())
+        return min((wait if wait > 0 else _STOP_POLL_SECONDS for wait in waits), default=None)
+
+    def _watch(self, process: TaskProcess, phase: _Phase, delay: float = 0.0) -> _Watch:
+        now = time.monotonic()
+        watch = self._watches[process.settings.id] = _Watch(process, phase, now + delay, now)
+        return watch
+
+    def _members(self, watch: _Watch) -> list[int] | None:
+        process = watch.process
+        if process.cgroup:
+            return process.cgroup.members()
+        return self._scanner.pids(process.settings.id, since=watch.due)
+
+    def _check_running(self, watch: _Watch) -> None:
+        process, pids = watch.process, self._members(watch)
+        if pids:
+            # Align the checks, so that all tasks share one wake-up.
+            watch.due = (time.monotonic() // _RUN_POLL_SECONDS + 1) * _RUN_POLL_SECONDS
+            if process.pid not in pids:  # Report and signal a live PID, never a reused one.
+                process.pid = min(orphans(pids))
+                process.config.owner.on_change(process)
+        elif pids is not None:
+            process.finalize()
+
+    def _check_stopping(self, watch: _Watch) -> None:
+        """Send the stop signal to each remaining process that has no parent in its task.
+
+        A parent is expected to stop its own children, so they are signalled only after it exits.
+        """
+        if pids := self._members(watch):
+            unsignalled = orphans(pids) - watch.signalled
+            watch.signalled |= unsignalled
+            _send_signal(unsignalled, watch.process.settings.stop_signal)
+            watch.due = time.monotonic() + _STOP_POLL_SECONDS
+        elif pids is not None:
+            watch.process.finalize()
+
+    def _kill(self, watch: _Watch) -> None:
+        process, was_abandoned = watch.process, watch.phase is _Phase.ABANDONED
+        if self._kill_members(watch):
+            self.discard(process.settings.id)
+        elif was_abandoned or time.monotonic() > watch.began + KILL_TIMEOUT:
+            watch.phase, watch.due = _Phase.ABANDONED, time.monotonic() + _ABANDONED_POLL_SECONDS
+            if not was_abandoned:
+                process.config.options.warn(
+                    f"a process of task {process.settings.id} cannot be killed"
+                )
+        else:
+            return
+        if not was_abandoned:
+            self._on_gone(process)
+
+    def _kill_members(self, watch: _Watch) -> bool:
+        """Send SIGKILL to the task's processes. Return whether it had none."""
+        process = watch.process
+        if (group := process.cgroup) is None:
+            if not (pids := self._scanner.pids(process.settings.id, since=watch.due)):
+                return pids is not None
+            _send_signal(set(pids), signal.SIGKILL)
+        elif group.is_empty():
+            process.out_of_memory = process.out_of_memory or group.out_of_memory()
+            if group.remove():
+                return True
+        else:
+            group.kill()
+        watch.due = time.monotonic() + _KILL_POLL_SECONDS
+        return False
+
+
+def _send_signal(pids: set[int], signum: int) -> None:
+    for pid in pids:
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.kill(pid, signum)

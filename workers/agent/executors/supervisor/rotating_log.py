@@ -1,0 +1,123 @@
+"""Write a log file that is rotated by size, and that resumes after any I/O error.
+
+supervisord imports this module, so it must use only the standard library.
+"""
+
+import contextlib
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from workers.agent.executors.supervisor import line_times
+
+_APPEND: Final = os.O_WRONLY | os.O_APPEND | os.O_CREAT
+_FILE_MODE: Final = 0o666
+_DIRECTORY_MODE: Final = 0o700
+
+
+def rotate(path: str, backups: int) -> None:
+    """Rename a log and its index to PATH.1, after its existing backups. May raise OSError."""
+    count = 0  # A spec can set a huge number of backups, so visit only those that exist.
+    while count + 1 < backups and Path(f"{path}.{count + 1}").exists():
+        count += 1
+    for number in range(count, -1, -1):
+        source, destination = f"{path}.{number}" if number else path, f"{path}.{number + 1}"
+        with contextlib.suppress(FileNotFoundError):
+            Path(source).replace(destination)
+            line_times.move(source, destination)
+
+
+class RotatingLog:
+    """A log that is created on first write. Its methods block, and never raise OSError.
+
+    Output that cannot be written is dropped, except for the last `keep_bytes`, which precede the
+    next write. `warn` is called once for each series of failures.
+    """
+
+    def __init__(
+        self,
+        path: str,
+        max_bytes: int,
+        backups: int,
+        warn: Callable[[str], None],
+        *,
+        indexed: bool = False,
+        keep_bytes: int = 0,
+    ) -> None:
+        self._path = path
+        self.max_bytes = max_bytes
+        self.backups = backups
+        self._warn = warn
+        self._index = line_times.IndexWriter(path) if indexed else None
+        self._keep_bytes = keep_bytes
+        self._file = -1
+        self._has_failed = False
+        self.unwritten = b""
+
+    def write(self, data: bytes, now: float) -> None:
+        """Append data that was produced at the given time."""
+        data = self.unwritten + data
+        try:
+            size = self._prepare()
+            if self._index and data:
+                self._index.record(size, now)
+            while data:
+                data = data[os.write(self._file, data) :]
+            self._prepare()
+        except OSError as error:
+            self.close()
+            if not self._has_failed:
+                self._warn(f"dropping output: cannot write to {self._path}: {error.strerror}")
+            self._has_failed = True
+        else:
+            self._has_failed = False
+        self.unwritten = data[max(0, len(data) - self._keep_bytes) :]
+
+    def reopen(self) -> None:
+        """Create the file, or continue in a new one if it was moved."""
+        self.close()
+        self.write(b"", 0.0)
+
+    def remove(self) -> None:
+        """Delete the current file."""
+        with contextlib.suppress(OSError):
+            Path(self._path).unlink()
+        self._restart()
+
+    def close(self) -> None:
+        """Close the file. The next write opens it again."""
+        descriptor, self._file = self._file, -1
+        if self._index:
+            self._index.close()
+        if descriptor >= 0:
+            with contextlib.suppress(OSError):
+                os.close(descriptor)
+
+    def _prepare(self) -> int:
+        """Open the file, rotate it if it is full, and return its size."""
+        if self._file < 0:
+            self._open()
+        size = os.fstat(self._file).st_size
+        if not 0 < self.max_bytes <= size:
+            return size
+        if self.backups:
+            rotate(self._path, self.backups)
+        else:
+            os.ftruncate(self._file, 0)
+        self._restart()
+        self._open()
+        return 0
+
+    def _open(self) -> None:
+        try:
+            self._file = os.open(self._path, _APPEND, _FILE_MODE)
+        except FileNotFoundError:
+            # Not its parents: they belong to a state directory, which may have been deleted.
+            Path(self._path).parent.mkdir(_DIRECTORY_MODE, exist_ok=True)
+            self._file = os.open(self._path, _APPEND, _FILE_MODE)
+
+    def _restart(self) -> None:
+        self.close()
+        if self._index:
+            self._index.restart()
