@@ -5,11 +5,11 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
-from swarmd.system.work_queue import WorkQueue
 from workers.agent.executors.supervisor.messages import LogTarget, ProgramSettings
 from workers.agent.executors.supervisor.plugin.log_file import LogFile
 from workers.agent.executors.supervisor.plugin.log_queue import QueuedLog
 from workers.agent.executors.supervisor.plugin.log_socket import LogSocket, LogStream
+from workers.agent.executors.supervisor.plugin.work_queue import WorkQueue
 
 _LINGER_SECONDS: Final = 60.0  # for queued output after the last task of a receiver has exited
 _EXIT_SECONDS: Final = 1.0

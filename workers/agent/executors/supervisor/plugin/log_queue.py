@@ -5,7 +5,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from swarmd.system.work_queue import WorkQueue
+from workers.agent.executors.supervisor.plugin.work_queue import WorkQueue
 
 _MAX_LOG_BYTES: Final = 1 << 20
 _MAX_QUEUE_BYTES: Final = 16 << 20

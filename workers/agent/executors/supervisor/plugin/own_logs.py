@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from supervisor import loggers
 
-from swarmd.system.work_queue import WorkQueue
 from workers.agent.executors.supervisor.plugin.log_queue import QueuedLog
+from workers.agent.executors.supervisor.plugin.work_queue import WorkQueue
 from workers.agent.executors.supervisor.rotating_log import RotatingLog
 
 _KEPT_BYTES: Final = 64 << 10

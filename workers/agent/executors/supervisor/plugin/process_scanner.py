@@ -8,8 +8,8 @@ import time
 from collections import defaultdict
 from typing import Final
 
-from swarmd.system.work_queue import WorkQueue
 from workers.agent.executors.supervisor.leftovers import find_processes
+from workers.agent.executors.supervisor.plugin.work_queue import WorkQueue
 
 _RETRY_SECONDS: Final = 0.5
 

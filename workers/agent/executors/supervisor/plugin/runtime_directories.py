@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.system.trees import remove_entry
-from swarmd.system.work_queue import WorkQueue
 from workers.agent.executors.supervisor.messages import ProgramSettings
+from workers.agent.executors.supervisor.plugin.work_queue import WorkQueue
 
 _OPEN_FLAGS: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 _PARENT_MODE: Final = 0o755

@@ -21,7 +21,6 @@ from supervisor.options import ProcessConfig
 from supervisor.process import Subprocess
 from supervisor.states import ProcessStates, getProcessStateDescription
 
-from swarmd.system.work_queue import WorkQueue
 from workers.agent.executors.supervisor.cgroup import CgroupTree, TaskCgroup
 from workers.agent.executors.supervisor.leftovers import INSTANCE_VARIABLE, TASK_VARIABLE
 from workers.agent.executors.supervisor.messages import ProgramSettings, ProgramStatus
@@ -37,6 +36,7 @@ from workers.agent.executors.supervisor.plugin.notify import NotifySocket
 from workers.agent.executors.supervisor.plugin.output import TaskOutput
 from workers.agent.executors.supervisor.plugin.process_table import EVENTS
 from workers.agent.executors.supervisor.plugin.runtime_directories import RuntimeDirectories
+from workers.agent.executors.supervisor.plugin.work_queue import WorkQueue
 from workers.agent.executors.supervisor.plugin.zygote import NoZygoteError, Zygote
 
 _SIGNAL_BASE: Final = 128

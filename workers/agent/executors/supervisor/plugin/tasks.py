@@ -20,7 +20,6 @@ from supervisor import events
 from supervisor.medusa.asyncore_25 import ExitNow
 from supervisor.states import RUNNING_STATES, ProcessStates, SupervisorStates
 
-from swarmd.system.work_queue import WorkQueue
 from workers.agent.executors.errors import RestartRequestedError
 from workers.agent.executors.supervisor.cgroup import CgroupTree
 from workers.agent.executors.supervisor.leftovers import sweep
@@ -40,6 +39,7 @@ from workers.agent.executors.supervisor.plugin.shortages import describe_shortag
 from workers.agent.executors.supervisor.plugin.shutdown import stop_node_first
 from workers.agent.executors.supervisor.plugin.task import TaskConfig, TaskProcess
 from workers.agent.executors.supervisor.plugin.wakeup import Wakeup
+from workers.agent.executors.supervisor.plugin.work_queue import WorkQueue
 from workers.agent.executors.supervisor.plugin.zygote import Zygote
 
 _FORK_BUDGET_SECONDS: Final = 0.05  # Per loop iteration.

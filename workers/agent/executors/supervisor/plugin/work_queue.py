@@ -1,7 +1,7 @@
 """A thread for work that may block indefinitely, such as a write to a failing disk.
 
-The submitter never waits and never sees an exception. supervisord imports this module, so it must
-use only the standard library.
+Unlike ThreadPoolExecutor, it accepts jobs before supervisord daemonizes, survives a shortage of
+threads, and does not delay the exit.
 """
 
 import contextlib

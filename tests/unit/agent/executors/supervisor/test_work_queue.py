@@ -4,7 +4,7 @@ import threading
 
 import pytest
 
-from swarmd.system.work_queue import WorkQueue
+from workers.agent.executors.supervisor.plugin.work_queue import WorkQueue
 
 
 def test_failed_job_does_not_stop_later_ones():
