@@ -287,6 +287,7 @@ def _leave(state_dir: StateDir, member: Identity | None, deadline: float, *, for
         else:
             path.unlink()
     ArtifactDirs(state_dir).remove_artifacts()
+    state_dir.remove_volatile()
     state_dir.node_report.unlink(missing_ok=True)
 
 

@@ -4,9 +4,13 @@ import contextlib
 import os
 import stat
 import tempfile
+import zlib
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from swarmd.system.memory_directory import MemoryDirectory, NoTmpfsError, lasting_parents
+from swarmd.system.trees import remove_tree
 
 PRIVATE_DIR: Final = 0o700
 _OTHERS_WRITE: Final = 0o022
@@ -21,6 +25,59 @@ class StateDir:
     """The paths in a state directory. Files that SwarmKit also has use the same names."""
 
     root: Path
+
+    @property
+    def volatile(self) -> "StateDir":
+        """The node's directory on a tmpfs, or the state directory itself if it has none.
+
+        It has the same layout. It holds what a task needs to start but is valid only until the
+        next boot, and whatever cannot be saved while the disk fails.
+        """
+        existing = self._memory_directory().existing()
+        return StateDir(existing[0]) if existing else self
+
+    def make_volatile(self) -> "StateDir":
+        """Create the directory on a tmpfs if that is possible, and return `volatile`."""
+        with contextlib.suppress(NoTmpfsError, OSError):
+            volatile = StateDir(self._memory_directory().create())
+            for path in (volatile.node_report.parent, volatile.tasks_db.parent, volatile.tasks):
+                path.mkdir(mode=PRIVATE_DIR, exist_ok=True)
+        return self.volatile
+
+    def prune_volatile(self) -> None:
+        """Delete the directory on a tmpfs if it holds nothing."""
+        if (volatile := self.volatile) == self:
+            return
+        with contextlib.suppress(OSError):
+            volatile.notify_socket.unlink(missing_ok=True)
+            volatile.tasks.rmdir()
+            for path in (volatile.node_report.parent, volatile.tasks_db.parent, volatile.root):
+                path.rmdir()
+
+    def remove_volatile(self) -> None:
+        """Delete the directory on a tmpfs, including any unsaved changes."""
+        for path in self._memory_directory().existing():
+            remove_tree(path)
+
+    def _memory_directory(self) -> MemoryDirectory:
+        path = os.fsencode(os.path.realpath(self.root))
+        name = f"{zlib.crc32(path):08x}{zlib.crc32(path[::-1]):08x}"  # hashlib would load OpenSSL
+        return MemoryDirectory(f"state-{name}", lasting_parents())
+
+    @property
+    def notify_socket(self) -> Path:
+        """In `volatile`: the socket on which supervisord notifies the agent of changes."""
+        return self.root / "agent.sock"
+
+    @property
+    def unsaved_store(self) -> Path:
+        """In `volatile`: the changes to the store that are not on disk yet."""
+        return self.root / "unsaved-store.db"
+
+    @property
+    def unsaved_tasks(self) -> Path:
+        """In `volatile`: the changes to the task database that are not on disk yet."""
+        return self.root / "unsaved-tasks.db"
 
     @property
     def lock(self) -> Path:
@@ -115,6 +172,11 @@ class StateDir:
         return self.root / "worker" / "stays-worker"
 
     @property
+    def alone(self) -> Path:
+        """If present, this node is the only one in its cluster, so its tasks cannot have moved."""
+        return self.root / "worker" / "alone"
+
+    @property
     def container_owner(self) -> Path:
         """The owner name that this node's containers are labeled with."""
         return self.root / "worker" / "containers-of"
@@ -168,10 +230,23 @@ class StateDir:
     def make(self) -> None:
         """Create all directories with owner-only access. May raise OSError."""
         make_private(self.root)
-        for path in (self.node_report, self.root_ca, self.store, self.tasks_db):
-            path.parent.mkdir(mode=PRIVATE_DIR, exist_ok=True)
-        for path in (self.tasks, self.supervisor):
-            path.mkdir(mode=PRIVATE_DIR, exist_ok=True)
+        for path in (self.root_ca, self.store, self.tasks_db):
+            make_directory(path.parent)
+        for path in (self.node_report.parent, self.tasks, self.supervisor):
+            with contextlib.suppress(OSError):  # A node can run without these.
+                make_directory(path)
+
+
+def make_directory(directory: Path) -> None:
+    """Create an owner-only directory. On a stalled disk, mkdir would block even if it exists."""
+    if not directory.is_dir():
+        directory.mkdir(mode=PRIVATE_DIR, exist_ok=True)
+
+
+def remove_file(path: Path) -> None:
+    """Delete a file if it exists. On a read-only disk, unlink would fail even if it does not."""
+    if os.path.lexists(path):
+        path.unlink(missing_ok=True)
 
 
 def make_private(directory: Path) -> None:
@@ -183,7 +258,7 @@ def make_private(directory: Path) -> None:
     for parent in reversed(directory.parents):
         if not parent.exists():
             parent.mkdir(mode=_READABLE_DIR, exist_ok=True)
-    directory.mkdir(mode=PRIVATE_DIR, exist_ok=True)
+    make_directory(directory)
     info = directory.stat()
     mode = stat.S_IMODE(info.st_mode)
     if mode & _OTHERS_WRITE and not mode & stat.S_ISVTX and info.st_uid == os.getuid():
@@ -191,6 +266,14 @@ def make_private(directory: Path) -> None:
 
 
 def supervisord_socket(directory: Path) -> Path:
+    """Return the socket path of the directory's supervisord, which may have been relocated."""
+    volatile = StateDir(directory).volatile.root
+    if volatile != directory and (volatile / "supervisord.conf").exists():
+        return volatile / "supervisord.sock"
+    return usual_supervisord_socket(directory)
+
+
+def usual_supervisord_socket(directory: Path) -> Path:
     """Return the socket path for a supervisord that uses this directory.
 
     supervisord first binds to PATH.PID, which must fit the kernel's limit. If it does not, the
@@ -225,9 +308,10 @@ def make_socket_directory(directory: Path) -> Path:
 
     Raise OSError if that is not possible.
     """
-    socket = supervisord_socket(directory)
+    socket = usual_supervisord_socket(directory)
     if socket.parent == directory:
-        directory.mkdir(mode=PRIVATE_DIR, parents=True, exist_ok=True)
+        if not directory.is_dir():
+            directory.mkdir(mode=PRIVATE_DIR, parents=True, exist_ok=True)
         return socket
     with contextlib.suppress(FileExistsError):
         socket.parent.mkdir(mode=PRIVATE_DIR)
@@ -256,6 +340,14 @@ def replace_file(path: Path, data: bytes, mode: int = PRIVATE_FILE) -> None:
     fsync_path(path.parent)
 
 
+def update_file(path: Path, data: bytes) -> None:
+    """Like `replace_file`, but write nothing if the content is the same."""
+    with contextlib.suppress(OSError):
+        if path.read_bytes() == data:
+            return
+    replace_file(path, data)
+
+
 def fsync_path(path: Path) -> None:
     """Flush a file's contents or a directory's entries to disk."""
     descriptor = os.open(path, os.O_RDONLY)
@@ -265,7 +357,7 @@ def fsync_path(path: Path) -> None:
         os.close(descriptor)
 
 
-def swap_file(path: Path, data: bytes) -> None:
+def swap_file(path: Path, data: bytes, mode: int = PRIVATE_FILE) -> None:
     """Replace a file atomically without syncing it, so that a host crash may lose it.
 
     This is faster than `replace_file`, for data that changes often and can be rebuilt. It supports
@@ -274,4 +366,6 @@ def swap_file(path: Path, data: bytes) -> None:
     temporary = path.with_name(f".{path.name}.new")
     temporary.touch(PRIVATE_FILE)
     temporary.write_bytes(data)
+    if mode != PRIVATE_FILE:
+        temporary.chmod(mode)
     temporary.replace(path)

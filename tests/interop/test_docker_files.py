@@ -46,7 +46,7 @@ def test_manager_identity_is_loaded(docker, tmp_path):
 def test_swarmkit_task_database_is_recognized_and_rejected(docker, tmp_path):
     state_dir = copy_state(docker, tmp_path)
     with pytest.raises(CannotBootError, match="is a SwarmKit task database"):
-        task_file.open_file(state_dir.tasks_db)
+        task_file.TaskFile(state_dir).load()
 
 
 def test_autolocked_key_is_decrypted_with_unlock_key(docker, tmp_path):

@@ -40,7 +40,7 @@ from swarmd.cli.main import main as swarmd
 from swarmd.ctl.main import main as swarmctl
 from swarmd.errors import OutOfSequenceError
 from swarmd.rpc.channel import fetch_server_certificate
-from swarmd.state.state_dir import supervisord_socket
+from swarmd.state.state_dir import StateDir, supervisord_socket, usual_supervisord_socket
 from tests.fakes.running_node import is_alive
 from tests.support import builders, fork_client, node_logs
 from tests.support.paths import ROOT
@@ -120,6 +120,8 @@ class RealNode:
         self._connection.close()
         node_logs.finish(self.root.name)
         self.kill_all()
+        for directory in (self.state_dir, self.state_dir / "supervisor"):
+            StateDir(directory).remove_volatile()
         shutil.rmtree(self.root, ignore_errors=True)
 
     # Commands.
@@ -394,8 +396,9 @@ class RealNode:
     @property
     def _instances(self) -> list[str]:
         """The IDs with which the node's supervisord plugins mark their tasks."""
-        private_socket = supervisord_socket(self.state_dir / "supervisor")
-        sockets = [self.state_dir / "supervisord.sock", private_socket]
+        directories = (self.state_dir, self.state_dir / "supervisor")
+        finders = (supervisord_socket, usual_supervisord_socket)
+        sockets = {find(directory) for directory in directories for find in finders}
         return [hashlib.sha256(f"unix://{path}".encode()).hexdigest()[:12] for path in sockets]
 
 

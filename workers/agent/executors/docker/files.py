@@ -15,9 +15,9 @@ from pathlib import Path, PurePosixPath
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.system.memory_directory import MemoryDirectory, NoTmpfsError
 from workers.agent.executors.docker import mounts
 from workers.agent.executors.errors import RejectedError
-from workers.agent.executors.memory import MemoryDirectory, NoTmpfsError
 from workers.agent.tasks.payloads import Payloads
 
 _TMPFS_PATHS: Final = (Path("/run"), Path("/dev/shm"))  # noqa: S108 - private subdirectory

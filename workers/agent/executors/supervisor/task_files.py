@@ -19,7 +19,7 @@ from swarmd.api.artifacts import Release
 from swarmd.artifacts.limits import ArtifactError
 from swarmd.clock import time_limit
 from swarmd.state.artifact_dirs import make_traversable
-from swarmd.state.state_dir import PRIVATE_DIR
+from swarmd.state.state_dir import make_directory
 from workers.agent.artifacts.cache import ArtifactCache, Request
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import GoneError, InProgressError, RejectedError, TemporaryError
@@ -221,7 +221,7 @@ def _make_data_directory(path: Path, uid: int, gid: int) -> None:
     It is never taken from another user, because the previous task may still be using it.
     """
     make_traversable(path.parent)
-    path.mkdir(mode=PRIVATE_DIR, exist_ok=True)
+    make_directory(path)
     owner = path.stat().st_uid
     if uid in (0, owner):
         return

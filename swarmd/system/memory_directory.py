@@ -1,4 +1,4 @@
-"""Private directories on a tmpfs, for task data that must never be written to disk.
+"""Private directories on a tmpfs, for data that must not or cannot be written to disk.
 
 The directory is `<parent>/swarmd-<owner>`, with a random suffix if that name is taken. The name is
 predictable and the parent may be world-writable, like /dev/shm, so only directories owned by the
@@ -7,6 +7,7 @@ current user are trusted.
 
 import contextlib
 import os
+import pwd
 import stat
 import tempfile
 from collections.abc import Sequence
@@ -15,6 +16,7 @@ from typing import Final
 
 _MEMORY_FILESYSTEMS: Final = frozenset({"tmpfs", "ramfs"})
 _PRIVATE_MODE: Final = 0o700
+_FIRST_REGULAR_UID: Final = 1000
 
 
 class NoTmpfsError(Exception):
@@ -62,6 +64,21 @@ class MemoryDirectory:
         except FileExistsError:
             return Path(tempfile.mkdtemp(prefix=f"{self._name}.", dir=parent))
         return path
+
+
+def lasting_parents() -> list[Path]:
+    """Return the candidates for a directory that must last until the next boot.
+
+    logind deletes a regular user's shared memory at logout, unless lingering is enabled.
+    """
+    uid, shared = os.geteuid(), Path("/dev/shm")  # noqa: S108 - needs a tmpfs
+    if uid == 0:
+        return [Path("/run"), shared]
+    if uid >= _FIRST_REGULAR_UID and Path("/run/systemd/users").is_dir():
+        with contextlib.suppress(KeyError):
+            if not Path("/var/lib/systemd/linger", pwd.getpwuid(uid).pw_name).exists():
+                return []
+    return [shared]
 
 
 def is_memory_backed(directory: Path) -> bool:
