@@ -1,0 +1,193 @@
+"""Continue when a write to disk fails or is slow, and save the changes later.
+
+    put ─▶ unsaved ─▶ save (disk)     normally, and `flush` waits for it
+              └─────▶ spill (tmpfs)   while the disk fails or is slow, and `flush` does not wait
+
+The spill lets the next process continue after a crash. Only a reboot loses unsaved changes.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Final, Generic, Protocol, TypeVar
+
+from swarmd.clock import Clock, time_limit, wait_event
+from swarmd.errors import SwarmError
+from swarmd.logs import fields, get_logger
+
+log = get_logger(__name__)
+V = TypeVar("V")
+V_contra = TypeVar("V_contra", contravariant=True)
+
+SLOW_SECONDS: Final = 0.5
+"""The longest that `flush` waits."""
+STALL_SECONDS: Final = 5.0
+"""The duration at which a write is reported as a problem."""
+RETRY_SECONDS: Final = 1.0
+_CLOSE_SECONDS: Final = 2.0
+
+
+class Spill(Protocol[V_contra]):
+    """A copy of the unsaved changes in memory that outlives the process. It never blocks."""
+
+    def write(self, changes: Mapping[str, V_contra]) -> None:
+        """Add changes atomically, or raise OSError."""
+
+    def clear(self) -> None:
+        """Remove all changes."""
+
+
+class WriteBehind(Generic[V]):
+    """The latest unsaved value of each key.
+
+    `save` writes a batch atomically or raises SwarmError. An empty batch tests the disk.
+    `on_problem` receives a description when the disk fails or stalls, and "" when it recovers.
+    """
+
+    def __init__(
+        self,
+        location: str,
+        save: Callable[[Mapping[str, V]], Awaitable[None]],
+        spill: Spill[V] | None,
+        clock: Clock,
+        on_problem: Callable[[str], None],
+    ) -> None:
+        self._location = location
+        self._save = save
+        self._spill = spill
+        self._clock = clock
+        self._on_problem = on_problem
+        self._unsaved: dict[str, V] = {}
+        self._unspilled: dict[str, V] | None = None  # None while the spill is not in use
+        self._puts = self._saved_puts = self._attempts = 0
+        self._is_slow = False
+        self._wake = asyncio.Event()
+        self._retry = asyncio.Event()
+        self._progress = asyncio.Event()  # replaced each time it is set
+        self.error: SwarmError | None = None
+        """The error of the last attempt to save."""
+        self.problem = ""
+
+    @property
+    def is_behind(self) -> bool:
+        return self._saved_puts < self._puts
+
+    def put(self, changes: Mapping[str, V]) -> None:
+        """Queue changes. They are saved together, and not before any earlier change."""
+        self._unsaved.update(changes)
+        self._puts += 1
+        self._wake.set()
+        if self._unspilled is not None:
+            self._unspilled.update(changes)
+        if self._unspilled is not None or self._is_slow or self.error:
+            self._write_spill()
+
+    def resume(self, changes: Mapping[str, V]) -> None:
+        """Queue the changes that the previous process left in the spill."""
+        self._unspilled = {}
+        self.put(changes)
+
+    async def flush(self) -> None:
+        """Wait until the changes so far are saved, or the disk turns out to fail or be slow."""
+        puts = self._puts
+        await self._wait(lambda: self._saved_puts >= puts or self._is_slow or bool(self.error))
+
+    async def wait_saved(self, *, unless_problem: bool = False) -> None:
+        """Wait until the changes so far are on disk."""
+        puts = self._puts
+        await self._wait(
+            lambda: self._saved_puts >= puts or (unless_problem and bool(self.problem))
+        )
+
+    async def retry(self) -> None:
+        """Try the disk now if the last attempt failed, and wait briefly for the result."""
+        attempts = self._attempts
+        if self.error:
+            self._retry.set()
+            await self._wait(lambda: self._attempts > attempts or self._is_slow)
+
+    async def run(self) -> None:
+        """Save changes until cancelled."""
+        while True:
+            await self._wake.wait()
+            self._wake.clear()
+            await self._attempt()
+            if self.problem:
+                await wait_event(self._retry, self._clock, RETRY_SECONDS)
+                self._retry.clear()
+                self._wake.set()
+
+    async def close(self) -> None:
+        """Make a last attempt to save, after `run` has been cancelled."""
+        if self._unsaved:
+            self._write_spill()
+            with contextlib.suppress(TimeoutError):
+                async with time_limit(_CLOSE_SECONDS):
+                    await self._attempt()
+
+    async def _attempt(self) -> None:
+        batch, puts, started_at = dict(self._unsaved), self._puts, self._clock.monotonic()
+        monitor = asyncio.create_task(self._monitor_attempt())
+        try:
+            await self._save(batch)
+        except SwarmError as error:
+            self.error = error
+            self._write_spill()
+        else:
+            self.error, self._saved_puts = None, puts
+            self._unsaved = {
+                key: value
+                for key, value in self._unsaved.items()
+                if key not in batch or batch[key] is not value
+            }
+            if not self._unsaved:
+                self._clear_spill()
+        finally:
+            monitor.cancel()
+        seconds = self._clock.monotonic() - started_at
+        self._is_slow = seconds >= SLOW_SECONDS
+        if self._is_slow and self._unsaved:
+            self._write_spill()
+        self._attempts += 1
+        if self.error or seconds < STALL_SECONDS:
+            self._set_problem(str(self.error or ""))
+        self._notify()
+
+    async def _monitor_attempt(self) -> None:
+        await self._clock.sleep(SLOW_SECONDS)
+        self._is_slow = True
+        self._write_spill()
+        self._notify()
+        await self._clock.sleep(STALL_SECONDS - SLOW_SECONDS)
+        seconds = f"{STALL_SECONDS:g} s"
+        self._set_problem(f"a write to {self._location} takes more than {seconds}: check the disk")
+        self._notify()
+
+    def _write_spill(self) -> None:
+        if self._unspilled is None:
+            self._unspilled = dict(self._unsaved)
+        if self._spill is not None and self._unspilled:
+            try:
+                self._spill.write(self._unspilled)
+            except OSError as error:
+                log.debug("cannot keep unsaved changes in a tmpfs", extra=fields(reason=error))
+            else:
+                self._unspilled = {}
+
+    def _clear_spill(self) -> None:
+        if self._spill is not None and self._unspilled is not None:
+            self._spill.clear()
+        self._unspilled = None
+
+    def _set_problem(self, problem: str) -> None:
+        if problem != self.problem:
+            self.problem = problem
+            self._on_problem(problem)
+
+    def _notify(self) -> None:
+        self._progress.set()
+        self._progress = asyncio.Event()
+
+    async def _wait(self, condition: Callable[[], bool]) -> None:
+        while not condition():
+            await self._progress.wait()
