@@ -14,7 +14,8 @@ Transactions follow these rules:
  2. A change is a synchronous function. It must not keep a reference to its transaction.
  3. A change is atomic. An exception that it raises reaches only its own caller.
  4. By the time `update` returns, the change has been written to disk, applied to all views and
-    queued for watchers, in that order. Nothing is visible before it is durable.
+    queued for watchers, in that order. Nothing is visible before it is durable, except for the
+    changes that a single manager accepts while its disk fails (durability.py).
  5. Updating an object that was modified after it was copied raises OutOfSequenceError.
  6. Each transaction has a higher version than all earlier ones, and sets it as meta.version.index
     on every object that it writes. Unique names are compared case-insensitively.

@@ -79,6 +79,13 @@ class Contents:
         table.remove(row.id)
         return Deleted(old)
 
+    def current_row(self, row: Row) -> Row:
+        """Return the committed state of a row's object, which is a deletion if there is none."""
+        obj = self.tables[row.kind].objects.get(row.id)
+        if obj is None:
+            return row._replace(data=None)
+        return Row(row.kind, row.id, obj.meta.version.index, obj.SerializeToString())
+
     def diff(self, snapshot: Snapshot) -> Change:
         """Return the change that makes the contents equal to the snapshot."""
         present = {(row.kind, row.id) for row in snapshot.rows}

@@ -27,6 +27,7 @@ from swarmd.errors import (
 )
 from swarmd.logs import fields, get_logger
 from swarmd.security.encryption import DecryptionError, RecordCipher
+from swarmd.state.sqlite_reading import CORRUPT, NO_SPACE, describe_error, read_database
 from swarmd.store.backend import (
     AlwaysHeld,
     Lease,
@@ -55,20 +56,22 @@ _SELECT: Final = "SELECT kind, id, version, CAST(data AS BLOB), checksum FROM ob
 _DELETE: Final = "DELETE FROM objects WHERE kind = ? AND id = ?"
 # Checkpoint the WAL at 16 MiB. Fewer checkpoints mean fewer fsyncs.
 _CHECKPOINT_PAGES: Final = 4_000
-_NO_SPACE: Final = ("SQLITE_FULL", "SQLITE_IOERR_SHMSIZE")
-_CORRUPT: Final = ("SQLITE_CORRUPT", "SQLITE_NOTADB")
 
 
 class SqliteBackend(SingleWriterMixin):
     """A SQLite database with its `-wal` and `-shm` files. The caller ensures exclusive access.
 
     If `cipher` is set, all rows are encrypted. A file that is unencrypted or uses an old data key
-    is re-encrypted on load, by writing a new file and renaming it.
+    is re-encrypted on load, by writing a new file and renaming it. `scratch` is a directory for a
+    temporary copy, which is needed to read the WAL on a read-only disk.
     """
 
-    def __init__(self, path: Path, cipher: RecordCipher | None = None) -> None:
+    def __init__(
+        self, path: Path, cipher: RecordCipher | None = None, scratch: Path | None = None
+    ) -> None:
         self.path = path
-        self._cipher = cipher
+        self._scratch = scratch
+        self.cipher = cipher
         self.lease: Lease = AlwaysHeld()
         self._thread: ThreadPoolExecutor | None = None
         self._connection: sqlite3.Connection | None = None
@@ -77,8 +80,8 @@ class SqliteBackend(SingleWriterMixin):
     def location(self) -> str:
         return str(self.path)
 
-    async def load(self) -> Snapshot:
-        return await self._run_in_thread(self._load)
+    async def load(self, *, must_write: bool = True) -> Snapshot:
+        return await self._run_in_thread(lambda: self._load(must_write=must_write))
 
     async def read_snapshot(self) -> Snapshot:
         """Read a consistent snapshot, even while another process is writing."""
@@ -97,11 +100,11 @@ class SqliteBackend(SingleWriterMixin):
 
         def rewrite() -> None:
             with self._boot_errors():
-                self._cipher, previous = cipher, self._cipher
+                self.cipher, previous = cipher, self.cipher
                 try:
                     self._replace_file(self._read()[0])
                 except BaseException:
-                    self._cipher = previous
+                    self.cipher = previous
                     raise
 
         await self._run_in_thread(rewrite)
@@ -119,7 +122,7 @@ class SqliteBackend(SingleWriterMixin):
 
     # The following methods run in the database thread.
 
-    def _load(self) -> Snapshot:
+    def _load(self, *, must_write: bool) -> Snapshot:
         with self._boot_errors():
             if not self.path.exists():
                 self._create()
@@ -130,6 +133,8 @@ class SqliteBackend(SingleWriterMixin):
                     extra=fields(path=self.path),
                 )
                 self._replace_file(snapshot)
+            if not must_write:
+                return snapshot
             with self._writable() as connection:
                 connection.execute("BEGIN IMMEDIATE")
                 # This write is rolled back. It makes an unwritable store fail at start-up.
@@ -162,20 +167,20 @@ class SqliteBackend(SingleWriterMixin):
         """Return the contents, and whether they all use the current schema and data key."""
         if self.path.stat().st_size == 0:
             raise corrupt_store_error(self.location, "it is empty")
-        uri = f"file:{quote(str(self.path.absolute()))}?mode=ro"
-        connection = sqlite3.connect(uri, uri=True, isolation_level=None)
-        with contextlib.closing(connection):
-            connection.execute("BEGIN")
-            schema = self._check_schema(connection)
-            (result,) = connection.execute("PRAGMA integrity_check(1)").fetchone()
-            if result != "ok":
-                raise corrupt_store_error(self.location, result)
-            version, is_current = self._read_version(connection), schema == self._schema
-            rows = []
-            for row in self._read_rows(connection):
-                is_current = is_current and self._is_current(row)
-                rows.append(self._decrypt_row(row) if schema == ENCRYPTED_SCHEMA else row)
-            return Snapshot(version, rows), is_current
+        return read_database(self.path, self._read_contents, self._scratch)
+
+    def _read_contents(self, connection: sqlite3.Connection) -> tuple[Snapshot, bool]:
+        connection.execute("BEGIN")
+        schema = self._check_schema(connection)
+        (result,) = connection.execute("PRAGMA integrity_check(1)").fetchone()
+        if result != "ok":
+            raise corrupt_store_error(self.location, result)
+        version, is_current = self._read_version(connection), schema == self._schema
+        rows = []
+        for row in self._read_rows(connection):
+            is_current = is_current and self._is_current(row)
+            rows.append(self._decrypt_row(row) if schema == ENCRYPTED_SCHEMA else row)
+        return Snapshot(version, rows), is_current
 
     def _check_schema(self, connection: sqlite3.Connection) -> int:
         """Return the schema version if supported, or raise CorruptStateError or CannotBootError."""
@@ -188,7 +193,7 @@ class SqliteBackend(SingleWriterMixin):
                 f"supports {ENCRYPTED_SCHEMA}): upgrade swarmd"
             )
             raise CannotBootError(message)
-        if schema == ENCRYPTED_SCHEMA and self._cipher is None:
+        if schema == ENCRYPTED_SCHEMA and self.cipher is None:
             raise corrupt_store_error(self.location, "it is encrypted, but no data key was given")
         return int(schema)
 
@@ -219,29 +224,29 @@ class SqliteBackend(SingleWriterMixin):
 
     @property
     def _schema(self) -> int:
-        return PLAIN_SCHEMA if self._cipher is None else ENCRYPTED_SCHEMA
+        return PLAIN_SCHEMA if self.cipher is None else ENCRYPTED_SCHEMA
 
     def _encode_rows(self, rows: Sequence[Row]) -> list[StoredRow]:
         """Encrypt rows for storage and add a checksum of the stored bytes."""
         data = [row.data or b"" for row in rows]
-        if self._cipher is not None:
+        if self.cipher is not None:
             associated_data = [row.associated_data for row in rows]
-            data = self._cipher.encrypt_all(list(zip(data, associated_data, strict=True)))
+            data = self.cipher.encrypt_all(list(zip(data, associated_data, strict=True)))
         return [
             (kind, object_id, version, checksum(kind, object_id, version, stored), stored)
             for (kind, object_id, version, _), stored in zip(rows, data, strict=True)
         ]
 
     def _is_current(self, row: Row) -> bool:
-        return self._cipher is None or self._cipher.is_current(row.data or b"")
+        return self.cipher is None or self.cipher.is_current(row.data or b"")
 
     def _decrypt_row(self, row: Row) -> Row:
-        assert self._cipher is not None
+        assert self.cipher is not None
         try:
-            return row._replace(data=self._cipher.decrypt(row.data or b"", row.associated_data))
+            return row._replace(data=self.cipher.decrypt(row.data or b"", row.associated_data))
         except DecryptionError as error:
             if error.wrong_key:
-                raise self._wrong_key_error(self._cipher.key_path) from error
+                raise self._wrong_key_error(self.cipher.key_path) from error
             raise corrupt_store_error(self.location, f"{row.kind} {row.id}: {error}") from error
 
     def _wrong_key_error(self, key_path: Path) -> CorruptStateError:
@@ -269,8 +274,12 @@ class SqliteBackend(SingleWriterMixin):
         uri = f"file:{quote(str(self.path.absolute()))}?mode=rw"
         # Only one thread uses the connection at a time, but not always the one that created it.
         connection = sqlite3.connect(uri, uri=True, isolation_level=None, check_same_thread=False)
-        connection.execute("PRAGMA synchronous = FULL")
-        connection.execute(f"PRAGMA wal_autocheckpoint = {_CHECKPOINT_PAGES}")
+        try:
+            connection.execute("PRAGMA synchronous = FULL")
+            connection.execute(f"PRAGMA wal_autocheckpoint = {_CHECKPOINT_PAGES}")
+        except sqlite3.Error:
+            connection.close()
+            raise
         return connection
 
     def _disconnect(self) -> None:
@@ -295,10 +304,10 @@ class SqliteBackend(SingleWriterMixin):
 
     def _boot_error(self, error: sqlite3.DatabaseError) -> SwarmError:
         name = getattr(error, "sqlite_errorname", "")
-        if name.startswith((*_CORRUPT, "SQLITE_ERROR")) or not name:  # includes a missing table
+        if name.startswith((*CORRUPT, "SQLITE_ERROR")) or not name:  # includes a missing table
             return corrupt_store_error(self.location, str(error))
         prefix = f"cannot open the store {self.location}"
-        if name in _NO_SPACE:
+        if name in NO_SPACE:
             return CannotBootError(f"{prefix}: the disk is full: free some space")
         return CannotBootError(f"{prefix}: {error}: check that swarmd has write access")
 
@@ -307,13 +316,15 @@ class SqliteBackend(SingleWriterMixin):
         try:
             yield
         except sqlite3.Error as error:
+            if getattr(error, "sqlite_errorname", "") not in NO_SPACE:
+                self._disconnect()  # It may have been opened read-only.
             raise self._commit_error(error) from error
 
     def _commit_error(self, error: sqlite3.Error) -> SwarmError:
         name = getattr(error, "sqlite_errorname", "")
-        prefix = f"cannot write to {self.location}, so nothing was changed"
-        if name in _NO_SPACE:
-            return ResourceExhaustedError(f"{prefix}: the disk is full: free some space")
-        if name.startswith(_CORRUPT):
+        prefix = f"cannot write to {self.location}"
+        if name in NO_SPACE:
+            return ResourceExhaustedError(f"{prefix}: {describe_error(error)}")
+        if name.startswith(CORRUPT):
             return UnavailableError(f"{prefix}: {error}: stop swarmd and restore a copy")
-        return UnavailableError(f"{prefix}: {error} ({name}): check the disk, and try again")
+        return UnavailableError(f"{prefix}: {describe_error(error)}")

@@ -4,7 +4,7 @@
                                  callers ◀── watchers ◀── tables ◀───────────┘
 
 New changes queue up while the backend commits the previous group, so more of them share each disk
-write as the load increases.
+write as the load increases. A `WriteBuffer` makes exceptions while a single manager's disk fails.
 """
 
 import asyncio
@@ -26,6 +26,7 @@ from swarmd.store.quota import UNLIMITED, QuotaUsage
 from swarmd.store.rows import Contents
 from swarmd.store.transaction import ReadTx, WriteTx
 from swarmd.store.watch import Select, Transaction, Watcher, Watchers, WatchOverflowError
+from swarmd.store.write_buffer import WriteBuffer
 
 log = get_logger(__name__)
 T = TypeVar("T")
@@ -34,8 +35,9 @@ T = TypeVar("T")
 class Store:
     """The store, used as an async context manager from a single event loop."""
 
-    def __init__(self, backend: Backend, clock: Clock) -> None:
+    def __init__(self, backend: Backend, clock: Clock, buffer: WriteBuffer | None = None) -> None:
         self._backend = backend
+        self._buffer = buffer
         self._clock = clock
         self._contents = Contents()
         self._tables = self._contents.tables
@@ -85,10 +87,10 @@ class Store:
 
     async def __aenter__(self) -> Self:
         try:
-            snapshot = await self._backend.load()
+            snapshot = await (self._buffer.open() if self._buffer else self._backend.load())
             await self._contents.fill(snapshot, self._backend.location)
         except BaseException:
-            await self._backend.close()
+            await self._close_backend()
             raise
         self._version = snapshot.version
         self._history = History(snapshot.version)
@@ -111,7 +113,12 @@ class Store:
         finally:
             writer.cancel()
             self._watchers.close()
-            await self._backend.close()
+            await self._close_backend()
+
+    async def _close_backend(self) -> None:
+        if self._buffer:
+            await self._buffer.close()
+        await self._backend.close()
 
     async def run(self) -> NoReturn:
         """Raise an error as soon as the writer stops, so that the owner's task group fails."""
@@ -216,6 +223,8 @@ class Store:
         If the change or the backend raises, nothing is applied and the exception propagates. If the
         caller is cancelled, the change may still be committed.
         """
+        if self._buffer and self._buffer.has_problem:
+            await self._buffer.retry()
         (outcome,) = await self._submit([change])
         if isinstance(outcome, Failure):
             raise outcome.error
@@ -314,6 +323,8 @@ class Store:
 
     def _build_group(self) -> CommitGroup:
         group = CommitGroup(self._tables, self._version, self._clock.now(), self.quota_usage)
+        if self._buffer and self._buffer.has_problem:
+            group.tx.check = self._buffer.check
         while self._queue and not group.full:
             request = self._queue.popleft()
             if request.future.cancelled():
@@ -326,7 +337,7 @@ class Store:
     async def _commit(self, group: CommitGroup) -> None:
         if group.transactions:
             try:
-                await self._backend.commit(group.version, list(group.tx.rows.values()))
+                await self._write(group)
             except Exception as error:
                 expected = isinstance(error, SwarmError)
                 log.log(
@@ -344,6 +355,14 @@ class Store:
         for transaction in group.transactions:
             self._history.add(transaction)
             self._watchers.publish(transaction)
+
+    async def _write(self, group: CommitGroup) -> None:
+        rows = list(group.tx.rows.values())
+        if self._buffer is None:
+            await self._backend.commit(group.version, rows)
+            return
+        changes = (change for transaction in group.transactions for change in transaction.events)
+        await self._buffer.commit(group.version, rows, changes, self._contents)
 
     def _apply(self, group: CommitGroup) -> None:
         for (kind, object_id), obj in group.tx.objects.items():

@@ -306,6 +306,8 @@ class WriteTx(ReadTx):
         super().__init__(tables)
         self._now = now  # updated_at is the timestamp for all changes in this overlay
         self._quota_usage = quota_usage
+        self.check: Callable[[list[AnyChange], ReadTx], None] | None = None
+        """An additional check of each change, which raises to reject it."""
         self._running = False
         self._undo: list[tuple[dict[Any, Any], Any, Any]] = []
         self._touched: dict[tuple[str, str], Any] = {}
@@ -335,6 +337,8 @@ class WriteTx(ReadTx):
             assert not isinstance(result, CoroutineType), "a change must be a plain function"
             if self._quota_usage.level:
                 self._quota_usage.check(self.events[event_count:])
+            if self.check is not None:
+                self.check(self.events[event_count:], self)
             rows = self._serialize_changes()
         except BaseException:
             self._roll_back(event_count)

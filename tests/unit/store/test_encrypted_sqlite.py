@@ -78,7 +78,7 @@ async def test_interrupted_encryption_is_retried(
     monkeypatch.setattr(sqlite_module, "write_database", interrupt)
     backend = SqliteBackend(path, CIPHER)
     with pytest.raises(KeyboardInterrupt):
-        backend._load()
+        backend._load(must_write=True)
     monkeypatch.undo()
     assert expected == await read(path, CIPHER)
 

@@ -213,7 +213,7 @@ async def test_closed_connection_is_reopened(path: Path) -> None:
     async with Store(backend, FakeClock()) as store:
         assert backend._connection is not None
         await backend._run_in_thread(backend._connection.close)
-        with pytest.raises(SwarmError, match="nothing was changed"):
+        with pytest.raises(SwarmError, match="cannot write to"):
             await store.update(create(builders.task()))
         await store.update(create(builders.task()))
         assert 1 == len(store.view().tasks)
