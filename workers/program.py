@@ -16,6 +16,7 @@ import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final, NoReturn
 
@@ -52,8 +53,10 @@ from workers.memory_trim import MemoryTrimmer
 
 Main = Callable[[ParentLink], Awaitable[None]]
 log = logs.get_logger(__name__)
-_DISK_FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
-_SQLITE_DISK_FULL: Final = frozenset({"SQLITE_FULL", "SQLITE_IOERR_SHMSIZE"})
+_THREADS: Final = 16  # A stalled disk blocks about one for each component that writes.
+_HOST_ERRORS: Final = frozenset(
+    {errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO, errno.EMFILE, errno.ENFILE, errno.EAGAIN}
+)
 
 
 def run_worker(name: str, main: Main) -> NoReturn:
@@ -76,6 +79,7 @@ def run_worker(name: str, main: Main) -> NoReturn:
 
 async def _run(name: str, main: Main) -> ExitStatus:
     batch_grpc_events(asyncio.get_running_loop())
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(_THREADS))
     pipes = _ParentPipes(name)
     async with asyncio.TaskGroup() as group:
         heartbeats = group.create_task(
@@ -199,19 +203,19 @@ def _report_failure(pipes: _ParentPipes, error: Exception) -> ExitStatus:
     if permanent is not None and pipes.parent_version != __version__:
         message = f"{permanent} (under a swarmd of another version: a restart may help)"
         log.error("cannot boot", extra=logs.fields(reason=message))
-        pipes.report(Failed(message, transient=_is_full_disk(permanent)))
+        pipes.report(Failed(message, transient=_is_transient(permanent)))
         return ExitStatus.FAILED
     if permanent is not None:
         log.error("cannot boot", extra=logs.fields(reason=permanent))
-        pipes.report(Failed(str(permanent), cannot_boot=True, transient=_is_full_disk(permanent)))
+        pipes.report(Failed(str(permanent), cannot_boot=True, transient=_is_transient(permanent)))
         return ExitStatus.CANNOT_BOOT
     reason = _primary_error(error)
     if isinstance(reason, SwarmError):  # an expected error needs no traceback
         log.error("failed", extra=logs.fields(reason=reason))
-        pipes.report(Failed(str(reason)))
+        pipes.report(Failed(str(reason), transient=_is_transient(reason)))
     else:
         log.error("failed", exc_info=error)
-        pipes.report(Failed(f"{type(reason).__name__}: {reason}"))
+        pipes.report(Failed(f"{type(reason).__name__}: {reason}", transient=_is_transient(reason)))
     return ExitStatus.FAILED
 
 
@@ -223,16 +227,16 @@ def _find_permanent_error(error: BaseException) -> BaseException | None:
     return error if isinstance(error, CannotBootError | CorruptStateError) else None
 
 
-def _is_full_disk(error: BaseException | None) -> bool:
-    """Return whether the error or any of its causes indicates a full disk."""
+def _is_transient(error: BaseException | None) -> bool:
+    """Return whether the cause is the host or a state file, which can be repaired meanwhile."""
     seen: set[int] = set()
     while error is not None and id(error) not in seen:
         seen.add(id(error))
-        if isinstance(error, OSError) and error.errno in _DISK_FULL:
+        if isinstance(error, OSError) and error.errno in _HOST_ERRORS:
             return True
-        if isinstance(error, ResourceExhaustedError) or (
-            getattr(error, "sqlite_errorname", "") in _SQLITE_DISK_FULL
-        ):
+        if isinstance(error, ResourceExhaustedError | CorruptStateError):
+            return True
+        if hasattr(error, "sqlite_errorname"):
             return True
         error = error.__cause__
     return False

@@ -91,6 +91,18 @@ class Status:
 
 
 @dataclass(frozen=True, slots=True)
+class StoreProblem:
+    """Why the manager cannot save its store, or "". The agent reports it as the node's problem."""
+
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class NoManager:
+    """This node's manager cannot start, so the agent should not wait for it."""
+
+
+@dataclass(frozen=True, slots=True)
 class Stopping:
     """The subprocess has begun a graceful stop."""
 
@@ -99,8 +111,8 @@ class Stopping:
 class Failed:
     """The reason that the subprocess is about to exit.
 
-    `cannot_boot` means that a restart will not help. If the cause is also `transient`, such as a
-    full disk, and the node was ready before, the parent keeps retrying anyway.
+    `cannot_boot` means that a restart will not help. If the cause is `transient`, such as a full
+    disk or a damaged file, the parent keeps retrying anyway for as long as the node has tasks.
     """
 
     reason: str
@@ -148,11 +160,21 @@ Up = (
     | Quorum
     | Networked
     | Status
+    | StoreProblem
     | TasksStopped
     | Stopping
     | Failed
 )
-Down = Configure | UnlockKey | Managers | LogLevel | CertificateRenewed | StopTasks
+Down = (
+    Configure
+    | UnlockKey
+    | Managers
+    | LogLevel
+    | CertificateRenewed
+    | StopTasks
+    | StoreProblem
+    | NoManager
+)
 
 _Message = TypeVar("_Message")
 
@@ -168,6 +190,7 @@ _UP: Final[Mapping[str, type[Up]]] = {
         Quorum,
         Networked,
         Status,
+        StoreProblem,
         TasksStopped,
         Stopping,
         Failed,
@@ -175,7 +198,16 @@ _UP: Final[Mapping[str, type[Up]]] = {
 }
 _DOWN: Final[Mapping[str, type[Down]]] = {
     kind.__name__: kind
-    for kind in (Configure, UnlockKey, Managers, LogLevel, CertificateRenewed, StopTasks)
+    for kind in (
+        Configure,
+        UnlockKey,
+        Managers,
+        LogLevel,
+        CertificateRenewed,
+        StopTasks,
+        StoreProblem,
+        NoManager,
+    )
 }
 
 

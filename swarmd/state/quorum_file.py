@@ -137,6 +137,7 @@ def discard(directory: Path) -> None:
     """
     names = (directory.with_name(f"{directory.name}.gone.{number}") for number in count())
     with contextlib.suppress(FileNotFoundError):
+        directory.stat()  # On a read-only disk, renaming a missing directory is another error.
         directory.rename(next(name for name in names if not name.exists()))
     sweep(directory)
 

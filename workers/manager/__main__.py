@@ -4,18 +4,21 @@ import asyncio
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from random import Random, SystemRandom
 
 from swarmd.clock import Clock, SystemClock
 from swarmd.config import NodeConfig
-from swarmd.ipc.messages import MANAGER, CertificateRenewed, NodeChanged, Ready
+from swarmd.ipc.messages import MANAGER, CertificateRenewed, NodeChanged, Ready, StoreProblem
 from swarmd.ipc.parent_link import ParentLink
+from swarmd.logs import fields, get_logger
 from swarmd.rpc.sockets import bind_remote, get_port
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import Identity
 from swarmd.state.state_dir import StateDir
 from swarmd.store import Store
 from swarmd.store.etcd import EtcdClient
+from swarmd.store.write_buffer import WriteBuffer
 from swarmd.system.etcd_program import find_etcd
 from workers.manager.addresses import AdvertiseAddress, listen_address
 from workers.manager.manager import Manager
@@ -27,6 +30,8 @@ from workers.manager.startup.encrypted_store import open_backend
 from workers.manager.startup.locked import wait_unlocked
 from workers.manager.startup.option_warnings import option_status
 from workers.program import run_worker
+
+log = get_logger(__name__)
 
 _Resources = tuple[ManagerMode, Identity, socket.socket]
 """The manager's mode, its identity and the listener on its remote port."""
@@ -70,7 +75,11 @@ async def _open_standalone(
 ) -> AsyncIterator[_Resources]:
     state_dir = StateDir(link.config.state_dir)
     backend = await open_backend(state_dir)
-    async with Store(backend, clock) as store:
+    volatile = state_dir.volatile
+    spill = None if volatile == state_dir else volatile.unsaved_store
+    buffer = WriteBuffer(backend, spill, clock, partial(_report_store_problem, link))
+    link.report(StoreProblem(""))  # The previous process may have reported one.
+    async with Store(backend, clock, buffer) as store:
         identity = await _bootstrap(link, store, clock, rng)
         listener, address = _listen(link.config, identity.node_id, book, clock)
         mode = StandaloneMode(
@@ -80,12 +89,20 @@ async def _open_standalone(
             address,
             store_option=link.config.store,
             report=link.report,
-            reencrypt=backend.reencrypt,
+            reencrypt=buffer.reencrypt,
             node_id=identity.node_id,
             clock=clock,
             rng=rng,
         )
         yield mode, identity, listener
+
+
+def _report_store_problem(link: ParentLink, problem: str) -> None:
+    if problem:
+        log.warning("keeping changes to the store in memory", extra=fields(reason=problem))
+    else:
+        log.info("the store is being saved again")
+    link.report(StoreProblem(problem))
 
 
 @asynccontextmanager

@@ -19,6 +19,7 @@ from swarmd.security.identity import Identity
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from workers.manager.addresses import listens_everywhere
+from workers.manager.alone_marker import AloneMarker
 from workers.manager.artifacts.uploads import Uploads
 from workers.manager.ca.renewal import CertificateRenewer
 from workers.manager.ca.revocation import Revocation, current_role
@@ -132,6 +133,7 @@ class Manager:
         readers: Sequence[Component] = (
             Revocation(self._store, server.open_calls),
             autolock,
+            AloneMarker(self._store, state_dir.alone, self._clock),
             renewer,
             servicers.dispatcher.probes,
             servicers.discovery,

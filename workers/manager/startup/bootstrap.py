@@ -3,6 +3,7 @@
     store        certificate files   action
     no cluster   none                create the objects in one transaction, then the files
     cluster      none or one         issue a new certificate (interrupted start or lost files)
+    cluster      one is damaged      set it aside and issue a new certificate, if the only manager
     cluster      both                verify that they match, or raise CorruptStateError
     no cluster   one or both         raise CorruptStateError (lost store)
 
@@ -14,9 +15,12 @@ leaves nothing behind, and after it the files can be recreated.
 """
 
 import asyncio
+from collections.abc import Iterable
 from pathlib import Path
 from random import Random
 from typing import Final
+
+from cryptography import x509
 
 from swarmd import api
 from swarmd.api import defaults, times
@@ -56,9 +60,9 @@ async def bootstrap(
     cluster = get_cluster(store.view())
     if cluster is None:
         if existing:
-            raise _store_lost_error(state_dir, existing[0])
+            raise store_lost_error(state_dir, existing[0])
         cluster = await _create_cluster(store, config, clock, rng)
-    if len(existing) < len(files):
+    if len(existing) < len(files) or await asyncio.to_thread(_set_aside_damaged, store, files):
         identity = Identity(_find_sole_manager(store, state_dir), MANAGER, cluster.id)
         await _issue_certificate(cluster, identity, state_dir, clock)
         return identity
@@ -218,6 +222,23 @@ async def _adopt_root(
     log.info("switched to the new root CA")
 
 
+def _set_aside_damaged(store: Store, files: Iterable[Path]) -> bool:
+    """Rename the files that hold no certificate, if this manager can issue new ones."""
+    cluster = get_cluster(store.view())
+    managers = store.view().nodes.find(by.role(api.NodeRole.MANAGER))
+    if len(managers) != 1 or not (cluster and cluster.root_ca.ca_key):
+        return False
+    has_renamed = False
+    for path in files:
+        try:
+            x509.load_pem_x509_certificates(path.read_bytes())
+        except ValueError:
+            aside = path.replace(path.with_name(f"{path.name}.damaged"))
+            log.warning("set a damaged certificate aside", extra=fields(file=aside))
+            has_renamed = True
+    return has_renamed
+
+
 def _find_sole_manager(store: Store, state_dir: StateDir) -> str:
     """Identify this node without a certificate, which only works with a single manager."""
     managers = store.view().nodes.find(by.role(api.NodeRole.MANAGER))
@@ -239,11 +260,12 @@ def _cluster_mismatch_error(
     )
 
 
-def _store_lost_error(state_dir: StateDir, certificate: Path) -> CorruptStateError:
+def store_lost_error(state_dir: StateDir, evidence: Path) -> CorruptStateError:
+    """Build the error for a node that belongs to a cluster, but has no store and cannot join."""
     return CorruptStateError(
-        f"{state_dir.store} contains no cluster, but {certificate} belongs to one: the store was"
-        f" lost. Restore it from a backup, or move {certificate.parent} elsewhere to start a new"
-        " cluster"
+        f"{state_dir.store} contains no cluster, but {evidence} belongs to one: the store or this"
+        f" node's certificate was lost. Restore {state_dir.root} from a backup, or run `swarmd"
+        " leave --force` and then start or join again"
     )
 
 

@@ -162,7 +162,6 @@ async def test_reencryption_is_retried_after_full_disk(manager):
 async def test_lost_key_file_error_names_both_files(manager):
     await manager.run_once()
     manager.path.unlink()
-    with pytest.raises(
-        Exception, match=r"swarm\.db was encrypted with another data key .*node\.key"
-    ):
+    with pytest.raises(Exception, match=r"node\.key .*missing.* the key of .*swarm\.db"):
         await manager.run_once()
+    assert not manager.path.exists()

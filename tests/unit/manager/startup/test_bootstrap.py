@@ -233,7 +233,7 @@ async def test_certificates_without_store_are_not_overwritten(start, state_dir, 
     make_certificates(RootCA.create(clock.now()), clock.now()).save(state_dir)
     for name in {"root_ca", "node_certificate", "node_key"} - {kept}:
         getattr(state_dir, name).unlink()
-    with pytest.raises(CorruptStateError, match="the store was lost") as caught:
+    with pytest.raises(CorruptStateError, match=r"contains no cluster.*was lost") as caught:
         await start()
     assert str(getattr(state_dir, kept)) in str(caught.value)
     assert getattr(state_dir, kept).exists()
