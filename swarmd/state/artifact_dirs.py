@@ -9,7 +9,7 @@ import stat
 from pathlib import Path
 from typing import Final
 
-from swarmd.state.state_dir import PRIVATE_DIR, StateDir
+from swarmd.state.state_dir import StateDir, make_directory
 from swarmd.system.trees import remove_tree
 
 _TRAVERSE_MODE: Final = 0o711
@@ -32,7 +32,7 @@ class ArtifactDirs:
         """Create the directories for tasks. Raise OSError if another user could control them."""
         make_traversable(self.root)
         self.check_owner()
-        self.archives.mkdir(mode=PRIVATE_DIR, exist_ok=True)
+        make_directory(self.archives)
         make_traversable(self.releases)
         make_traversable(self.data)
 
@@ -55,6 +55,8 @@ class ArtifactDirs:
 
 def make_traversable(directory: Path) -> None:
     """Create a directory that all users can pass through but not list, unless it exists."""
+    if directory.is_dir():  # On a stalled disk, mkdir blocks even then.
+        return
     try:
         directory.mkdir(mode=_TRAVERSE_MODE)
     except FileExistsError:

@@ -8,8 +8,8 @@ stored in the task's directory and deleted with it. Each address is a symlink to
     worker/names/127.83.4.9     a host process, by its dedicated loopback name server address
 """
 
+import contextlib
 import json
-import os
 import threading
 import zlib
 from collections.abc import Sequence
@@ -17,7 +17,8 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from swarmd.state.state_dir import PRIVATE_DIR, swap_file
+from swarmd.state.state_dir import PRIVATE_DIR, StateDir
+from swarmd.state.task_dirs import TaskDirs, write_file
 
 LOOPBACK: Final = "127.83.0.0/16"
 """The range reserved for the name server addresses of host processes."""
@@ -36,56 +37,66 @@ class DnsClient:
 
 
 class DnsClients:
-    """The directory of address symlinks. All operations are fast."""
+    """The address symlinks on the node's tmpfs, and their copies on disk."""
 
-    def __init__(self, directory: Path) -> None:
-        self._directory = directory
+    def __init__(self, state_dir: StateDir) -> None:
+        self._dirs = TaskDirs(state_dir)
+        roots = dict.fromkeys((self._dirs.volatile, state_dir))
+        self._directories = [root.dns_clients for root in roots]
         self._lock = threading.Lock()
+        self._saved: dict[str, str] = {}  # A task of an older release has only a copy on disk.
+        for directory in self._directories[1:]:
+            with contextlib.suppress(OSError):
+                links = filter(Path.exists, directory.glob("127.*"))
+                self._saved = {link.name: str(link.readlink()) for link in links}
 
     def register(self, task_dir: Path, client: DnsClient, addresses: Sequence[str]) -> None:
         """Register a task's addresses, replacing any previous owner. May raise OSError."""
-        target = self._write_record(task_dir, client)
         with self._lock:
-            for address in addresses:
-                self._link(address, target)
+            self._register(task_dir.name, client, addresses)
 
     def register_process(self, task_dir: Path, client: DnsClient) -> str:
         """Register a host process and return its stable name server address. May raise OSError."""
-        target = self._write_record(task_dir, client)
-        first = zlib.crc32(task_dir.name.encode())
+        first, target = zlib.crc32(task_dir.name.encode()), _target(task_dir.name)
         with self._lock:
             for step in range(_ADDRESS_COUNT):
                 high, low = divmod((first + step) % _ADDRESS_COUNT, 256)
                 address = f"127.83.{high}.{low}"
-                link = self._directory / address
-                if not link.exists() or str(link.readlink()) == target:
-                    self._link(address, target)
+                link = self._directories[0] / address
+                owner = str(link.readlink()) if link.exists() else self._saved.get(address, target)
+                if owner == target:
+                    self._register(task_dir.name, client, [address])
                     return address
-        raise OSError(f"{self._directory}: no address is free")
+        raise OSError(f"{self._directories[0]}: no address is free")
 
     def find(self, address: str) -> DnsClient | None:
         """Return the client registered for an address, or None."""
-        try:
-            with open(f"{self._directory}/{address}", "rb", buffering=0) as file:  # noqa: PTH123 - hot path
+        for directory in self._directories:
+            with (
+                contextlib.suppress(OSError, ValueError, KeyError, TypeError),
+                open(f"{directory}/{address}", "rb", buffering=0) as file,  # noqa: PTH123 - hot path
+            ):
                 record = json.loads(file.read())
-            networks = [str(network) for network in record["networks"]]
-            return DnsClient(str(record["stack"]), networks, bool(record.get("is_internal")))
-        except (OSError, ValueError, KeyError, TypeError):
-            return None
+                networks = [str(network) for network in record["networks"]]
+                return DnsClient(str(record["stack"]), networks, bool(record.get("is_internal")))
+        return None
 
     def any_registered(self) -> bool:
         """Return whether any registered task still exists."""
-        return any(link.exists() for link in self._directory.glob("*"))
+        return any(link.exists() for directory in self._directories for link in directory.glob("*"))
 
-    def _write_record(self, task_dir: Path, client: DnsClient) -> str:
-        for directory in (self._directory, task_dir):
-            directory.mkdir(mode=PRIVATE_DIR, parents=True, exist_ok=True)
-        path = task_dir / _RECORD_FILE
-        swap_file(path, json.dumps(asdict(client)).encode())
-        return os.path.relpath(path, self._directory)
+    def _register(self, task_id: str, client: DnsClient, addresses: Sequence[str]) -> None:
+        def write(root: StateDir) -> None:
+            write_file(root.tasks / task_id / _RECORD_FILE, json.dumps(asdict(client)).encode())
+            root.dns_clients.mkdir(mode=PRIVATE_DIR, exist_ok=True)
+            for address in addresses:
+                temporary = root.dns_clients / ".new"
+                temporary.unlink(missing_ok=True)
+                temporary.symlink_to(_target(task_id))
+                temporary.replace(root.dns_clients / address)
 
-    def _link(self, address: str, target: str) -> None:
-        temporary = self._directory / ".new"
-        temporary.unlink(missing_ok=True)
-        temporary.symlink_to(target)
-        temporary.replace(self._directory / address)
+        self._dirs.write_both(write)
+
+
+def _target(task_id: str) -> str:
+    return f"../../tasks/{task_id}/{_RECORD_FILE}"

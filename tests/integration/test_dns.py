@@ -109,7 +109,7 @@ def test_containers_and_host_processes_resolve_service_names(hosts, server):
 
 
 def test_host_process_is_identified_by_its_nameserver_address(server):
-    clients = DnsClients(server.state_dir.dns_clients)
+    clients = DnsClients(server.state_dir)
     address = clients.register_process(server.state_dir.tasks / "t", DnsClient("shop", ["front"]))
     assert {"10.20.0.11", "10.20.0.12"} == server.resolve("db", nameserver=address)
     assert set() == server.resolve("db", nameserver="127.83.0.1")

@@ -36,13 +36,14 @@ async def main(link: ParentLink) -> None:
 async def _serve(link: ParentLink, state_dir: StateDir) -> None:
     clock = SystemClock()
     resolver = create_resolver(state_dir, clock)
+    ports_file = state_dir.volatile.dynamic_ports
     sockets = await asyncio.to_thread(standby.take_over, state_dir)
     async with (
-        Server(resolver, shared_address=SharedAddress(state_dir.tasks), sockets=sockets) as server,
+        Server(resolver, shared_address=SharedAddress(state_dir), sockets=sockets) as server,
         asyncio.TaskGroup() as group,
     ):
         redirect = Redirect(server.port, clock)
-        dynamic_ports = DynamicPorts(state_dir.dynamic_ports)
+        dynamic_ports = DynamicPorts(ports_file)
 
         def reload() -> None:
             resolver.snapshot = load_snapshot(state_dir, resolver.snapshot)
@@ -51,7 +52,7 @@ async def _serve(link: ParentLink, state_dir: StateDir) -> None:
                 addresses.add(SHARED_ADDRESS)
             redirect.update(addresses, resolver.snapshot.dynamic_ports(dynamic_ports.all))
 
-        with watch_file(state_dir.discovery, reload), watch_file(state_dir.dynamic_ports, reload):
+        with watch_file(state_dir.discovery, reload), watch_file(ports_file, reload):
             reload()  # the files may have changed before the watches were set up
             group.create_task(redirect.run())
             await redirect.applied.wait()

@@ -19,7 +19,7 @@ def create_resolver(state_dir: StateDir, clock: Clock) -> Resolver:
     forwarder = Forwarder(
         clock, random.SystemRandom(), lambda: resolver.snapshot.network_by_address
     )
-    resolver = Resolver(load_snapshot(state_dir), DnsClients(state_dir.dns_clients), forwarder)
+    resolver = Resolver(load_snapshot(state_dir), DnsClients(state_dir), forwarder)
     return resolver
 
 

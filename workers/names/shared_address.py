@@ -15,6 +15,8 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
+from swarmd.state.state_dir import StateDir
+from swarmd.state.task_dirs import TaskDirs
 from workers.names.forwarder import RESOLV_CONF, parse_name_servers
 
 SHARED_ADDRESS: Final = "127.0.0.11"
@@ -42,16 +44,16 @@ def is_used_by_host() -> bool:
 
 
 class SharedAddress:
-    """Maps clients of the shared address to the tasks in a node's task directory."""
+    """Maps clients of the shared address to the tasks of a node."""
 
-    def __init__(self, tasks_dir: Path) -> None:
-        self._tasks_dir = tasks_dir
+    def __init__(self, state_dir: StateDir) -> None:
+        self._dirs = TaskDirs(state_dir)
 
     def translate(self, protocol: int, client: tuple[str, int]) -> str:
         """Return the name server address of the client's task, or else the shared address."""
         with contextlib.suppress(OSError):
             if task_id := _task_of_cgroup(_socket_cgroup(protocol, client)):
-                resolv_conf = self._tasks_dir / task_id / RESOLV_CONF.name
+                resolv_conf = self._dirs.find(task_id, RESOLV_CONF.name)
                 return parse_name_servers(resolv_conf.read_text(errors="replace"))[0]
         return SHARED_ADDRESS
 

@@ -32,7 +32,7 @@ _SOCKET_NAME: Final = "dns-standby.sock"
 
 def start(state_dir: StateDir, sockets: Sockets) -> None:
     """Start a standby on the sockets, if any task uses DNS. Raises OSError."""
-    if not DnsClients(state_dir.dns_clients).any_registered():
+    if not DnsClients(state_dir).any_registered():
         return
     with socket.socket(socket.AF_UNIX) as listener, _socket_path(state_dir) as path:
         Path(path).unlink(missing_ok=True)
@@ -73,11 +73,11 @@ def _socket_path(state_dir: StateDir) -> Iterator[str]:
 
 
 async def _serve(state_dir: StateDir, listener: socket.socket, sockets: Sockets) -> None:
-    clock, clients = SystemClock(), DnsClients(state_dir.dns_clients)
+    clock, clients = SystemClock(), DnsClients(state_dir)
     has_successor = asyncio.Event()
     asyncio.get_running_loop().add_reader(listener, has_successor.set)
     resolver = create_resolver(state_dir, clock)
-    async with Server(resolver, shared_address=SharedAddress(state_dir.tasks), sockets=sockets):
+    async with Server(resolver, shared_address=SharedAddress(state_dir), sockets=sockets):
         for _ in range(_LIFETIME_SECONDS):
             await wait_event(has_successor, clock, 1)
             if has_successor.is_set():

@@ -6,18 +6,19 @@ but before it is acknowledged. `Disk.crash_in` and `Disk.crash_is_durable` selec
 
 import asyncio
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
-from types import TracebackType
 from typing import Final, Self
 
-from swarmd import api
 from swarmd.errors import ResourceExhaustedError, UnavailableError
+from swarmd.state.state_dir import StateDir
 from swarmd.store import MemoryBackend, Row
+from workers.agent.problems import Problems
+from workers.agent.tasks import task_file
 from workers.agent.tasks.task_db import TaskDb
-from workers.agent.tasks.task_file import Record, Write
+from workers.agent.tasks.task_file import Record
 from workers.simulation.clock import SimulatedClock
 
 _SLOW_COMMIT_SECONDS: Final = 0.3
@@ -106,52 +107,27 @@ class SimulatedBackend(MemoryBackend):
 class AgentDisk:
     """The persistent contents of an agent's task database."""
 
-    tasks: dict[str, Write] = field(default_factory=dict)
-
-    def write(self, batch: Mapping[str, Write]) -> None:
-        for task_id, change in batch.items():
-            stored = self.tasks.get(task_id)
-            if change.delete:
-                self.tasks.pop(task_id, None)
-            elif stored is not None or change.task is not None:
-                self.tasks[task_id] = _merge(stored or Write(status=b"", assigned=True), change)
+    tasks: dict[str, task_file.Row] = field(default_factory=dict)
 
     def records(self) -> list[Record]:
-        return [_to_record(write) for write in self.tasks.values()]
+        return [row.parse() for row in self.tasks.values()]
 
 
 class SimulatedTaskDb(TaskDb):
     """The real task database on a simulated disk. A crash loses pending writes."""
 
     def __init__(self, disk: AgentDisk, clock: SimulatedClock, rng: Random) -> None:
-        super().__init__(_NO_FILE, clock, rng)
+        super().__init__(StateDir(_NO_FILE), clock, Problems())
         self._disk = disk
-        self._sleep = clock.sleep
         self._latency_rng = rng
 
     async def __aenter__(self) -> Self:
-        self.records = self._disk.records()
+        self._rows, self.records = dict(self._disk.tasks), self._disk.records()
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         """Exit without flushing, as a crash would."""
 
-    async def _write_with_retries(self, batch: dict[str, Write]) -> None:
-        await self._sleep(self._latency_rng.uniform(0, _AGENT_WRITE_SECONDS))
-        self._disk.write(batch)
-
-
-def _merge(older: Write, newer: Write) -> Write:
-    return Write(
-        newer.task if newer.task is not None else older.task,
-        newer.status if newer.status is not None else older.status,
-        newer.assigned if newer.assigned is not None else older.assigned,
-    )
-
-
-def _to_record(write: Write) -> Record:
-    task = api.Task.FromString(write.task or b"")
-    task.status.CopyFrom(api.TaskStatus.FromString(write.status or b""))
-    return Record(task, bool(write.assigned))
+    async def _save(self, batch: task_file.Changes) -> None:
+        await self._clock.sleep(self._latency_rng.uniform(0, _AGENT_WRITE_SECONDS))
+        self._disk.tasks = task_file.apply(self._disk.tasks, batch)

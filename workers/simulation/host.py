@@ -7,6 +7,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, node_loss, options, tasks
+from swarmd.state.state_dir import StateDir
+from swarmd.state.task_dirs import TaskDirs
 from workers.agent.agent import Agent
 from workers.agent.executors.choose import Engines
 from workers.agent.session.remotes import Remote, Remotes
@@ -154,7 +156,7 @@ class Host:
                 engines=Engines([self.engine]),
                 db=db,
                 reporter=reporter,
-                directory=_NO_DIRECTORY,
+                dirs=TaskDirs(StateDir(_NO_DIRECTORY)),
                 boot_time=self._boot_time,
                 guard=self._guard,
                 clock=clock,

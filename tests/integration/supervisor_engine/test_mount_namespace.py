@@ -12,6 +12,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
+from swarmd.state.task_dirs import TaskDirs
 from tests.support.host_engine import HostEngine, first_line, host_task, task_pid
 from workers.agent.executors import Dependencies, MountedVolume
 from workers.agent.executors.supervisor import resolver, task_network
@@ -67,8 +68,10 @@ async def test_restoring_dns_runs_no_program_from_the_task(engine, shared):
     assert b"ready\n" == await first_line(controller)
     pid = await task_pid(controller)
 
-    await asyncio.to_thread(resolver.write, directory, "127.0.0.99")
-    await task_network.remount(directory, pid)
+    await asyncio.to_thread(
+        resolver.write, TaskDirs(engine.state_dir), directory.name, "127.0.0.99"
+    )
+    await task_network.remount(TaskDirs(engine.state_dir), directory.name, pid)
 
     assert not (shared / "ran").exists()
     assert "127.0.0.99" not in Path(f"/proc/{pid}/root/etc/resolv.conf").read_text()
@@ -80,8 +83,10 @@ async def test_dns_is_restored_in_a_namespace_that_swarmd_created(engine, shared
     await controller.start()
     pid = await task_pid(controller)
 
-    await asyncio.to_thread(resolver.write, directory, "127.0.0.99")
-    await task_network.remount(directory, pid)
+    await asyncio.to_thread(
+        resolver.write, TaskDirs(engine.state_dir), directory.name, "127.0.0.99"
+    )
+    await task_network.remount(TaskDirs(engine.state_dir), directory.name, pid)
 
     assert "127.0.0.99" in Path(f"/proc/{pid}/root/etc/resolv.conf").read_text()
     assert "127.0.0.99" not in resolver.RESOLV_CONF.read_text()

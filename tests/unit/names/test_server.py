@@ -19,6 +19,7 @@ from dns.rcode import FORMERR, NOERROR, NOTIMP, NXDOMAIN, REFUSED, SERVFAIL
 
 from swarmd.clock import SystemClock
 from swarmd.state.dns_clients import DnsClient, DnsClients
+from swarmd.state.state_dir import StateDir
 from tests.fuzz import dns_messages
 from tests.fuzz.run import mutations
 from tests.support.ports import free_port
@@ -60,7 +61,8 @@ class Node:
         upstreams = forwarder.Forwarder(
             SystemClock(), Random(0), tuple, file=conf, port=self.first.port
         )
-        clients = DnsClients(directory / "clients")
+        StateDir(directory).make()
+        clients = DnsClients(StateDir(directory))
         self.task_address = clients.register_process(directory / "task", DnsClient("", ["front"]))
         self.resolver = Resolver(dns_messages.CLUSTER, clients, upstreams)
         self.port = (await stack.enter_async_context(server.Server(self.resolver, 0))).port
@@ -271,7 +273,7 @@ async def test_client_over_budget_is_refused_while_others_are_served(node):
 
 async def test_queries_from_internal_networks_are_not_forwarded(node, tmp_path):
     client = DnsClient("", ["front"], is_internal=True)
-    address = DnsClients(tmp_path / "clients").register_process(tmp_path / "internal", client)
+    address = DnsClients(StateDir(tmp_path)).register_process(tmp_path / "internal", client)
     assert SERVFAIL == (await node.query("a.test", at=address)).rcode()
     assert "10.1.0.1" == await node.resolve("web", at=address)
     assert node.first.queries.empty()

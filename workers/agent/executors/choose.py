@@ -19,6 +19,7 @@ from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import StateDir
 from workers.agent.executors import Controller, Dependencies, Executor, SweepsOrphans
 from workers.agent.executors.errors import RejectedError
+from workers.agent.problems import Problems
 
 log = get_logger(__name__)
 
@@ -106,6 +107,8 @@ def choose_engines(
     clock: Clock,
     rng: Random,
     config: NodeConfig | None = None,
+    *,
+    problems: Problems | None = None,
 ) -> Engines:
     """Create executors for the addresses, or for the detected engines if there are none.
 
@@ -115,7 +118,7 @@ def choose_engines(
     for address in dict.fromkeys(addresses or _detect_engines(state_dir)):
         scheme = _scheme(address)
         if scheme == EngineKind.SUPERVISOR:
-            executors.append(_create_supervisor(address, state_dir, clock, rng))
+            executors.append(_create_supervisor(address, state_dir, clock, rng, problems))
         elif scheme in _DOCKER_SCHEMES:
             executors.append(_create_docker(address, state_dir, clock, rng, config))
         else:
@@ -146,11 +149,13 @@ def _create_docker(
     return DockerExecutor(address, state_dir, clock, rng, config)
 
 
-def _create_supervisor(address: str, state_dir: StateDir, clock: Clock, rng: Random) -> Executor:
+def _create_supervisor(
+    address: str, state_dir: StateDir, clock: Clock, rng: Random, problems: Problems | None
+) -> Executor:
     # Executors are imported lazily so that an unused one costs no memory.
     from workers.agent.executors.supervisor.executor import SupervisorExecutor  # noqa: PLC0415
 
-    return SupervisorExecutor(address, state_dir, clock, rng)
+    return SupervisorExecutor(address, state_dir, clock, rng, problems)
 
 
 def _scheme(address: str) -> str:

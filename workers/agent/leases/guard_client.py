@@ -1,16 +1,19 @@
 """The agent's interface to the guard process."""
 
 import asyncio
+import contextlib
 import fcntl
 import os
 import sys
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from swarmd import api
 from swarmd.api import node_loss, tasks
-from swarmd.state.state_dir import PRIVATE_DIR, PRIVATE_FILE
+from swarmd.state.state_dir import PRIVATE_DIR, PRIVATE_FILE, StateDir
+from swarmd.state.task_dirs import on_disk
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor.private_supervisord import environment
 from workers.agent.leases import lease_file
@@ -20,10 +23,15 @@ _GUARD_MODULE: Final = "workers.agent.leases.guard"
 
 
 class GuardClient:
-    """The `Guard` of a real node. `engine_url` returns the address of a task's engine."""
+    """The `Guard` of a real node. `engine_url` returns the address of a task's engine.
 
-    def __init__(self, directory: Path, engine_url: Callable[[api.Task], str]) -> None:
-        self._directory = directory
+    Lease files are on the node's tmpfs. Releases before 0.4.0 keep them on disk, so a link in the
+    other directory lets a task keep its lease through an upgrade or a downgrade.
+    """
+
+    def __init__(self, state_dir: StateDir, engine_url: Callable[[api.Task], str]) -> None:
+        self._directory = state_dir.volatile.leases
+        self._on_disk = state_dir.leases.absolute() if self._directory != state_dir.leases else None
         self._engine_url = engine_url
         self._starting = asyncio.Lock()
 
@@ -32,6 +40,9 @@ class GuardClient:
 
     def deadline(self, task_id: str) -> float | None:
         path = lease_file.path_of(self._directory, task_id)
+        if self._on_disk and not os.path.lexists(path):
+            with contextlib.suppress(OSError):
+                _link(path, lease_file.path_of(self._on_disk, task_id))
         terms = lease_file.read(path)
         return None if terms is None else lease_file.get_deadline(path, terms)
 
@@ -51,12 +62,17 @@ class GuardClient:
             container="" if tasks.is_host_process(task) else tasks.name(task),
         )
         self._directory.mkdir(PRIVATE_DIR, exist_ok=True)
-        lease_file.write(lease_file.path_of(self._directory, task.id), terms, deadline)
+        path = lease_file.path_of(self._directory, task.id)
+        lease_file.write(path, terms, deadline)
+        if self._on_disk:
+            on_disk(partial(_link, lease_file.path_of(self._on_disk, task.id), path))
 
     def extend(self, task_id: str, deadline: float) -> None:
         lease_file.set_deadline(lease_file.path_of(self._directory, task_id), deadline)
 
     def remove(self, task_id: str) -> None:
+        if self._on_disk:
+            on_disk(lease_file.path_of(self._on_disk, task_id).unlink)
         lease_file.path_of(self._directory, task_id).unlink(missing_ok=True)
 
     async def ensure_running(self) -> None:
@@ -82,6 +98,14 @@ class GuardClient:
         )
         if status := await process.wait():
             raise OSError(f"{_GUARD_MODULE} exited with status {status}")
+
+
+def _link(link: Path, target: Path) -> None:
+    """Link to a lease file, if it exists. May raise OSError."""
+    if target.is_file() and not target.is_symlink():
+        link.parent.mkdir(PRIVATE_DIR, exist_ok=True)
+        link.unlink(missing_ok=True)
+        link.symlink_to(target)
 
 
 def _try_lock(descriptor: int) -> bool:

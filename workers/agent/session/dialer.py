@@ -95,6 +95,6 @@ class Dialer:
 
 def _read_marker(marker: Path) -> str:
     try:
-        return marker.read_text()
+        return marker.read_text(errors="replace")
     except FileNotFoundError:
         return ""

@@ -22,6 +22,8 @@ class ManagerContact:
         """Whether this agent process has ever received assignments."""
         self.is_rejected = False
         """Whether a manager refused this node because it was removed or is a duplicate."""
+        self.is_given_up = False
+        """Whether no manager is expected soon, because this node's state is unusable."""
 
     @property
     def is_connected(self) -> bool:
@@ -38,6 +40,12 @@ class ManagerContact:
             self.connected_at = self._clock.monotonic()
         self._outage_start, self.has_connected, self.is_rejected = None, True, False
         self._on_change()
+
+    def give_up(self) -> None:
+        """Skip the grace period at startup."""
+        if not self.has_connected:
+            self._outage_start, self.is_given_up = self._clock.monotonic(), True
+            self._on_change()
 
     def disconnected(self) -> None:
         """Record that the session has ended."""

@@ -8,31 +8,33 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from swarmd.errors import CannotBootError
-from swarmd.state.state_dir import replace_file
+from swarmd.errors import CorruptStateError
+from swarmd.state.state_dir import update_file
 from workers.agent.session.remotes import Remote
 
 
 def load(path: Path) -> list[Remote]:
-    """Return the saved managers, if any. Raise CannotBootError if the file is unreadable."""
+    """Return the saved managers, if any. Raise CorruptStateError if the file is unreadable."""
     try:
         text = path.read_bytes()
     except FileNotFoundError:
         return []
     except OSError as error:
         msg = f"{path} cannot be read: {error.strerror}"
-        raise CannotBootError(msg) from error
+        raise CorruptStateError(msg) from error
     try:
         return [_parse_entry(entry) for entry in json.loads(text) or []]
     except (ValueError, TypeError, KeyError, AttributeError) as error:
-        msg = f"{path} is not a list of managers ({error}). Restore it from a backup"
-        raise CannotBootError(f"{msg}, or move it away and pass --join-addr again") from error
+        msg = (
+            f"{path} is not a list of managers: if this node finds none, start it with --join-addr"
+        )
+        raise CorruptStateError(msg) from error
 
 
 def save(path: Path, remotes: Iterable[Remote]) -> None:
     """Replace the file atomically, or raise OSError."""
     entries = [_format_entry(remote) for remote in sorted(remotes)]
-    replace_file(path, json.dumps(entries).encode())
+    update_file(path, json.dumps(entries).encode())
 
 
 def _parse_entry(entry: dict[str, Any]) -> Remote:

@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import shutil
 from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -19,6 +20,7 @@ from swarmd.clock import Clock, time_limit
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import PRIVATE_DIR
+from swarmd.state.task_dirs import on_disk
 from workers.agent.executors import Controller
 from workers.agent.executors.supervisor import log_files
 from workers.agent.task_logs import archive_files
@@ -128,7 +130,9 @@ class LogArchive:
                 await asyncio.to_thread(shutil.rmtree, copy, ignore_errors=True)
 
     async def _add(self, task: api.Task, directory: Path, max_bytes: int) -> None:
-        measured = await asyncio.to_thread(archive_files.trim, directory, max_bytes)
+        measured = await asyncio.wrap_future(
+            on_disk(partial(archive_files.trim, directory, max_bytes))
+        )
         if measured is None:
             return
         first_line, size = measured

@@ -34,6 +34,7 @@ DECISION_TIMEOUT_SECONDS: Final = 15.0
 """How long it has to act on an acknowledged exit. It may lack quorum or disk space."""
 
 _REPLACEMENT_OUTAGE_SECONDS: Final = 5.0  # a manager restart must not cut its backoff short
+_OWN_MANAGER_SECONDS: Final = 25.0  # a manager that is only slow would replace the resumed tasks
 _DEPENDENCY_TIMEOUT_SECONDS: Final = 30.0
 _SAME_COMMIT_SECONDS: Final = 1.0
 _POLL_SECONDS: Final = 0.25
@@ -61,7 +62,8 @@ class _Exit:
 class LocalRestarts:
     """Decides when to restart each of the assigned tasks in `managers`.
 
-    `missing` describes the secrets, configs and volumes that a task lacks, if any.
+    `missing` describes the secrets, configs and volumes that a task lacks, if any. `is_alone` means
+    that the cluster has no other node.
     """
 
     def __init__(
@@ -72,6 +74,7 @@ class LocalRestarts:
         reporter: Reporter,
         missing: Callable[[api.Task], str],
         boot_time: float,
+        is_alone: bool = False,
         clock: Clock,
         rng: Random,
     ) -> None:
@@ -80,6 +83,7 @@ class LocalRestarts:
         self._reporter = reporter
         self._missing = missing
         self._boot_time = boot_time
+        self._is_alone = is_alone
         self._clock = clock
         self._rng = rng
         self._exits: dict[str, _Exit] = {}
@@ -116,7 +120,7 @@ class LocalRestarts:
         else:
             delay = self._next_delay(task, history, manager.uptime)
         now = self._clock.monotonic()
-        restart_at = now + delay - self._seconds_in_state(manager)
+        restart_at = now + delay - manager.status_age
         self._exits[task.id] = _Exit(now, restart_at, is_interruption)
 
     def discard(self, task_id: str) -> None:
@@ -126,7 +130,10 @@ class LocalRestarts:
 
     def may_have_moved(self, task: api.Task) -> bool:
         """Return whether a manager may have replaced the task elsewhere while the node was down."""
-        is_unconfirmed = task.id in self._from_previous_boot and not self._contact.has_connected
+        contact = self._contact
+        if self._is_alone and (contact.is_given_up or contact.is_outage(_OWN_MANAGER_SECONDS)):
+            return False
+        is_unconfirmed = task.id in self._from_previous_boot and not contact.has_connected
         return is_unconfirmed and not tasks.cannot_move(task)
 
     def waiting(self) -> list[str]:
@@ -198,6 +205,8 @@ class LocalRestarts:
         return self._clock.monotonic() >= max(pending.noticed_at, contact.connected_at) + timeout
 
     def _obstacle(self, task: api.Task, pending: _Exit) -> str:
+        if self.may_have_moved(task) and self._is_alone:
+            return "is waiting for this node's manager to start"
         if self.may_have_moved(task):
             return "needs a manager because it may have been moved to another node"
         if missing := self._missing(task):
@@ -229,7 +238,7 @@ class LocalRestarts:
                 continue
             backoff = tasks.start_time(task) - tasks.created(task)
             delay = max(backoff, defaults.restart_delay(task.spec))
-            has_waited = self._seconds_in_state(previous) >= delay
+            has_waited = previous.status_age >= delay
             if has_waited and self._contact.is_outage(_REPLACEMENT_OUTAGE_SECONDS):
                 log.info("starting task without a manager", extra=fields(task=tasks.name(task)))
                 manager.start_locally()
@@ -238,9 +247,6 @@ class LocalRestarts:
             else:
                 any_waiting = True
         return any_waiting
-
-    def _seconds_in_state(self, manager: TaskManager) -> float:
-        return max(0.0, self._clock.now() - times.seconds(manager.status.timestamp))
 
 
 def same_replica(task: api.Task, other: api.Task) -> bool:

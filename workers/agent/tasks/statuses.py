@@ -1,4 +1,4 @@
-"""Save each task status to disk before reporting it.
+"""Save each task status before reporting it.
 
 An agent crash must not revert a status that was already reported. Statuses that change during a
 write are saved together in the next one.
@@ -27,7 +27,7 @@ class Statuses:
         self._wake.set()
 
     async def wait_saved(self) -> None:
-        """Wait until all statuses recorded so far are on disk."""
+        """Wait until all statuses recorded so far would survive a crash of the agent."""
         await self._db.flush()
 
     def discard(self, task_id: str) -> None:

@@ -4,7 +4,6 @@ Nothing here depends on a session, so a restarted agent supervises its tasks wit
 """
 
 import asyncio
-import contextlib
 import logging
 from collections.abc import Awaitable, Callable
 from random import Random
@@ -61,7 +60,6 @@ _MIN_RETRY_SECONDS: Final = 1.0
 _MAX_RETRY_SECONDS: Final = 30.0
 _ENGINE_TIMEOUT: Final = 5.0
 _STARTUP_CALLS: Final = frozenset({Call.PREPARE, Call.START})
-_SAVE_TIMEOUT_SECONDS: Final = 2.0
 _STARTED: Final = frozenset({api.TaskState.STARTING, api.TaskState.RUNNING})
 
 
@@ -106,6 +104,8 @@ class TaskManager:
         self._prepared = asyncio.Event()
         self._update_prepared()
         self._status_changed = asyncio.Event()
+        age = max(0.0, clock.now() - times.seconds(task.status.timestamp))
+        self._status_at = clock.monotonic() - age
         self._restart_count = restarts.local_restarts(task.status)
         self._restart_requested = False
         self._restart_is_attempt = False
@@ -128,6 +128,11 @@ class TaskManager:
     def status(self) -> api.TaskStatus:
         """The newest status."""
         return self._status
+
+    @property
+    def status_age(self) -> float:
+        """The seconds since the status's timestamp, regardless of steps of the clock."""
+        return self._clock.monotonic() - self._status_at
 
     @property
     def controller(self) -> Controller | None:
@@ -359,9 +364,7 @@ class TaskManager:
         if call is Call.START:
             await self._router.prepare(self._task)
         if self.is_stopping_for_shutdown:
-            with contextlib.suppress(TimeoutError):  # a full disk must not block the shutdown
-                async with time_limit(_SAVE_TIMEOUT_SECONDS):
-                    await self._statuses.wait_saved()
+            await self._statuses.wait_saved()
         if call in _STARTUP_CALLS:
             # Save first, so that after a crash the database shows that the task may have started.
             await self._statuses.wait_saved()
@@ -532,8 +535,8 @@ class TaskManager:
         if status == self._status:
             return
         if task_steps.is_terminal(state):
-            elapsed = self._clock.now() - times.seconds(self._status.timestamp)
-            self.uptime = max(0.0, elapsed) if self._status.state in _STARTED else 0.0
+            self.uptime = self.status_age if self._status.state in _STARTED else 0.0
+        self._status_at = self._status_at if timestamp else self._clock.monotonic()
         status.timestamp.CopyFrom(timestamp or times.timestamp(self._clock.now()))
         log.debug("task state", extra=self._fields(now=tasks.state_name(state)))
         self._status = status

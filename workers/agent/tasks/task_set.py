@@ -17,6 +17,7 @@ from swarmd.api import restarts, tasks
 from swarmd.clock import Clock, wait_event
 from swarmd.csi.driver import Drivers
 from swarmd.logs import fields, get_logger
+from swarmd.state.task_dirs import TaskDirs
 from workers.agent.artifacts.cache import ArtifactCache
 from workers.agent.csi.volume_set import VolumeSet, tasks_using
 from workers.agent.executors import Controller, Dependencies
@@ -41,10 +42,11 @@ log = get_logger(__name__)
 
 _MAX_CONCURRENT_STARTS: Final = 64
 _START_SLOT_SECONDS: Final = 5.0
+_RECHECK_SECONDS: Final = 1.0
 
 
 class TaskSet:
-    """All tasks on this node. Each has its own subdirectory of `directory`."""
+    """All tasks on this node."""
 
     def __init__(
         self,
@@ -52,7 +54,7 @@ class TaskSet:
         engines: Engines,
         db: TaskDb,
         reporter: Reporter,
-        directory: Path,
+        dirs: TaskDirs,
         clock: Clock,
         rng: Random,
         volumes: VolumeSet | None = None,
@@ -62,6 +64,7 @@ class TaskSet:
         artifacts: ArtifactCache | None = None,
         config_cache: ConfigCache | None = None,
         boot_time: float = 0.0,
+        is_alone: bool = False,
         guard: Guard | None = None,
     ) -> None:
         """Initialize the set. Omit `volumes` or `networks` to disable CSI or overlay networks."""
@@ -70,7 +73,8 @@ class TaskSet:
         self._engines = engines
         self._db = db
         self._reporter = reporter
-        self._directory = directory
+        self._dirs = dirs
+        self._directory = dirs.disk.tasks
         self._clock = clock
         self._rng = rng
         self._router = router or TrafficRouter()
@@ -78,7 +82,7 @@ class TaskSet:
         self._statuses = Statuses(db, reporter)
         self._starts = StartLimit(_MAX_CONCURRENT_STARTS, _START_SLOT_SECONDS, clock)
         self._dependencies = DependencySet()
-        no_plugins = VolumeSet(Drivers(()), directory.parent / "csi", clock, rng)
+        no_plugins = VolumeSet(Drivers(()), dirs.disk.volumes, clock, rng)
         self.volumes = no_plugins if volumes is None else volumes
         self._managers: dict[str, TaskManager] = {}
         self._removing: dict[str, TaskManager] = {}
@@ -98,6 +102,7 @@ class TaskSet:
             reporter=reporter,
             missing=self._missing,
             boot_time=boot_time,
+            is_alone=is_alone,
             clock=clock,
             rng=rng,
         )
@@ -116,6 +121,7 @@ class TaskSet:
                 self._dependencies.configs.update(self._config_cache.load())
                 self._group.create_task(self._config_cache.run())
             self._adopt(self._db.records)
+            self._group.create_task(self._remove_orphans())
             self._group.create_task(self.leases.keep_guard_running())
             if self._networks is not None:
                 self._group.create_task(self._networks.run(self.live, self._retry_on_networks))
@@ -222,7 +228,6 @@ class TaskSet:
             await controller.close()
 
     def _adopt(self, records: Collection[Record]) -> None:
-        self._engines.adopt([record.task.id for record in records])
         for record in records:
             self.leases.adopt(record.task)
             if record.assigned:
@@ -237,6 +242,16 @@ class TaskSet:
                 extra=fields(assigned=len(self._managers), to_remove=len(self._removing)),
             )
 
+    async def _remove_orphans(self) -> None:
+        """Remove what belongs to no task. If the database was lost, a manager must list them."""
+        with_files = await asyncio.to_thread(self._dirs.task_ids)
+        while self._db.was_lost and not self._dependencies.is_complete:
+            await self._changed.wait()
+        known = {task.id for task in self.known()}
+        self._engines.adopt(sorted(known))
+        for task_id in with_files - known:
+            self._dirs.remove(task_id)
+
     def _assign(self, task: api.Task) -> None:
         if task.id in self._removing:
             self._reassigned[task.id] = task
@@ -250,6 +265,8 @@ class TaskSet:
                 task.status.err = ""  # the manager's note that this node was down
                 self._reporter.update(task.id, task.status)
             self._db.put_status(task.id, task.status)
+            if tasks.is_running(task):  # The database has lost it.
+                self.leases.adopt(task)
             self._managers[task.id] = self._start(task)
 
     def _drop(self, task_id: str) -> None:
@@ -287,6 +304,7 @@ class TaskSet:
     async def _run_manager(self, manager: TaskManager) -> None:
         await manager.run()
         task_id = manager.task.id
+        self._dirs.remove_volatile(task_id)
         del self._removing[task_id]
         self.leases.release(task_id)
         self._unsupervised.pop(task_id, None)
@@ -321,7 +339,7 @@ class TaskSet:
             same_replica(task, other.task) and other.desired_state >= api.TaskState.SHUTDOWN
             for other in self._unsupervised.values()
         ):
-            await self._changed.wait()
+            await wait_event(self._changed, self._clock, _RECHECK_SECONDS)
         await self.leases.acquire(task)
 
     def _retry(self, task_id: str) -> None:

@@ -268,7 +268,7 @@ async def _update_dns_scope(host: Host, container: JsonObject) -> None:
     combined = api.Task(networks=[task.networks[0] for task in attached])
     if client := dns_client_for(combined):
         for task in attached:
-            DnsClients(state_dir.dns_clients).register(state_dir.tasks / task.id, client, ())
+            DnsClients(state_dir).register(state_dir.tasks / task.id, client, ())
 
 
 ROUTES: Final = (

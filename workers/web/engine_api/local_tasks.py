@@ -9,6 +9,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import images
 from swarmd.errors import UnavailableError
+from swarmd.state.sqlite_reading import connect_read_only
 from swarmd.state.state_dir import StateDir
 from workers.agent.tasks import task_file
 from workers.web.host import Host
@@ -18,22 +19,20 @@ _POLL_SECONDS: Final = 0.1
 
 async def read(host: Host) -> list[api.Task]:
     """Return the tasks with their latest status. Raises UnavailableError."""
-    path = StateDir(host.config.state_dir).tasks_db
-    try:
-        return await asyncio.to_thread(task_file.read_tasks, path)
-    except sqlite3.Error as error:
-        raise UnavailableError(f"cannot read the task database {path}: {error}") from error
+    return await asyncio.to_thread(task_file.read_tasks, StateDir(host.config.state_dir))
 
 
 async def follow(host: Host) -> AsyncIterator[list[api.Task]]:
     """Yield the tasks now, and again whenever they may have changed."""
-    path = StateDir(host.config.state_dir).tasks_db
+    state_dir = StateDir(host.config.state_dir)
+    path, unsaved = state_dir.tasks_db, state_dir.volatile.unsaved_tasks
     try:
-        with contextlib.closing(task_file.open_reader(path)) as connection:
+        with contextlib.closing(connect_read_only(path)) as connection:
             previous = None
             while True:
-                version = connection.execute("PRAGMA data_version").fetchone()
-                if version != previous:
+                is_saved = not unsaved.exists()
+                version = is_saved and connection.execute("PRAGMA data_version").fetchone()
+                if not is_saved or version != previous:
                     previous = version
                     yield await read(host)
                 await asyncio.sleep(_POLL_SECONDS)

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from swarmd.errors import CannotBootError, UnavailableError
+from swarmd.errors import CorruptStateError, UnavailableError
 from workers.agent.session import peers_file
 from workers.agent.session.remotes import BAD, GOOD, Remote, Remotes
 
@@ -87,5 +87,5 @@ def test_missing_file_and_null_load_as_empty(tmp_path) -> None:
 def test_corrupt_file_is_rejected(tmp_path, text) -> None:
     path = tmp_path / "state.json"
     path.write_bytes(text.encode(errors="surrogateescape"))
-    with pytest.raises(CannotBootError, match=r"state\.json"):
+    with pytest.raises(CorruptStateError, match=r"state\.json"):
         peers_file.load(path)

@@ -10,11 +10,14 @@ import pytest
 
 from swarmd import api
 from swarmd.api import labels, restarts, tasks, times
+from swarmd.state.state_dir import StateDir
+from swarmd.state.task_dirs import TaskDirs
 from tests.fakes.dispatcher import Type, change
 from tests.fakes.executor import FakeExecutor, TaskBehaviour
 from tests.support import builders
 from workers.agent.executors.choose import Engines
 from workers.agent.executors.errors import RejectedError, TemporaryError
+from workers.agent.problems import Problems
 from workers.agent.session.reporter import Reporter
 from workers.agent.tasks.config_cache import ConfigCache
 from workers.agent.tasks.node_shutdown import stop_in_order
@@ -45,17 +48,19 @@ class Node:
         self.clock = SimulatedClock()
         self.engine = FakeExecutor(self.clock)
         self.boot_time = 0.0
+        self.is_alone = False
 
     @contextlib.asynccontextmanager
     async def agent(self, *assignments, connected=False):
         self.reporter = Reporter(self.clock, Random(0))
-        db = TaskDb(self.directory / "tasks.db", self.clock, Random(0))
+        db = TaskDb(StateDir(self.directory), self.clock, Problems())
         async with db, asyncio.TaskGroup() as self.group:
             self.tasks = TaskSet(
                 engines=Engines([self.engine]),
                 db=db,
                 reporter=self.reporter,
-                directory=self.directory,
+                dirs=TaskDirs(StateDir(self.directory)),
+                is_alone=self.is_alone,
                 clock=self.clock,
                 rng=Random(0),
                 config_cache=ConfigCache(self.directory / "configs"),
@@ -289,6 +294,22 @@ async def test_only_immovable_tasks_resume_after_a_shutdown(tmp_path):
         assert node.tasks.restarts.waiting() == [
             "web.1 needs a manager because it may have been moved to another node"
         ]
+
+
+@pytest.mark.parametrize(("is_alone", "starts"), [(True, 2), (False, 1)])
+@pytest.mark.parametrize("manager_failed", [True, False])
+@virtual_time
+async def test_only_node_resumes_movable_tasks(tmp_path, is_alone, manager_failed, starts):
+    node, task = Node(tmp_path), make_task()
+    node.is_alone = is_alone
+    async with node.agent(task, connected=True):
+        await node.shut_down()
+    async with node.agent():
+        assert node.starts(task) == [1]  # A slow manager would replace the task again.
+        if manager_failed:
+            node.tasks.contact.give_up()
+        await asyncio.sleep(1 if manager_failed else 25)
+        assert node.starts(task) == [starts]
 
 
 @pytest.mark.parametrize(("reboots", "starts"), [(False, 2), (True, 1)])

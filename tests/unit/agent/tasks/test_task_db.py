@@ -8,23 +8,28 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from swarmd import api
+from swarmd.api.node_problems import ProblemKind
 from swarmd.errors import CannotBootError
+from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock
 from tests.support import builders
+from workers.agent.problems import Problems
 from workers.agent.tasks import task_file
 from workers.agent.tasks.task_db import TaskDb
+from workers.agent.tasks.task_file import TaskFile
 
 State = api.TaskState
 
 
 @asynccontextmanager
-async def open_db(path: Path) -> AsyncIterator[TaskDb]:
-    async with TaskDb(path, FakeClock(), random.Random(0)) as db:
+async def open_db(path: Path, problems: Problems | None = None) -> AsyncIterator[TaskDb]:
+    async with TaskDb(StateDir(path.parent.parent), FakeClock(), problems or Problems()) as db:
         writer = asyncio.create_task(db.run())
         try:
             yield db
@@ -34,7 +39,7 @@ async def open_db(path: Path) -> AsyncIterator[TaskDb]:
 
 
 async def read_records(path: Path) -> dict[str, task_file.Record]:
-    async with TaskDb(path, FakeClock(), random.Random(0)) as db:
+    async with TaskDb(StateDir(path.parent.parent), FakeClock(), Problems()) as db:
         return {record.task.id: record for record in db.records}
 
 
@@ -101,10 +106,11 @@ async def test_pending_writes_are_saved_on_close(path) -> None:
 
 
 async def test_concurrent_writes_share_a_transaction(path, monkeypatch) -> None:
+    await fill(path, 1)
     batches = []
-    write = task_file.write
+    write = TaskFile.write
     monkeypatch.setattr(
-        task_file, "write", lambda db, batch: (batches.append(len(batch)), write(db, batch))
+        TaskFile, "write", lambda file, batch: (batches.append(len(batch)), write(file, batch))
     )
     async with open_db(path) as db:
         for _ in range(1000):
@@ -113,65 +119,44 @@ async def test_concurrent_writes_share_a_transaction(path, monkeypatch) -> None:
         assert [1000] == batches
 
 
-async def test_write_is_retried_while_the_disk_is_full(path, monkeypatch) -> None:
-    clock = FakeClock()
-    full = True
-    write = task_file.write
-
-    def fail_while_full(connection, batch) -> None:
-        if full:
-            raise sqlite3.OperationalError("database or disk is full")
-        write(connection, batch)
-
-    monkeypatch.setattr(task_file, "write", fail_while_full)
+async def test_unsaved_writes_reach_the_next_agent_and_then_the_disk(path, monkeypatch) -> None:
+    state_dir, problems = StateDir(path.parent.parent), Problems()
+    await fill(path, 2)
+    kept, deleted = await read_records(path)
     task = builders.task()
-    async with TaskDb(path, clock, random.Random(0)) as db:
-        writer = asyncio.create_task(db.run())
-        db.put(task)
-        flushed = asyncio.create_task(db.flush())
-        await clock.wait_sleepers()
-        assert not flushed.done()
-        db.put_status(task.id, api.TaskStatus(state=State.FAILED))
-        full = False
-        clock.advance(seconds=1)
-        await flushed
-        await db.flush()
-        writer.cancel()
-        await asyncio.wait([writer])
+
+    def fail(*_) -> None:
+        raise sqlite3.OperationalError("disk I/O error")
+
+    state_dir.make_volatile()
+    try:
+        with monkeypatch.context() as patch:
+            patch.setattr(task_file, "_write", fail)
+            async with open_db(path, problems) as db:
+                db.put(task)
+                db.put_status(task.id, api.TaskStatus(state=State.FAILED))
+                db.delete(deleted)
+                await db.flush()
+                assert "disk I/O error" in problems.current[ProblemKind.STORAGE]
+                assert {kept, task.id} == {task.id for task in task_file.read_tasks(state_dir)}
+        assert {kept, task.id} == (await read_records(path)).keys()
+        assert not state_dir.volatile.unsaved_tasks.exists()
+    finally:
+        state_dir.remove_volatile()
     assert State.FAILED == (await read_records(path))[task.id].task.status.state
 
 
-async def test_cancelled_write_is_not_lost(path, monkeypatch) -> None:
-    clock = FakeClock()
-    write = task_file.write
-    failures = [sqlite3.OperationalError("disk I/O error")]
-
-    def fail_once(connection, batch) -> None:
-        if failures:
-            raise failures.pop()
-        write(connection, batch)
-
-    monkeypatch.setattr(task_file, "write", fail_once)
-    task = builders.task()
-    async with TaskDb(path, clock, random.Random(0)) as db:
-        writer = asyncio.create_task(db.run())
-        db.put(task)
-        await clock.wait_sleepers()
-        db.put_status(task.id, api.TaskStatus(state=State.RUNNING))
-        writer.cancel()
-        await asyncio.wait([writer])
-    assert State.RUNNING == (await read_records(path))[task.id].task.status.state
-
-
 CRASH_SCRIPT = """
-import asyncio, os, random, sys
+import asyncio, os, sys
 from pathlib import Path
 from swarmd import api
-from swarmd.clock import SystemClock
+from swarmd.state.state_dir import StateDir
+from tests.fakes.clock import FakeClock
+from workers.agent.problems import Problems
 from workers.agent.tasks.task_db import TaskDb
 
 async def main():
-    async with TaskDb(Path(sys.argv[1]), SystemClock(), random.Random(0)) as db:
+    async with TaskDb(StateDir(Path(sys.argv[1]).parent.parent), FakeClock(), Problems()) as db:
         asyncio.create_task(db.run())
         for number in range(1000):
             task = api.Task(id=f"task-{number:04}")
@@ -200,54 +185,51 @@ async def test_flushed_writes_survive_a_crash(path) -> None:
     assert {State.RUNNING} == {record.task.status.state for record in stored.values()}
 
 
-async def open_error(path: Path) -> str:
-    """Return the error from opening the database, and check that the file is unmodified."""
-    before = path.read_bytes()
-    with pytest.raises(CannotBootError) as caught:
-        await read_records(path)
-    assert before == path.read_bytes()
-    return str(caught.value)
-
-
-@pytest.mark.parametrize("size", [0, 1, 99, 100, 4096, 5000, 8192])
-async def test_truncated_file_is_rejected(path, size) -> None:
-    await fill(path)
-    os.truncate(path, size)
-    message = await open_error(path)
-    assert str(path) in message
-    assert "move it away" in message
-
-
-async def test_corrupt_file_is_rejected(path) -> None:
-    await fill(path)
-    size = path.stat().st_size
+def corrupt_page(path: Path) -> None:
     with path.open("r+b") as file:
-        file.seek(size // 2)
-        file.write(os.urandom(4096))
-    assert "damaged" in await open_error(path)
+        file.seek(path.stat().st_size // 2)
+        file.write(random.Random(0).randbytes(4096))
 
 
-async def test_corrupt_row_is_rejected(path) -> None:
-    await fill(path)
+def corrupt_row(path: Path) -> None:
     with closing(sqlite3.connect(path)) as connection, connection:
         connection.execute("UPDATE tasks SET task = x'ffffff'")
-    assert "damaged" in await open_error(path)
 
 
-async def test_newer_format_is_rejected(path) -> None:
+DAMAGE = {
+    **{
+        f"{size} bytes": partial(os.truncate, length=size) for size in (0, 1, 100, 4096, 5000, 8192)
+    },
+    "page": corrupt_page,
+    "row": corrupt_row,
+    "text": lambda path: path.write_text("hello" * 1000),
+}
+
+
+@pytest.mark.parametrize("damage", DAMAGE)
+async def test_damaged_file_is_set_aside(path, damage: str) -> None:
+    await fill(path)
+    DAMAGE[damage](path)
+    before, problems, task = path.read_bytes(), Problems(), builders.task()
+    async with open_db(path, problems) as db:
+        assert ([], True) == (db.records, db.was_lost)
+        assert f"{path} was damaged" in problems.current[ProblemKind.STATE]
+        db.put(task)
+    assert before == path.with_name("tasks.db.damaged").read_bytes()
+    assert {task.id} == (await read_records(path)).keys()
+
+
+async def test_newer_format_is_rejected_and_unchanged(path) -> None:
     await fill(path)
     with closing(sqlite3.connect(path)) as connection:
         connection.execute("PRAGMA user_version = 99")
-    assert "format 99" in await open_error(path)
-
-
-async def test_non_sqlite_file_is_rejected(path) -> None:
-    path.parent.mkdir()
-    path.write_text("hello" * 1000)
-    assert "damaged" in await open_error(path)
-
-
-async def test_directory_is_rejected(path) -> None:
-    path.mkdir(parents=True)
-    with pytest.raises(CannotBootError, match=str(path)):
+    before = path.read_bytes()
+    with pytest.raises(CannotBootError, match="format 99"):
         await read_records(path)
+    assert before == path.read_bytes()
+
+
+async def test_directory_is_set_aside(path) -> None:
+    path.mkdir(parents=True)
+    await fill(path, 1)
+    assert 1 == len(await read_records(path))

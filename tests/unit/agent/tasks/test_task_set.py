@@ -7,11 +7,14 @@ from contextlib import asynccontextmanager
 import pytest
 
 from swarmd import api
+from swarmd.state.state_dir import StateDir
+from swarmd.state.task_dirs import TaskDirs
 from tests.fakes.clock import FakeClock
 from tests.fakes.dispatcher import Action, Type, change
 from tests.fakes.executor import FakeExecutor, TaskBehaviour
 from tests.support import builders
 from workers.agent.executors.choose import Engines
+from workers.agent.problems import Problems
 from workers.agent.session.reporter import Reporter
 from workers.agent.tasks.task_db import TaskDb
 from workers.agent.tasks.task_set import TaskSet
@@ -31,12 +34,12 @@ class Node:
     async def running(self):
         """Run the task set without a session for the duration of the block."""
         reporter = Reporter(self.clock, random.Random(0))
-        async with TaskDb(self.path, self.clock, random.Random(0)) as db:
+        async with TaskDb(StateDir(self.path.parent), self.clock, Problems()) as db:
             self.tasks = TaskSet(
                 engines=Engines([self.engine]),
                 db=db,
                 reporter=reporter,
-                directory=self.path.parent,
+                dirs=TaskDirs(StateDir(self.path.parent)),
                 clock=self.clock,
                 rng=random.Random(0),
             )

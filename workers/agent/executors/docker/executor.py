@@ -65,7 +65,7 @@ class DockerExecutor:
             files=self._files,
             sockets=ClusterSockets(self._files, address, engine_api),
             networks=self._networks,
-            dns_clients=DnsClients(state_dir.dns_clients),
+            dns_clients=DnsClients(state_dir),
             owner=self._owner,
             clock=clock,
             node=lambda: self._node,

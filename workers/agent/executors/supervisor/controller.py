@@ -1,8 +1,8 @@
 """The controller that runs a task as a supervisord program."""
 
 import asyncio
+import contextlib
 import os
-import shutil
 import signal
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Sequence
 from contextlib import aclosing
@@ -16,6 +16,8 @@ from swarmd.api import labels, node_loss, options, tasks, times
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
+from swarmd.state.state_dir import PRIVATE_DIR
+from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import (
     AlreadyStartedError,
@@ -52,7 +54,6 @@ from workers.agent.executors.supervisor.task_network import TaskNetwork
 
 log = get_logger(__name__)
 
-_PRIVATE_MODE: Final = 0o700
 _CHECK_RETRY_SECONDS: Final = 1.0
 _STOP_STATES: Final = ("STOPPING", "STOPPED")
 
@@ -80,6 +81,7 @@ class SupervisorController:
         *,
         expand: Expand,
         log_targets: Callable[[api.Task, ProgramSettings], list[LogTarget]],
+        dirs: TaskDirs,
         credentials: TaskCredentials,
         checks: Checks,
         network: TaskNetwork,
@@ -88,6 +90,8 @@ class SupervisorController:
     ) -> None:
         self._task = task
         self._directory = directory
+        self._dirs = dirs
+        self._started_mark = dirs.volatile.tasks / task.id / program.STARTED_MARKER
         self._link = link
         self._clock = clock
         self._expand = expand if files is None else files.wrap(expand)
@@ -172,14 +176,15 @@ class SupervisorController:
         """Discard the last run so that the task can run again, with the same logs and port."""
         await self.terminate()
         await self._link.release_id(self._task.id)
-        await asyncio.to_thread((self._directory / program.STARTED_MARKER).unlink, missing_ok=True)
+        with contextlib.suppress(OSError):
+            await asyncio.to_thread(self._started_mark.unlink)
         self._plan, self._stop_requested = None, False
 
     async def remove(self) -> None:
         await self.terminate()
         await self._link.remove(self._task.id)
         await self._credentials.discard()
-        await asyncio.to_thread(shutil.rmtree, self._directory, ignore_errors=True)
+        await asyncio.wrap_future(self._dirs.remove(self._task.id))
         self._network.release()
 
     async def close(self) -> None:
@@ -223,7 +228,7 @@ class SupervisorController:
 
     async def _install_files(self, files: TaskFiles) -> None:
         plan = await asyncio.to_thread(self._resolve, await self._host())
-        await asyncio.to_thread(self._make_directory, plan.settings.started_mark)
+        await asyncio.to_thread(self._make_directories)
         write_credentials = partial(self._credentials.write, plan.container, plan.context.account)
         await files.prepare(plan.settings, write_credentials)
 
@@ -274,7 +279,7 @@ class SupervisorController:
             must_exist=not context.creates(settings.directory),
         )
         mounts = program.mounts(container, self._volumes, host.uid)
-        self._make_directory(settings.started_mark)
+        self._make_directories()
         mounts += self._network.mounts(host.uid)
         return _Plan(container, replace(settings, file=file, mounts=mounts), context)
 
@@ -295,6 +300,7 @@ class SupervisorController:
             container,
             context,
             directory=self._directory,
+            started_mark=self._started_mark,
             credentials=self._credentials.directory(),
             unavailable=unavailable,
             port=self._network.port,
@@ -381,10 +387,14 @@ class SupervisorController:
             has_mounts=has_mounts and not host.uid,
         )
 
-    def _make_directory(self, started_mark: str) -> None:
-        if Path(started_mark).exists():
+    def _make_directories(self) -> None:
+        """Create the task's directories if possible. A task can run without them."""
+        if os.path.exists(self._started_mark):  # noqa: PTH110 - never raises
             raise _gone_error(self._task.id)  # Never run twice, even on a new supervisord.
-        self._directory.mkdir(mode=_PRIVATE_MODE, parents=True, exist_ok=True)
+        with contextlib.suppress(OSError):
+            self._started_mark.parent.mkdir(PRIVATE_DIR, exist_ok=True)
+            if not self._link.creates_log_directories:
+                self._directory.mkdir(PRIVATE_DIR, exist_ok=True)
 
     async def _stop(self, request_stop: Callable[[str], Coroutine[Any, Any, None]]) -> None:
         if self._files is not None:

@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
+from swarmd.system.memory_directory import MemoryDirectory, NoTmpfsError
 from swarmd.system.trees import remove_tree
 from workers.agent.executors.errors import RejectedError
-from workers.agent.executors.memory import MemoryDirectory, NoTmpfsError
 from workers.agent.executors.supervisor.account import Account
 from workers.agent.executors.supervisor.program import CREDENTIALS
 from workers.agent.tasks.payloads import Payloads

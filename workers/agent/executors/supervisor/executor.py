@@ -1,12 +1,16 @@
 """The host process executor: selects a supervisord and creates task controllers."""
 
 import asyncio
+import contextlib
 import os
+from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Final
 
 from swarmd import api
+from swarmd.api.node_problems import ProblemKind
 from swarmd.clock import Clock, time_limit
 from swarmd.errors import CannotBootError
 from swarmd.logs import fields, get_logger
@@ -18,6 +22,7 @@ from swarmd.state.state_dir import (
     make_socket_directory,
     supervisord_socket,
 )
+from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import ExecutorError, TemporaryError
 from workers.agent.executors.supervisor import log_targets, private_supervisord, program, task_files
@@ -33,6 +38,7 @@ from workers.agent.executors.supervisor.rpc import (
     UnreachableError,
 )
 from workers.agent.executors.supervisor.task_network import TaskNetwork, maintain_resolvers
+from workers.agent.problems import Problems
 from workers.agent.tasks.payloads import Payloads
 from workers.agent.tasks.templates import expand_spec
 
@@ -50,22 +56,33 @@ class SupervisorExecutor:
     starts a private one.
     """
 
-    def __init__(self, address: str, state_dir: StateDir, clock: Clock, rng: Random) -> None:
+    def __init__(
+        self,
+        address: str,
+        state_dir: StateDir,
+        clock: Clock,
+        rng: Random,
+        problems: Problems | None = None,
+    ) -> None:
         """Initialize the executor. Raise CannotBootError if the address is invalid or too long."""
         self.address = address
         self._configured_url = _socket_url(address)
         self._url = self._configured_url
         self._private_dir = state_dir.supervisor
+        self._is_private = self._url == self._private_url()
         self._credentials = CredentialStore(state_dir.root)
         self._checks = Checks()
-        self._tasks_dir = state_dir.tasks
-        self._ports = PortAllocator(state_dir.tasks, rng)
-        self._dns_clients = DnsClients(state_dir.dns_clients)
-        self._dynamic_ports = DynamicPorts(state_dir.dynamic_ports)
+        self._dirs = TaskDirs(state_dir)
+        self._ports = PortAllocator(self._dirs, rng)
+        self._dns_clients = DnsClients(state_dir)
+        self._dynamic_ports = DynamicPorts(self._dirs.volatile.dynamic_ports)
         self._clock = clock
         self._node = api.Node()
-        notify_path = make_socket_directory(self._private_dir).with_name("agent.sock")
-        self._link = Link(self._connect, notify_path, clock, rng)
+        self._known: set[str] = set()  # Only needed until the orphans have been listed.
+        self._has_swept = False
+        self._may_sweep = asyncio.Event()
+        on_problem = partial((problems or Problems()).set, ProblemKind.PROCESSES)
+        self._link = Link(self._connect, _notify_path(self._dirs), clock, rng, on_problem)
 
     @property
     def url(self) -> str:
@@ -78,7 +95,8 @@ class SupervisorExecutor:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._link.run())
                 group.create_task(self._sweep(leftover_ids))
-                group.create_task(maintain_resolvers(self._link, self._tasks_dir, self._clock))
+                group.create_task(maintain_resolvers(self._link, self._dirs, self._clock))
+                group.create_task(self._remove_orphans())
         finally:
             await self._checks.close()
             await self._stop_private_if_idle()
@@ -106,6 +124,9 @@ class SupervisorExecutor:
         dependencies: Dependencies,
         directory: Path,
     ) -> SupervisorController:
+        if not self._has_swept:
+            self._known.add(task.id)
+
         def payloads(container: api.ContainerSpec) -> Payloads:
             return Payloads(task, container, self._node, dependencies)
 
@@ -116,11 +137,12 @@ class SupervisorExecutor:
             self._clock,
             expand=self._expand,
             log_targets=lambda task, settings: log_targets.resolve(task, self._node, settings),
+            dirs=self._dirs,
             credentials=TaskCredentials(self._credentials, task, payloads),
             checks=self._checks,
             network=TaskNetwork(
                 task,
-                directory,
+                self._dirs,
                 self._ports,
                 self._dns_clients,
                 self._dynamic_ports,
@@ -130,9 +152,42 @@ class SupervisorExecutor:
             files=task_files.for_task(task, dependencies, self._link),
         )
 
+    def adopt(self, task_ids: Iterable[str]) -> None:
+        """Declare all existing tasks. Any other task of this node is an orphan."""
+        self._known.update(task_ids)
+        self._may_sweep.set()
+
+    async def _remove_orphans(self) -> None:
+        """Stop the programs whose record was lost, and that no manager has assigned again."""
+        # An explicit address may name a supervisord that other nodes use too.
+        own = await asyncio.to_thread(self._dirs.task_ids) if self._configured_url else None
+        await self._may_sweep.wait()
+        while True:
+            with contextlib.suppress(TemporaryError):  # The link has already waited.
+                programs = await self._link.programs()
+                break
+        # A setup command's name also ends with the ID of its task.
+        owners = {status.id: status.namespec.rpartition(".")[2] for status in programs}
+        self._has_swept = True
+        orphans = (
+            program_id
+            for program_id, owner in owners.items()
+            if owner not in self._known and (own is None or owner in own)
+        )
+        await asyncio.gather(*map(self._remove_orphan, orphans))
+
+    async def _remove_orphan(self, task_id: str) -> None:
+        log.warning("removing an orphaned host process", extra=fields(task=task_id))
+        try:
+            await (await self._link.wait_connected()).stop(task_id)
+            await self._link.wait(task_id, lambda status: status.ended)
+            await self._link.remove(task_id)
+        except ExecutorError as error:
+            log.warning("cannot remove an orphaned host process", extra=fields(reason=error))
+
     async def _stop_private_if_idle(self) -> None:
         """Shut down the private supervisord if it has no tasks."""
-        if self._url != self._private_url():
+        if not self._is_private:
             return
         client = SupervisorClient(self._url)
         try:
@@ -165,14 +220,17 @@ class SupervisorExecutor:
     async def _connect(self) -> SupervisorClient:
         if not self._url:
             self._url = await self._parent_url() or self._private_url()
+            self._is_private = self._url == self._private_url()
         client = SupervisorClient(self._url)
         try:
             await client.info()
         except UnreachableError:
-            if self._url != self._private_url():
-                client.close()
+            client.close()
+            if not self._is_private:
                 raise
             await private_supervisord.start(self._private_dir)
+            self._url = self._private_url()  # The socket may have been relocated.
+            client = SupervisorClient(self._url)
         except BaseException:
             client.close()
             raise
@@ -195,6 +253,15 @@ class SupervisorExecutor:
 
     def _private_url(self) -> str:
         return f"unix://{supervisord_socket(self._private_dir)}"
+
+
+def _notify_path(dirs: TaskDirs) -> Path:
+    """Return the path of the socket on which supervisord notifies the agent."""
+    if dirs.volatile != dirs.disk:
+        return dirs.volatile.notify_socket
+    with contextlib.suppress(OSError):  # The link reports it.
+        make_socket_directory(dirs.disk.supervisor)
+    return dirs.disk.own_supervisord_socket.with_name(dirs.disk.notify_socket.name)
 
 
 def _socket_url(address: str) -> str:

@@ -96,8 +96,9 @@ async def monitor(
     health: Health, check: HealthCheck, probe: Probe, clock: Clock, started_at: float
 ) -> AsyncGenerator[Health, None]:
     """Run checks indefinitely and yield the health after each. `started_at` is a Unix time."""
+    start = clock.monotonic() - max(0.0, clock.now() - started_at)
     while True:
-        await clock.sleep(next_delay(health, check, clock.now() - started_at))
-        age = clock.now() - started_at
+        await clock.sleep(next_delay(health, check, clock.monotonic() - start))
+        age = clock.monotonic() - start
         health = apply_result(health, check, await probe(), age)
         yield health

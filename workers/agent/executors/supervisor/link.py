@@ -35,6 +35,7 @@ _POLL_SECONDS: Final = 5.0
 _CONNECT_TIMEOUT: Final = 20.0
 _MIN_RETRY_SECONDS: Final = 0.1
 _MAX_RETRY_SECONDS: Final = 5.0
+_FAILURES_BEFORE_PROBLEM: Final = 4  # A new supervisord needs a moment before it responds.
 
 
 class Link:
@@ -46,7 +47,10 @@ class Link:
         notify_path: Path,
         clock: Clock,
         rng: Random,
+        on_problem: Callable[[str], None] = lambda _: None,
     ) -> None:
+        """Initialize the link. `on_problem` receives the reason why no task can start, or ""."""
+        self._on_problem = on_problem
         self._connect = connect
         self._notify_path = notify_path
         self._clock = clock
@@ -61,6 +65,10 @@ class Link:
         self.info: HostInfo | None = None
         self.plugin = FIRST_PLUGIN
 
+    @property
+    def creates_log_directories(self) -> bool:
+        return self._client is not None and not self._client.is_legacy
+
     async def run(self) -> None:
         """Keep the cache up to date until cancelled, reconnecting as needed."""
         async with asyncio.TaskGroup() as group:
@@ -71,6 +79,8 @@ class Link:
                         await self._run_connection()
                     except TemporaryError as error:
                         self._connected.clear()
+                        if self._backoff.failures >= _FAILURES_BEFORE_PROBLEM:
+                            self._on_problem(f"cannot start host processes: {error}")
                         log.warning(
                             "supervisord for tasks is unreachable", extra=fields(reason=str(error))
                         )
@@ -127,10 +137,14 @@ class Link:
         await self.wait_connected()
         return self._programs.get(task_id)
 
+    async def programs(self) -> list[ProgramStatus]:
+        """Return all programs. Raise TemporaryError if disconnected."""
+        await self.wait_connected()
+        return list(self._programs.values())
+
     async def running(self) -> list[ProgramStatus]:
         """Return the programs that have a process. Raise TemporaryError if disconnected."""
-        await self.wait_connected()
-        return [status for status in self._programs.values() if status.pid and not status.ended]
+        return [status for status in await self.programs() if status.pid and not status.ended]
 
     async def wait(self, task_id: str, until: Callable[[ProgramStatus], bool]) -> ProgramStatus:
         """Return the task's status once it satisfies `until`. Raise GoneError if it vanishes."""
@@ -163,6 +177,7 @@ class Link:
             await self._changed.wait()
 
     def _apply(self, changes: Changes) -> None:
+        self._on_problem(changes.shortage)
         touched = [status.id for status in changes.programs]
         if changes.whole:
             touched += list(self._waiters)
@@ -215,12 +230,13 @@ def _watch_exit(pid: int, changed: asyncio.Event) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _listen(path: Path, changed: asyncio.Event) -> Iterator[None]:
-    """Set the event whenever a datagram arrives at the path."""
-    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    path.unlink(missing_ok=True)
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
-        receiver.bind(str(path))
-        receiver.setblocking(False)
+    """Set the event whenever a datagram arrives at the path. If that fails, polling remains."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as receiver:
+        try:
+            path.unlink(missing_ok=True)
+            receiver.bind(str(path))
+        except OSError as error:
+            log.warning("cannot listen for task changes", extra=fields(socket=path, reason=error))
         loop = asyncio.get_running_loop()
         loop.add_reader(receiver, _drain_notifications, receiver, changed)
         try:

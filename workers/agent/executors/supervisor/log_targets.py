@@ -1,8 +1,11 @@
 """Resolve a task's log driver to the targets that supervisord copies its output to."""
 
+import contextlib
 import errno
 import os
 import socket
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final
 
 from swarmd import api
 from swarmd.api import host_tasks, log_drivers
@@ -10,6 +13,10 @@ from swarmd.errors import InvalidArgumentError
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor import log_paths, program
 from workers.agent.executors.supervisor.messages import LogTarget, ProgramSettings
+
+_DISK_ERRORS: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO})
+_CHECK_SECONDS: Final = 1.0
+_CHECKS: Final = ThreadPoolExecutor(1, thread_name_prefix="log file check")
 
 
 def resolve(task: api.Task, node: api.Node, settings: ProgramSettings) -> list[LogTarget]:
@@ -32,7 +39,8 @@ def _files(
     targets = []
     for stream, template in log_drivers.file_paths(driver).items():
         path = log_drivers.check_path(log_drivers.expand("path", template, task, node))
-        _check_writable(path, settings)
+        with contextlib.suppress(TimeoutError):  # A stalled disk must not stop the task.
+            _CHECKS.submit(_check_writable, path, settings).result(_CHECK_SECONDS)
         targets.append(
             LogTarget(stream, log_drivers.FILE, path, max_bytes=max_bytes, backups=backups)
         )
@@ -47,7 +55,7 @@ def _check_writable(path: str, settings: ProgramSettings) -> None:
         finally:
             os.close(directory)
     except OSError as error:
-        if error.errno not in (errno.ENOSPC, errno.EDQUOT):  # A full disk must not stop the task.
+        if error.errno not in _DISK_ERRORS:  # Nor must a failing one.
             raise RejectedError(f"log_driver: cannot write to {path}: {error.strerror}") from error
 
 

@@ -8,12 +8,11 @@ when the directory is removed.
 import contextlib
 import socket
 import threading
-from collections.abc import Iterable
-from pathlib import Path
+from functools import cached_property
 from random import Random
 from typing import Final
 
-from swarmd.state.state_dir import PRIVATE_DIR
+from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors.errors import TemporaryError
 
 PORT_RANGE: Final = range(20_000, 30_000)
@@ -22,50 +21,48 @@ _MAX_ATTEMPTS: Final = 200
 
 
 class PortAllocator:
-    """The ports of the tasks under `tasks_dir`. Methods may block on disk I/O."""
+    """The ports of this node's tasks. Only the first call reads the disk."""
 
-    def __init__(self, tasks_dir: Path, rng: Random, ports: range = PORT_RANGE) -> None:
-        self._tasks_dir = tasks_dir
+    def __init__(self, dirs: TaskDirs, rng: Random, ports: range = PORT_RANGE) -> None:
+        self._dirs = dirs
         self._rng = rng
         self._ports = ports
         self._lock = threading.Lock()
-        self._allocated: dict[str, int] | None = None
 
-    def get(self, directory: Path) -> int:
-        """Return the port recorded in a task directory, or 0 if there is none."""
-        with contextlib.suppress(OSError, ValueError):
-            return int((directory / _PORT_FILE).read_text())
-        return 0
+    @cached_property
+    def _allocated(self) -> dict[str, int]:
+        allocated = {}
+        for task_id in self._dirs.task_ids():
+            with contextlib.suppress(OSError, ValueError):
+                allocated[task_id] = int(self._dirs.find(task_id, _PORT_FILE).read_text())
+        return allocated
 
-    def allocate(self, directory: Path) -> int:
+    def get(self, task_id: str) -> int:
+        """Return a task's port, or 0 if it has none."""
+        with self._lock:
+            return self._allocated.get(task_id, 0)
+
+    def allocate(self, task_id: str) -> int:
         """Return or allocate the task's port. Raise TemporaryError if none is free."""
         with self._lock:
-            if existing := self.get(directory):
+            if existing := self._allocated.get(task_id):
                 return existing
-            allocated = self._allocated_ports()
+            allocated = set(self._allocated.values())
             for _ in range(_MAX_ATTEMPTS):
                 port = self._rng.choice(self._ports)
                 if port not in allocated and is_free(port):
-                    directory.mkdir(mode=PRIVATE_DIR, parents=True, exist_ok=True)
-                    (directory / _PORT_FILE).write_text(str(port))
-                    assert self._allocated is not None
-                    self._allocated[directory.name] = port
+                    self._allocated[task_id] = port
+                    with contextlib.suppress(OSError):  # Only the next agent needs the file.
+                        self._dirs.write(task_id, _PORT_FILE, str(port).encode())
                     return port
         raise TemporaryError(
             f"ports: no free port in the range {self._ports[0]}-{self._ports[-1]} on this node"
         )
 
-    def _allocated_ports(self) -> Iterable[int]:
-        if self._allocated is None:
-            files = self._tasks_dir.glob(f"*/{_PORT_FILE}")
-            self._allocated = {file.parent.name: self.get(file.parent) for file in files}
-        return set(self._allocated.values())
-
-    def release(self, directory: Path) -> None:
+    def release(self, task_id: str) -> None:
         """Release the port of a removed task."""
         with self._lock:
-            if self._allocated:
-                self._allocated.pop(directory.name, None)
+            self._allocated.pop(task_id, None)
 
 
 def is_free(port: int) -> bool:

@@ -13,7 +13,8 @@ from typing import Final
 
 import workers
 from swarmd.clock import time_limit
-from swarmd.state.state_dir import make_socket_directory, replace_file
+from swarmd.state import supervisord_files
+from swarmd.state.state_dir import make_socket_directory, update_file, usual_supervisord_socket
 from swarmd.system.escaping import supervisor_value
 from workers.agent.executors.errors import TemporaryError
 
@@ -101,12 +102,16 @@ def _extract_error(output: str) -> str:
 
 
 def _write_config(directory: Path) -> Path:
-    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    socket = make_socket_directory(directory)
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     config = directory / "supervisord.conf"
-    replace_file(config, configuration(directory, socket, os.getuid(), hard_limit).encode())
-    return config
+    text = configuration(directory, usual_supervisord_socket(directory), os.getuid(), hard_limit)
+    try:
+        socket = make_socket_directory(directory)
+        text = configuration(directory, socket, os.getuid(), hard_limit)
+        update_file(config, text.encode())
+    except OSError:
+        return supervisord_files.relocate(directory, config, text)
+    return supervisord_files.choose_conf(directory, config)
 
 
 def environment() -> dict[str, str]:

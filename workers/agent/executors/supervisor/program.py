@@ -176,13 +176,14 @@ def settings(
     *,
     file: str = "",
     directory: Path,
+    started_mark: Path,
     credentials: str,
     unavailable: Mapping[str, str],
     port: int = 0,
 ) -> ProgramSettings:
     """Build the complete program settings.
 
-    `file` is the resolved executable and `directory` is the task's state directory. `credentials`
+    `file` is the resolved executable and `directory` is the task's log directory. `credentials`
     is the directory of its secrets and configs, and `port` is its allocated port, if any.
     """
     group, name = names(task)
@@ -202,7 +203,7 @@ def settings(
         groups=list(account.groups),
         stdout=str(directory / "stdout.log") if keeps_logs else "",
         stderr=str(directory / "stderr.log") if keeps_logs else "",
-        started_mark=str(directory / STARTED_MARKER),
+        started_mark=str(started_mark),
         log_bytes=log_bytes,
         log_backups=log_backups,
         stop_signal=stop_signal(container.stop_signal),

@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
+from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors.supervisor.plugin import mounts
 
 RESOLV_CONF: Final = Path("/etc/resolv.conf")
@@ -57,16 +58,16 @@ def environment() -> dict[str, str]:
     return {"LOCALDOMAIN": lists[-1] if lists else ""}
 
 
-def write(directory: Path, address: str) -> list[tuple[str, str, bool]]:
+def write(dirs: TaskDirs, task_id: str, address: str) -> list[tuple[str, str, bool]]:
     """Write the task's files and return their mounts. Raise OSError without a host resolv.conf."""
     files = {RESOLV_CONF: render(address, RESOLV_CONF.read_text(errors="replace"))}
     nsswitch = _read_optional(NSSWITCH_CONF)
     if (reordered := prefer_dns(nsswitch)) != nsswitch:
         files[NSSWITCH_CONF] = reordered
-    for target, content in files.items():
-        (directory / target.name).write_text(content)
-        (directory / target.name).chmod(0o644)
-    return [(str(directory / target.name), str(target), True) for target in files]
+    return [
+        (str(dirs.write(task_id, target.name, content.encode(), 0o644)), str(target), True)
+        for target, content in files.items()
+    ]
 
 
 def version() -> object:
@@ -74,14 +75,14 @@ def version() -> object:
     return _inode(RESOLV_CONF), _inode(NSSWITCH_CONF)
 
 
-def restore(directory: Path, pid: int) -> None:
+def restore(dirs: TaskDirs, task_id: str, pid: int) -> None:
     """Restore the mounts that a process has lost, or raise MountError.
 
     This runs no program in the process's mount namespace, where the task could have replaced it.
     """
     lost = []
     for target in (RESOLV_CONF, NSSWITCH_CONF):
-        source = directory / target.name
+        source = dirs.find(task_id, target.name)
         expected, actual = _inode(source), _inode(Path(f"/proc/{pid}/root{target}"))
         if expected and actual and expected != actual:
             lost.append((str(source), str(target)))

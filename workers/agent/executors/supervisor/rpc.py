@@ -49,7 +49,8 @@ class SupervisorClient:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="supervisord")
         self._proxy = _proxy(url)
         self._is_closed = False
-        self._has_get_changes = True
+        self.is_legacy = False
+        """Whether the plugin is older than 0.4.0. This is known after the first `changes`."""
         self._add = _Batch(partial(self._call_batch, "addTasks"))
         self._by_id = {
             method: _Batch(partial(self._call_batch, method))
@@ -68,11 +69,11 @@ class SupervisorClient:
             return FIRST_PLUGIN
 
     async def changes(self, boot: str, number: int, notify_path: str) -> Changes:
-        if self._has_get_changes:
+        if not self.is_legacy:
             try:
                 text = await self.call("swarmd.getChanges", boot, number, notify_path)
-            except NoPluginError:  # a plugin before 0.4.0
-                self._has_get_changes = False
+            except NoPluginError:
+                self.is_legacy = True
             else:
                 return Changes.from_json(text)
         return Changes.from_json(await self.call("swarmd.changes", boot, number, notify_path))

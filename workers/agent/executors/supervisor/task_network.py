@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
 from functools import cached_property
-from pathlib import Path
 from typing import Final
 
 from swarmd import api
@@ -13,6 +12,7 @@ from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.dynamic_ports import DynamicPorts
+from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.supervisor import resolver
 from workers.agent.executors.supervisor.leftovers import instance_id
@@ -32,7 +32,7 @@ class TaskNetwork:
     def __init__(
         self,
         task: api.Task,
-        directory: Path,
+        dirs: TaskDirs,
         ports: PortAllocator,
         dns_clients: DnsClients,
         dynamic_ports: DynamicPorts,
@@ -41,7 +41,7 @@ class TaskNetwork:
     ) -> None:
         self._update_filter = update_filter
         self._task = task
-        self._directory = directory
+        self._dirs = dirs
         self._ports = ports
         self._dns_clients = dns_clients
         self._dynamic_ports = dynamic_ports
@@ -50,7 +50,7 @@ class TaskNetwork:
     @cached_property
     def port(self) -> int:
         """The allocated port, or 0 if there is none."""
-        return self._ports.get(self._directory) if host_tasks.has_chosen_port(self._task) else 0
+        return self._ports.get(self._task.id) if host_tasks.has_chosen_port(self._task) else 0
 
     @property
     def uses_service_dns(self) -> bool:
@@ -59,7 +59,7 @@ class TaskNetwork:
     def allocate_port(self) -> None:
         """Allocate a port if the task requests one. Raise TemporaryError if none is free."""
         if host_tasks.has_chosen_port(self._task):
-            self.port = self._ports.allocate(self._directory)
+            self.port = self._ports.allocate(self._task.id)
             self._record_port(self.port)
 
     def mounts(self, supervisor_uid: int) -> list[tuple[str, str, bool]]:
@@ -69,8 +69,9 @@ class TaskNetwork:
         reason: object = "mounting resolv.conf requires supervisord to run as root"
         if not supervisor_uid:
             try:
-                address = self._dns_clients.register_process(self._directory, self._dns_client)
-                return resolver.write(self._directory, address)
+                directory = self._dirs.disk.tasks / self._task.id
+                address = self._dns_clients.register_process(directory, self._dns_client)
+                return resolver.write(self._dirs, self._task.id, address)
             except OSError as error:
                 reason = error
         extra = fields(task=self._task.id, reason=reason)
@@ -90,8 +91,8 @@ class TaskNetwork:
 
     def release(self) -> None:
         """Release the port after the task and its directory have been removed."""
-        self._ports.release(self._directory)
         if host_tasks.has_chosen_port(self._task):
+            self._ports.release(self._task.id)
             with contextlib.suppress(OSError):
                 self._dynamic_ports.remove(self._task.id)
 
@@ -109,7 +110,7 @@ class TaskNetwork:
             log.warning("failed to record a port; early connections may be refused", extra=extra)
 
 
-async def maintain_resolvers(link: Link, tasks_dir: Path, clock: Clock) -> None:
+async def maintain_resolvers(link: Link, dirs: TaskDirs, clock: Clock) -> None:
     """Restore the tasks' resolver mounts whenever the host replaces its files, until cancelled."""
     applied: object = None
     while True:
@@ -118,14 +119,14 @@ async def maintain_resolvers(link: Link, tasks_dir: Path, clock: Clock) -> None:
             # If supervisord is down, retry on the next poll.
             with contextlib.suppress(TemporaryError):
                 for status in await link.running():
-                    await remount(tasks_dir / status.id, status.pid)
+                    await remount(dirs, status.id, status.pid)
                 applied = current
         await clock.sleep(_POLL_SECONDS)
 
 
-async def remount(directory: Path, pid: int) -> None:
+async def remount(dirs: TaskDirs, task_id: str, pid: int) -> None:
     """Restore the resolver mounts of one task, and log a failure."""
     try:
-        await asyncio.to_thread(resolver.restore, directory, pid)
+        await asyncio.to_thread(resolver.restore, dirs, task_id, pid)
     except MountError as error:
         log.warning("failed to restore DNS settings for a host process", extra=fields(reason=error))

@@ -6,8 +6,9 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
+from swarmd.system import memory_directory as memory
 from tests.support import builders
-from workers.agent.executors import Dependencies, memory
+from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor import credentials
 from workers.agent.executors.supervisor.account import Account

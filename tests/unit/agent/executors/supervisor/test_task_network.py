@@ -6,28 +6,35 @@ from random import Random
 
 import pytest
 
+from swarmd.state.state_dir import StateDir
+from swarmd.state.task_dirs import TaskDirs
 from tests.support.ports import free_port
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.supervisor import resolver
 from workers.agent.executors.supervisor.port_allocator import PortAllocator
 
 
+def task_dirs(root: Path) -> TaskDirs:
+    StateDir(root).make()
+    return TaskDirs(StateDir(root))
+
+
 def test_ports_are_unique_and_survive_a_restart(tmp_path: Path) -> None:
-    ports = PortAllocator(tmp_path, Random(0))
-    allocated = {name: ports.allocate(tmp_path / name) for name in "abcdef"}
+    ports = PortAllocator(task_dirs(tmp_path), Random(0))
+    allocated = {name: ports.allocate(name) for name in "abcdef"}
     assert len(allocated) == len(set(allocated.values()))
-    restarted = PortAllocator(tmp_path, Random(0))
-    assert allocated == {name: restarted.allocate(tmp_path / name) for name in allocated}
-    assert restarted.allocate(tmp_path / "g") not in allocated.values()
+    restarted = PortAllocator(task_dirs(tmp_path), Random(0))
+    assert allocated == {name: restarted.allocate(name) for name in allocated}
+    assert restarted.allocate("g") not in allocated.values()
 
 
 def test_port_in_use_is_not_allocated(tmp_path: Path) -> None:
     port = free_port()
     with socket.create_server(("127.0.0.1", port)):
-        ports = PortAllocator(tmp_path, Random(0), range(port, port + 1))
+        ports = PortAllocator(task_dirs(tmp_path), Random(0), range(port, port + 1))
         with pytest.raises(TemporaryError, match=r"no free port in the range .* on this node"):
-            ports.allocate(tmp_path / "a")
-    assert port == ports.allocate(tmp_path / "a")
+            ports.allocate("a")
+    assert port == ports.allocate("a")
 
 
 def test_resolv_conf_replaces_only_the_nameservers() -> None:

@@ -1,0 +1,177 @@
+"""The components that run this node's tasks. They need neither a manager nor a certificate."""
+
+import asyncio
+import contextlib
+import os
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager
+from random import Random
+
+import psutil
+from grpc import aio
+
+from swarmd import api
+from swarmd.api.node_problems import ProblemKind
+from swarmd.clock import Clock
+from swarmd.csi.driver import Drivers
+from swarmd.ipc.messages import Down, Networked, NoManager, StopTasks, StoreProblem, TasksStopped
+from swarmd.ipc.parent_link import ParentLink
+from swarmd.state.artifact_dirs import ArtifactDirs
+from swarmd.state.state_dir import StateDir
+from swarmd.state.task_dirs import TaskDirs
+from workers.agent.agent import Agent
+from workers.agent.artifacts.cache import ArtifactCache
+from workers.agent.artifacts.managers import Managers
+from workers.agent.csi.volume_set import VolumeSet
+from workers.agent.disk_monitor import DiskMonitor
+from workers.agent.executors.choose import Engines
+from workers.agent.leases.guard_client import GuardClient
+from workers.agent.networks import local_endpoints
+from workers.agent.networks.discovery import Discovery
+from workers.agent.networks.ingress.mesh import RoutingMesh
+from workers.agent.networks.overlay.driver import OverlayDriver
+from workers.agent.networks.overlay.encryption import Encryption
+from workers.agent.problems import Problems
+from workers.agent.session import description
+from workers.agent.session.remotes import Remotes
+from workers.agent.session.reporter import Reporter
+from workers.agent.status import StatusReporter
+from workers.agent.task_logs.archive import LogArchive
+from workers.agent.tasks.config_cache import ConfigCache
+from workers.agent.tasks.node_shutdown import shut_down
+from workers.agent.tasks.task_db import TaskDb
+from workers.agent.tasks.task_set import TaskSet
+
+
+class Runtime:
+    """The tasks of a node, with their engines, networks, volumes, artifacts and logs."""
+
+    def __init__(
+        self,
+        link: ParentLink,
+        node_id: str,
+        *,
+        engines: Engines,
+        db: TaskDb,
+        dial: Callable[[str], AbstractAsyncContextManager[aio.Channel]],
+        remotes: Remotes,
+        problems: Problems,
+        clock: Clock,
+        rng: Random,
+    ) -> None:
+        config, state_dir = link.config, StateDir(link.config.state_dir)
+        self._link = link
+        self._node_id = node_id
+        self._engines = engines
+        self._db = db
+        self._problems = problems
+        self._clock = clock
+        self._stop_requested = asyncio.Event()
+        self._volumes = VolumeSet(Drivers(config.csi_plugin), state_dir.volumes, clock, rng)
+        self._artifacts = ArtifactCache(
+            ArtifactDirs(state_dir), Managers(dial, remotes, clock), clock
+        )
+        self.discovery = Discovery(state_dir.discovery, clock, rng, remotes.address_of)
+        self._networks = OverlayDriver(
+            node_id,
+            self.discovery,
+            state_dir.attachments,
+            clock,
+            encryption=Encryption(node_id, state_dir.wireguard_key),
+            disabled=config.networks == "off",
+            data_path=config.data_path_addr,
+        )
+        self._mesh = RoutingMesh(node_id, self.discovery, clock)
+        self._disk_monitor = DiskMonitor(state_dir, problems, clock)
+        self.log_archive = LogArchive(state_dir.retained_logs, config.max_retained_log_bytes, clock)
+        self.reporter = Reporter(clock, rng)
+        self.tasks = TaskSet(
+            engines=engines,
+            db=db,
+            reporter=self.reporter,
+            dirs=TaskDirs(state_dir),
+            clock=clock,
+            rng=rng,
+            volumes=self._volumes,
+            networks=self._networks,
+            retain_logs=self.log_archive.retain,
+            router=self._mesh,
+            artifacts=self._artifacts,
+            config_cache=ConfigCache(state_dir.tasks_db.with_name("configs")),
+            boot_time=psutil.boot_time(),
+            is_alone=os.path.exists(state_dir.alone),  # noqa: PTH110 - never raises
+            guard=GuardClient(state_dir, engines.url_of),
+        )
+
+    async def describe(self, node: api.NodeDescription) -> None:
+        """Add the engines, volume plugins and networks to a node description."""
+        await self._engines.describe(node)
+        await self._volumes.describe(node)
+        await self._networks.describe(node)
+
+    async def configure(self, node: api.Node) -> None:
+        await self._networks.configure(node)
+        await self._engines.configure(node)
+
+    def handle(self, message: Down) -> None:
+        """Apply a message from the parent, if it concerns the tasks."""
+        if isinstance(message, StopTasks):
+            self._stop_requested.set()
+        elif isinstance(message, NoManager):
+            self.tasks.contact.give_up()
+        elif isinstance(message, StoreProblem):
+            self._problems.set(ProblemKind.STORAGE, message.reason, source="store")
+
+    @contextlib.asynccontextmanager
+    async def running(
+        self, agent: Agent
+    ) -> AsyncIterator[tuple[asyncio.TaskGroup, StatusReporter]]:
+        """Run the components until cancelled, in a task group that the caller can add to."""
+        # Templates need a minimal node object before the first session.
+        host = description.describe_host(self._link.config.hostname)
+        await self._engines.configure(api.Node(id=self._node_id, description=host))
+        tasks, networks, clock = self.tasks, self._networks, self._clock
+        status = StatusReporter(
+            self._link,
+            agent,
+            tasks,
+            self._engines,
+            networks=networks,
+            mesh=self._mesh,
+            problems=self._problems,
+        )
+        async with (
+            self._volumes,
+            asyncio.TaskGroup() as base,
+            asyncio.TaskGroup() as group,  # Exits first: its cleanup needs the other group.
+        ):
+            base.create_task(self._engines.run())
+            base.create_task(self._db.run())
+            group.create_task(tasks.run())
+            group.create_task(self._mesh.run(tasks.task_statuses))
+            group.create_task(
+                local_endpoints.publish(agent, tasks, networks, self.discovery, clock)
+            )
+            group.create_task(self.log_archive.run(tasks.assigned))
+            group.create_task(self._artifacts.run(tasks.live))
+            group.create_task(self._stop_tasks_on_request(agent))
+            group.create_task(status.run(clock))
+            group.create_task(self._disk_monitor.run())
+            group.create_task(self._report_dns_demand())
+            yield group, status
+
+    async def _stop_tasks_on_request(self, agent: Agent) -> None:
+        await self._stop_requested.wait()
+        await shut_down(agent, self.tasks, self._clock)
+        self._link.report(TasksStopped())
+
+    async def _report_dns_demand(self) -> None:
+        """Notify the parent whenever this node starts or stops needing a DNS server."""
+        discovery, reported = self.discovery, None
+        async for _ in discovery.changes():
+            # Every capable node attaches to ingress at startup, but most have no services.
+            is_attached = self._node_id in discovery.nodes
+            needed = is_attached and bool(discovery.services or discovery.tasks)
+            if needed != reported:
+                self._link.report(Networked(needed))
+                reported = needed
