@@ -47,6 +47,8 @@ class JoinSettings:
         except PermissionError:
             raise
         except (OSError, ValueError, TypeError) as error:
+            if state_dir.node_certificate.exists():  # The join has succeeded.
+                return None
             raise click.ClickException(
                 f"{state_dir.join_settings} cannot be used ({type(error).__name__}): remove it, and"
                 " pass --join-addr and --join-token again"

@@ -10,6 +10,8 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
+import click
+
 from swarmd.config import flag_name
 from swarmd.rpc.sockets import is_local_address
 from swarmd.state.state_dir import StateDir, supervisord_socket
@@ -66,5 +68,12 @@ def flags(names: Iterable[str]) -> str:
 
 def _setting(state_dir: StateDir, section: str, key: str) -> str:
     conf = configparser.RawConfigParser()
-    conf.read(conf_path(state_dir), encoding="utf-8")
+    try:
+        conf.read(conf_path(state_dir), encoding="utf-8")
+    except (configparser.Error, UnicodeError) as error:
+        # The default options may be less safe than the lost ones.
+        raise click.ClickException(
+            f"{conf_path(state_dir)} is damaged, so the saved options are unknown: run `swarmd"
+            " start --forget-options` with the options that this node needs"
+        ) from error
     return conf.get(section, key, fallback="")

@@ -19,13 +19,14 @@ import click
 
 from swarmd.cli import supervisord as sv
 from swarmd.cli.containers import clean_up_containers, remove_networks
-from swarmd.cli.logs import last_lines, log_path
+from swarmd.cli.logs import read_log
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.preflight import warn
 from swarmd.cli.systemd import find_unit, start_unit, systemctl
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.ipc.shutdown import request_shutdown
 from swarmd.state.state_dir import StateDir, supervisord_socket
+from swarmd.state.supervisord_files import relocated_conf
 from swarmd.supervision.exits import has_exited, last_error
 
 NO_TIMEOUT: Final = 14 * 86400.0  # finite, because subprocess and threading reject infinity
@@ -85,6 +86,7 @@ def start_node(
         if running and unit.active_state == "activating":
             sv.start_program(supervisord, state_dir)
         start_unit(timeout)
+        supervisord = sv.Supervisord(supervisord_socket(state_dir.root))
         if not unit.enabled:
             click.echo("To start swarmd at boot, run `systemctl enable swarmd`.", err=True)
     elif running:
@@ -92,7 +94,7 @@ def start_node(
     elif unit:
         raise UnavailableError(sv.unreachable_message(unit.main_pid, unit.config.socket))
     else:
-        sv.launch(state_dir)
+        supervisord = sv.launch(state_dir)
     wait_ready(supervisord, state_dir, timeout, begin=begin, old_version=old_version)
 
 
@@ -108,7 +110,8 @@ def wait_ready(
     with contextlib.closing(_Progress("starting swarmd")) as progress:
         while True:
             report = NodeReport.read(state_dir)
-            if report.ready or report.locked or time.monotonic() > begin + timeout:
+            has_settled = report.ready or report.locked or report.is_blocked
+            if has_settled or time.monotonic() > begin + timeout:
                 break
             progress.show(str(report.facts.get("reason") or "") if report.alive else "")
             if failure := start_failure(supervisord, state_dir):
@@ -129,6 +132,10 @@ def wait_ready(
         )
     elif report.locked:
         click.echo("swarmd is running but locked: unlock it with `swarmd unlock`")
+    elif report.is_blocked:
+        raise click.ClickException(
+            f"swarmd is degraded: {report.facts['obstacle']}. Meanwhile, it runs its known tasks"
+        )
     else:
         reason = report.facts.get("reason") or "no reason given"
         message = f"swarmd is not ready after {timeout:g} s: {reason}; see `swarmd logs`"
@@ -151,7 +158,7 @@ def start_failure(supervisord: sv.Supervisord, state_dir: StateDir) -> StartFail
         if not facts["reason"]:
             return StartFailure("it was stopped by a signal", stopped_by_user=True)
         return StartFailure(facts["reason"], facts.get("cannot_boot", cannot_boot))
-    logged = last_error("\n".join(last_lines(log_path(state_dir), _TRACEBACK_LINES)))
+    logged = last_error("\n".join(read_log(state_dir)[-_TRACEBACK_LINES:]))
     cannot_boot = cannot_boot or logged.startswith("Error: ")  # an invalid option
     return StartFailure(logged.removeprefix("Error: ") or info["description"], cannot_boot)
 
@@ -265,7 +272,7 @@ def stop_supervisords(state_dir: StateDir, deadline: float) -> None:
     for supervisord in sv.supervisords(state_dir):
         conf, pid = supervisord.conf(), supervisord.call("supervisor.getPID")
         in_unit = unit is not None and unit.main_pid == pid
-        if in_unit or (conf is not None and state_dir.root in conf.parents):
+        if in_unit or (conf is not None and _is_own_conf(conf, state_dir)):
             # Not `systemctl stop`, which would also stop the containers.
             supervisord.call("supervisor.shutdown")
             _wait(functools.partial(has_exited, pid), deadline, "supervisord has not exited")
@@ -273,6 +280,11 @@ def stop_supervisords(state_dir: StateDir, deadline: float) -> None:
             _wait(lambda: not _unit_is_active(state_dir), deadline, "the unit has not stopped")
     if unit and not _unit_is_active(state_dir):
         systemctl("stop")  # waits for the unit, and cancels a pending start or retry
+
+
+def _is_own_conf(conf: Path, state_dir: StateDir) -> bool:
+    copies = map(relocated_conf, (state_dir.root, state_dir.supervisor))
+    return state_dir.root in conf.parents or conf in copies
 
 
 def _unit_is_active(state_dir: StateDir) -> bool:

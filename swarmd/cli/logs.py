@@ -1,5 +1,6 @@
 """`swarmd logs`: print and follow the log that supervisord writes for the node."""
 
+import contextlib
 import os
 import re
 import time
@@ -13,7 +14,7 @@ from swarmd.cli.node_report import NodeReport
 from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.errors import ExitStatus
 from swarmd.node.plan import STOP_ORDER
-from swarmd.state.state_dir import StateDir
+from swarmd.state.state_dir import StateDir, supervisord_socket
 
 _POLL_SECONDS: Final = 0.05
 _RECORD: Final = re.compile(r'\d{4}-\S+\s+\w+\s+(\w+)|\{.*?"process": "(\w+)"')
@@ -48,11 +49,11 @@ def logs(
     path = log_path(directory)
     if not path.is_file():
         path = _external_log_path(directory) or path
-    if not path.is_file():
+    if not path.is_file() and not read_log(directory):
         message = f"{path} does not exist: in the foreground, swarmd logs to its terminal"
         raise click.ClickException(message)
     matches = _process_filter(worker)
-    selected = [line for line in last_lines(path, lines if worker is None else -1) if matches(line)]
+    selected = list(filter(matches, read_log(directory, path)))
     for line in selected[len(selected) - min(lines, len(selected)) :]:
         click.echo(line)
     if not follow:
@@ -92,13 +93,15 @@ def _process_filter(worker: str | None) -> Callable[[str], bool]:
     return matches
 
 
-def last_lines(path: Path, count: int) -> list[str]:
-    """Return the last `count` lines, or all of them for -1. A missing file has no lines."""
-    try:
-        lines = path.read_text(encoding="utf-8", errors="replace").splitlines()
-    except FileNotFoundError:
-        return []
-    return lines if count < 0 else lines[len(lines) - min(count, len(lines)) :]
+def read_log(state_dir: StateDir, path: Path | None = None) -> list[str]:
+    """Return the log's lines, followed by the latest ones that supervisord could not write."""
+    from swarmd.cli.supervisord import Supervisord  # noqa: PLC0415 - the parent imports this module
+
+    path, text = path or log_path(state_dir), ""
+    with contextlib.suppress(FileNotFoundError):
+        text = path.read_text(encoding="utf-8", errors="replace")
+    supervisord = Supervisord(supervisord_socket(state_dir.root))
+    return (text + supervisord.unwritten_log(path)).splitlines()
 
 
 def _follow(path: Path) -> Iterator[str]:

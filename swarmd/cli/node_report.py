@@ -79,6 +79,11 @@ class NodeReport:
         return self.alive and self.facts.get("phase") == "locked"
 
     @property
+    def is_blocked(self) -> bool:
+        """Whether the node only runs its known tasks, until a file or the disk is repaired."""
+        return self.alive and not self.stopping and bool(self.facts.get("obstacle"))
+
+    @property
     def ready(self) -> bool:
         return self.alive and bool(self.facts.get("ready"))
 

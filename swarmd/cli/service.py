@@ -30,7 +30,7 @@ from swarmd.cli.systemd import find_unit, installed_unit
 from swarmd.config import NodeConfig
 from swarmd.errors import ExitStatus
 from swarmd.ipc.messages import MANAGER
-from swarmd.state.state_dir import StateDir, make_private, supervisord_socket
+from swarmd.state.state_dir import StateDir, make_private, remove_file, supervisord_socket
 from swarmd.timeouts import Timeout
 
 
@@ -98,7 +98,7 @@ def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values:
         try:
             lifecycle.start_node(supervisord, state_dir, saved, timeout)
         finally:
-            state_dir.force_new_cluster.unlink(missing_ok=True)
+            remove_file(state_dir.force_new_cluster)
 
 
 def saved_options(state_dir: StateDir) -> dict[str, str]:
@@ -212,6 +212,7 @@ def restart(config: Path | None, state_dir: Path, timeout: float) -> None:
             preflight.check_listeners(
                 next_config, report, manager=report.facts.get("role") == MANAGER
             )
+            sv.write_conf(directory, saved)  # If this fails, the node must keep running.
         if saved:
             click.echo(f"using saved options: {flags(saved)}", err=True)
         lifecycle.stop_node(directory, time.monotonic() + timeout)

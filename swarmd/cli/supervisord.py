@@ -6,6 +6,7 @@ is saved in the state directory, where `supervisorctl -c` can also use it.
 
 import configparser
 import itertools
+import json
 import os
 import resource
 import shlex
@@ -22,16 +23,26 @@ from typing import Any, Final
 import click
 from supervisor.xmlrpc import Faults, SupervisorTransport
 
-from swarmd.cli.last_options import ADVERTISED, OWN_HOST, PROGRAM, conf_path
+from swarmd.cli.last_options import (
+    ADVERTISED,
+    OWN_HOST,
+    PROGRAM,
+    STATE_DIR,
+    conf_path,
+    options_before,
+)
 from swarmd.cli.options import without_options
+from swarmd.cli.systemd import find_unit
 from swarmd.errors import UnavailableError
 from swarmd.rpc.sockets import is_local_address, split_host_port
+from swarmd.state import supervisord_files
 from swarmd.state.state_dir import (
     StateDir,
+    make_directory,
     make_private,
-    make_socket_directory,
-    replace_file,
     supervisord_socket,
+    update_file,
+    usual_supervisord_socket,
 )
 from swarmd.system.escaping import supervisor_value
 
@@ -68,7 +79,7 @@ def render(shipped: str, state_dir: StateDir, variables: Mapping[str, str]) -> s
             moved = value.replace("/var/lib/swarmd", _escape(root))
             conf.set(section, key, moved)
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    socket = _escape(str(supervisord_socket(state_dir.root)))
+    socket = _escape(str(usual_supervisord_socket(state_dir.root)))
     conf.set("unix_http_server", "file", socket)
     conf.set("supervisorctl", "serverurl", f"unix://{socket}")
     if os.getuid() == 0:
@@ -173,6 +184,13 @@ class Supervisord:
             infos = self.call("supervisor.getAllProcessInfo")  # an older plugin hides no tasks
         return [info for info in infos if info["name"] != PROGRAM]
 
+    def unwritten_log(self, path: Path) -> str:
+        """Return the end of the output that could not be written to a log, if that is known."""
+        try:
+            return str(json.loads(self.call("swarmd.getUnwrittenLog", str(path))))
+        except (UnavailableError, xmlrpc.client.Fault):
+            return ""
+
     def conf(self) -> Path | None:
         """Return the configuration file on supervisord's command line, if any."""
         import psutil  # noqa: PLC0415 - rarely needed
@@ -215,10 +233,12 @@ def launch(state_dir: StateDir) -> Supervisord:
 
     Raise UnavailableError with supervisord's error message if it fails.
     """
-    supervisord = Supervisord(make_socket_directory(state_dir.root))
+    supervisord = Supervisord(supervisord_socket(state_dir.root))
     if _is_already_running(supervisord, state_dir):
         return supervisord
-    command = [sys.executable, "-m", "supervisor.supervisord", "-c", str(conf_path(state_dir))]
+    conf = supervisord_files.choose_conf(state_dir.root, conf_path(state_dir))
+    supervisord = Supervisord(supervisord_socket(state_dir.root))
+    command = [sys.executable, "-m", "supervisor.supervisord", "-c", str(conf)]
     result = subprocess.run(  # noqa: S603 - a fixed program
         command,
         cwd="/",
@@ -236,7 +256,7 @@ def launch(state_dir: StateDir) -> Supervisord:
             return supervisord
         time.sleep(_POLL_SECONDS)
     reason = _error_line(result.stderr or result.stdout)
-    raise UnavailableError(f"supervisord did not start with {conf_path(state_dir)}: {reason}")
+    raise UnavailableError(f"supervisord did not start with {conf}: {reason}")
 
 
 def _is_already_running(supervisord: Supervisord, state_dir: StateDir) -> bool:
@@ -258,9 +278,10 @@ def supervisord_pid(state_dir: StateDir) -> int:
     """Return the PID of the running supervisord that `swarmd start` created, or 0."""
     import psutil  # noqa: PLC0415 - rarely needed
 
+    conf = supervisord_files.relocated_conf(state_dir.root) or conf_path(state_dir)
     try:
-        pid = int((state_dir.root / "supervisord.pid").read_text())
-        return pid if str(conf_path(state_dir)) in psutil.Process(pid).cmdline() else 0
+        pid = int(conf.with_name("supervisord.pid").read_text())
+        return pid if str(conf) in psutil.Process(pid).cmdline() else 0
     except (OSError, ValueError, psutil.Error):
         return 0
 
@@ -292,11 +313,14 @@ def _error_line(output: str) -> str:
 def make_log_directory(state_dir: StateDir) -> None:
     """Create the log directory, which supervisord requires. May raise OSError."""
     make_private(state_dir.root)
-    (state_dir.root / "log").mkdir(mode=0o700, exist_ok=True)
+    make_directory(state_dir.root / "log")
 
 
 def write_conf(state_dir: StateDir, variables: Mapping[str, str]) -> None:
-    """Write the configuration and create its directories. May raise OSError."""
+    """Write the configuration and create its directories.
+
+    If the disk fails, keep a configuration that has the same options, or else raise OSError.
+    """
     make_log_directory(state_dir)
     shipped = shipped_conf()
     text = render(shipped.read_text(encoding="utf-8"), state_dir, variables)
@@ -304,7 +328,14 @@ def write_conf(state_dir: StateDir, variables: Mapping[str, str]) -> None:
     for host in filter(is_local_address, (advertised, split_host_port(advertised)[0])):
         text += f"\n[{PROGRAM}]\n{OWN_HOST}={host}\n"  # supervisord does not read it
     header = f"; Generated by each `swarmd start`: change {shipped} instead, or give it options.\n"
-    replace_file(conf_path(state_dir), (header + text).encode())
+    path = conf_path(state_dir)
+    try:
+        update_file(path, (header + text).encode())
+    except OSError as error:
+        if options_before(state_dir) != {**variables, STATE_DIR: str(state_dir.root)}:
+            raise OSError(
+                error.errno, f"cannot save the options: {error.strerror}", str(path)
+            ) from error
 
 
 def start_program(supervisord: Supervisord, state_dir: StateDir) -> None:
@@ -312,6 +343,11 @@ def start_program(supervisord: Supervisord, state_dir: StateDir) -> None:
     if supervisord.socket_path != supervisord_socket(state_dir.root):
         supervisord.call("supervisor.startProcess", supervisord.name, False)
         return
+    if supervisord_files.relocated_conf(state_dir.root):
+        unit = find_unit(state_dir)
+        supervisord_files.relocate(
+            state_dir.root, unit.config.path if unit else conf_path(state_dir)
+        )
     supervisord.call("supervisor.reloadConfig")
     info = supervisord.program()
     if info is not None and info["statename"] in ("RUNNING", "STARTING"):

@@ -11,7 +11,8 @@ from supervisor import datatypes
 
 from swarmd.cli.last_options import PROGRAM, STATE_DIR
 from swarmd.errors import UnavailableError
-from swarmd.state.state_dir import StateDir
+from swarmd.state.state_dir import StateDir, supervisord_socket
+from swarmd.state.supervisord_files import relocated_conf
 
 UNIT: Final = "swarmd.service"
 _PROPERTIES: Final = "ActiveState,UnitFileState,MainPID,NotifyAccess,StatusText,ExecStart"
@@ -21,8 +22,15 @@ _PROPERTIES: Final = "ActiveState,UnitFileState,MainPID,NotifyAccess,StatusText,
 class UnitConfig:
     """The locations set in the unit's supervisord configuration."""
 
+    path: Path
     state_dir: StateDir
-    socket: Path
+    configured_socket: Path
+
+    @property
+    def socket(self) -> Path:
+        """The socket in use, which differs after a start on a read-only disk."""
+        root = self.state_dir.root
+        return supervisord_socket(root) if relocated_conf(root) else self.configured_socket
 
     @classmethod
     def read(cls, path: Path) -> Self:
@@ -39,7 +47,7 @@ class UnitConfig:
         command = conf.get(f"program:{PROGRAM}", "command", fallback="")
         flag = re.search(r"\s(?:--state-dir|-d)[=\s]+[\"']?([^\s\"']+)", command)
         root = flag[1] if flag else variables.get(STATE_DIR, socket.parent)
-        return cls(StateDir(Path(root)), socket)
+        return cls(path, StateDir(Path(root)), socket)
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,6 +30,7 @@ from swarmd.cli.node_report import NodeReport
 from swarmd.cli.systemd import UnitConfig
 from swarmd.errors import ExitStatus, UnavailableError
 from swarmd.node.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
+from swarmd.state import supervisord_files
 from swarmd.state.state_dir import StateDir
 from swarmd.supervision.exits import has_exited
 
@@ -76,6 +77,7 @@ def start(executable: Path, configuration: Path) -> None:
         _fail(f"a node (pid {other}) is running outside the unit: run `swarmd stop`", retry=False)
     else:
         pid = _spawn(executable, configuration, state_dir)
+        supervisord = sv.Supervisord(config.socket)
     if saved := last_options(state_dir):
         click.echo(f"using the options saved by `swarmd start`: {flags(saved)}")
 
@@ -128,6 +130,7 @@ def _spawn(executable: Path, configuration: Path, state_dir: StateDir) -> int:
     """Start supervisord as an orphan, because systemd only waits for its own children."""
     with contextlib.suppress(OSError):  # supervisord reports the error
         sv.make_log_directory(state_dir)
+        configuration = supervisord_files.choose_conf(state_dir.root, configuration)
     if executable.resolve().parent != Path(sys.executable).parent.resolve():
         # An older plugin would pass the unit's OOM protection on to the tasks.
         with contextlib.suppress(OSError):
@@ -141,13 +144,13 @@ def _spawn(executable: Path, configuration: Path, state_dir: StateDir) -> int:
 def _wait_started(
     supervisord: sv.Supervisord, pid: int, state_dir: StateDir, cancelled: threading.Event
 ) -> lifecycle.StartFailure | None:
-    """Wait for the node. One that is locked or waiting for other managers counts as started."""
+    """Wait for the node. One that is locked, degraded or waiting for managers counts as started."""
     deadline = time.monotonic() + _READY_SECONDS
     while not cancelled.is_set():
         if has_exited(pid):
             return lifecycle.StartFailure("supervisord exited: see `journalctl -u swarmd`")
         report = NodeReport.read(state_dir)
-        if report.ready or report.locked or time.monotonic() > deadline:
+        if report.ready or report.locked or report.is_blocked or time.monotonic() > deadline:
             click.echo(f"swarmd is {report.summary}")
             for warning in report.warnings:
                 click.echo(f"Warning: {warning}")

@@ -9,6 +9,7 @@ acknowledged writes would be lost. The node detects this and stops.
 
 import asyncio
 import contextlib
+import errno
 import fcntl
 import os
 from collections.abc import AsyncIterator
@@ -51,16 +52,16 @@ async def hold_lock(path: Path, clock: Clock, unless: asyncio.Event) -> AsyncIte
     """Acquire the lock, and yield its descriptor for subprocesses to inherit.
 
     Yield None if `unless` is set before the lock is acquired. Raise StateDirInUseError or
-    OrphansError after a timeout, and CannotBootError if the file cannot be written.
+    OrphansError after a timeout, and CannotBootError if the file cannot be opened.
     """
     try:
-        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        descriptor = _open(path)
     except OSError as error:
         msg = f"cannot open the lock of the state directory: {error}"
         raise CannotBootError(msg) from error
     try:
         if await _acquire(descriptor, path, clock, unless):
-            _write_pid(descriptor, path)
+            _write_pid(descriptor)
             yield descriptor
         else:
             yield None
@@ -98,14 +99,19 @@ async def _acquire(descriptor: int, path: Path, clock: Clock, cancelled: asyncio
     return True
 
 
-def _write_pid(descriptor: int, path: Path) -> None:
-    """Record the owner's PID. On a full disk, this is the first write that fails."""
+def _open(path: Path) -> int:
     try:
-        os.truncate(descriptor, 0)
-        os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
+        return os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
     except OSError as error:
-        msg = f"cannot write the lock of the state directory, {path}: {error.strerror}"
-        raise CannotBootError(msg) from error
+        if error.errno not in (errno.EROFS, errno.EIO) or not path.exists():
+            raise
+    return os.open(path, os.O_RDONLY)  # flock does not need write access
+
+
+def _write_pid(descriptor: int) -> None:
+    """Record the owner's PID for error messages, if the disk allows it."""
+    with contextlib.suppress(OSError):
+        os.truncate(descriptor, os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0))
 
 
 def _try_lock(descriptor: int) -> bool:

@@ -9,6 +9,8 @@ Cancelling a call returns immediately and does not affect the node.
 """
 
 import asyncio
+import contextlib
+import errno
 import os
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
@@ -54,15 +56,17 @@ from swarmd.node.report import describe, keep_report
 from swarmd.node.worker_group import WorkerGroup
 from swarmd.state.quorum_file import is_shared
 from swarmd.state.state_dir import StateDir
+from swarmd.state.supervisord_files import link_socket
 from swarmd.supervision.child import Spawn, spawner
 from swarmd.supervision.command import Command, worker_command
 from swarmd.supervision.phases import Phase
 from swarmd.supervision.restarts import Limits
-from swarmd.supervision.supervisor import Observers, Supervisor, WorkerState
+from swarmd.supervision.supervisor import Observers, Supervisor, WorkerRefusedError, WorkerState
 from swarmd.supervision.template import Template
 
 log = logs.get_logger(__name__)
 _STOP_TASKS_ATTEMPTS: Final = 3
+_LINK_RETRY_SECONDS: Final = 2.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,6 +99,8 @@ class Node:
         self._workers: dict[str, WorkerState] = {}
         self._worker_group: WorkerGroup | None = None
         self._changed = asyncio.Event()
+        self._is_blocked = asyncio.Event()
+        self._obstacle = ""
         self._report_change: Callable[[], None] = lambda: None
         self._started_monotonic = 0.0
         self._started_at = 0.0
@@ -126,13 +132,19 @@ class Node:
             raise error
 
     async def wait_ready(self) -> None:
-        """Wait until the node is ready. If it closes first, raise the reason."""
-        waits = [asyncio.ensure_future(event.wait()) for event in (self.ready, self.closed)]
+        """Wait until the node is ready. If it closes first, raise the reason.
+
+        Also raise CannotBootError if damaged state lets it run only its known tasks.
+        """
+        events = (self.ready, self.closed, self._is_blocked)
+        waits = [asyncio.ensure_future(event.wait()) for event in events]
         try:
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
         finally:
             for wait in waits:
                 wait.cancel()
+        if not (self.ready.is_set() or self.closed.is_set()):
+            raise WorkerRefusedError(self._obstacle)
         if not self.ready.is_set():
             raise self._error or NodeStoppedError
 
@@ -190,14 +202,20 @@ class Node:
         async with hold_lock(self._state_dir.lock, clock, self.stopped) as lock:
             if lock is None:
                 return
-            quorum = is_shared(self._state_dir.quorum)
-            self._facts = replace(self._facts, role=self._certified_role(), quorum=quorum)
+            self._state_dir.make_volatile()
+            self._facts = replace(
+                self._facts,
+                role=self._certified_role(),
+                quorum=is_shared(self._state_dir.quorum),
+                has_tasks=None if os.path.lexists(self._state_dir.tasks_db) else False,  # noqa: ASYNC240
+            )
             async with keep_report(
                 self._state_dir.node_report, self._describe, self._dependencies.random
             ) as report:
                 self._report_change = report.change
                 async with asyncio.TaskGroup() as group:
                     watch = group.create_task(self._watch_state_dir(lock), name="state directory")
+                    link = group.create_task(self._link_supervisord(), name="supervisord socket")
                     try:
                         async with Listeners(self._config) as listeners:
                             await self._run_workers(lock, listeners)
@@ -206,11 +224,20 @@ class Node:
                         self._finish()
                     finally:
                         watch.cancel()
+                        link.cancel()
+            self._state_dir.prune_volatile()
 
     async def _watch_state_dir(self, lock: int) -> None:
         await wait_lost(lock, self._state_dir.lock, self._dependencies.clock)
         self._error = self._error or StateDirLostError(self._state_dir.root)
         self._changed.set()
+
+    async def _link_supervisord(self) -> None:
+        """Make supervisorctl work once the disk has recovered from a start on a read-only one."""
+        while True:
+            with contextlib.suppress(OSError):
+                return link_socket(self._state_dir.root)
+            await self._dependencies.clock.sleep(_LINK_RETRY_SECONDS)
 
     async def _run_workers(self, lock: int, listeners: Listeners) -> None:
         """Run the planned subprocesses until a stop request or a fatal error."""
@@ -235,6 +262,7 @@ class Node:
                 )
                 self._update_warnings()
                 self._check_ready()
+                self._check_blocked()
                 await self._changed.wait()
             self._transition(NodeEvent.STOP if self.stopped.is_set() else NodeEvent.FAIL)
             await self._stop_tasks(workers)
@@ -292,7 +320,7 @@ class Node:
             grace_seconds=command.grace_seconds,
             clock=dependencies.clock,
             rng=dependencies.random,
-            may_wait=self.ready.is_set,  # during startup, a full disk is a fatal error
+            may_wait=lambda: self.ready.is_set() or self._facts.has_tasks is not False,
             activation=listeners.wait_client if listeners else activation,
             prepare=partial(dependencies.template.prepare, command.module),
         )
@@ -322,6 +350,18 @@ class Node:
             self._changed.set()
         elif isinstance(message, CertificateRenewed) and self._worker_group is not None:
             self._worker_group.broadcast(worker, message)
+        elif (facts := plan.with_health(self._facts, worker, message)) != self._facts:
+            self._facts = facts
+            self._changed.set()
+            self._report_change()
+
+    def _check_blocked(self) -> None:
+        previous, self._obstacle = self._obstacle, plan.obstacle(self._facts)
+        if not self._obstacle:
+            self._is_blocked.clear()
+        elif not previous:
+            self._is_blocked.set()
+            log.error("running only the known tasks", extra=logs.fields(reason=self._obstacle))
 
     def _check_ready(self) -> None:
         running = {name for name, state in self._workers.items() if state.phase is Phase.RUNNING}
@@ -339,6 +379,8 @@ class Node:
         except (FileNotFoundError, NotADirectoryError):
             return ""
         except OSError as error:
+            if error.errno == errno.EIO:
+                return ""  # The subprocess that needs it reports the error.
             msg = f"cannot read the node's certificate: {error}"
             raise CannotBootError(msg) from error
 

@@ -13,11 +13,17 @@ from swarmd.ipc.messages import (
     WORKER,
     Configure,
     Down,
+    Failed,
     Locked,
     LogLevel,
     Managers,
     NodeChanged,
+    NoManager,
+    Ready,
+    Status,
+    StoreProblem,
     UnlockKey,
+    Up,
 )
 
 AGENT_WORKER: Final = "agent"
@@ -59,6 +65,9 @@ class NodeFacts:
     networked: bool = False  # the node has overlay networks with services
     locked: str = ""  # the reason, if the node is locked
     unlock_key: str = field(default="", repr=False)
+    has_tasks: bool | None = None  # None until the agent has reported them
+    store_problem: str | None = None  # None until the manager has reported
+    failures: Mapping[str, str] = field(default_factory=dict)  # transient ones, by subprocess
 
 
 def wanted_workers(facts: NodeFacts) -> Mapping[str, Need]:
@@ -76,7 +85,29 @@ def _required_workers(facts: NodeFacts) -> Mapping[str, Need]:
         return {**etcd, MANAGER_WORKER: Need.RUN, AGENT_WORKER: Need.RUN}
     if facts.role == WORKER or facts.joins:
         return {AGENT_WORKER: Need.RUN}
-    return {MANAGER_WORKER: Need.RUN, AGENT_WORKER: Need.WAIT}
+    # If the manager cannot issue a certificate, the agent may still have tasks to run.
+    agent = Need.RUN if MANAGER_WORKER in facts.failures else Need.WAIT
+    return {MANAGER_WORKER: Need.RUN, AGENT_WORKER: agent}
+
+
+def obstacle(facts: NodeFacts) -> str:
+    """Return why the node can only run the tasks that it knows, or "" if it has none or is well."""
+    failures = (facts.failures.get(name, "") for name in _required_workers(facts))
+    return next(filter(None, failures), "") if facts.has_tasks else ""
+
+
+def with_health(facts: NodeFacts, worker: str, news: Up) -> NodeFacts:
+    """Apply a message that concerns the node's tasks or the faults of its host."""
+    if isinstance(news, Status) and worker == AGENT_WORKER and "tasks" in news.facts:
+        return replace(facts, has_tasks=news.facts["tasks"] != "0")
+    if isinstance(news, StoreProblem):
+        return replace(facts, store_problem=news.reason)
+    if isinstance(news, Failed) and news.transient:
+        return replace(facts, failures={**facts.failures, worker: news.reason})
+    if isinstance(news, Ready):
+        others = {name: reason for name, reason in facts.failures.items() if name != worker}
+        return replace(facts, failures=others)
+    return facts
 
 
 def missing(facts: NodeFacts, running: Collection[str]) -> str:
@@ -147,6 +178,18 @@ def config_messages(
             messages[name] = (configure, level)
         if messages[name] and name == AGENT_WORKER and facts.remote_addr:
             messages[name] += (Managers((facts.remote_addr,)),)
+        if messages[name] and name == AGENT_WORKER:
+            messages[name] += _manager_health(facts)
+    return messages
+
+
+def _manager_health(facts: NodeFacts) -> tuple[Down, ...]:
+    has_manager = MANAGER_WORKER in _required_workers(facts)
+    messages: tuple[Down, ...] = ()
+    if facts.store_problem is not None:
+        messages += (StoreProblem(facts.store_problem if has_manager else ""),)
+    if has_manager and MANAGER_WORKER in facts.failures:
+        messages += (NoManager(),)
     return messages
 
 

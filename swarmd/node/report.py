@@ -4,6 +4,7 @@
     node_id, cluster_id, role, remote_addr
     phase                   starting, locked, ready, degraded, stopping, stopped
     ready, reason           whether the node is ready, and otherwise the reason
+    obstacle                why it can only run the tasks that it knows, if that is so
     cannot_boot             whether it exited because of an error that a restart cannot fix
     options, warnings       the options in use, without secrets, and those that have no effect
     supervisord, program    the URL of the supervisord that runs swarmd, and its name there
@@ -26,7 +27,7 @@ from swarmd import logs
 from swarmd.backoff import Backoff
 from swarmd.errors import CannotBootError
 from swarmd.node.phases import NodePhase
-from swarmd.node.plan import OPTIONAL, NodeFacts, missing
+from swarmd.node.plan import OPTIONAL, NodeFacts, missing, obstacle
 from swarmd.state.state_dir import replace_file
 from swarmd.supervision.phases import Phase
 from swarmd.supervision.supervisor import WorkerState
@@ -53,9 +54,10 @@ def describe(
         "ready": was_ready and not blocker,
         "reason": str(error)
         if error
-        else _reason(blocker, workers)
+        else obstacle(facts) or _reason(blocker, workers)
         if phase in _ACTIVE_PHASES
         else "",
+        "obstacle": obstacle(facts),
         "cannot_boot": isinstance(error, CannotBootError),
         "processes": [_describe_process(worker) for worker in workers],
     }
@@ -75,7 +77,8 @@ def _reason(blocker: str, workers: Collection[WorkerState]) -> str:
 def _phase(facts: NodeFacts, phase: NodePhase, blocker: str) -> str:
     if facts.locked and phase in _ACTIVE_PHASES:
         return "locked"
-    return "degraded" if phase is NodePhase.READY and blocker else str(phase)
+    is_degraded = blocker if phase is NodePhase.READY else obstacle(facts)
+    return "degraded" if is_degraded and phase in _ACTIVE_PHASES else str(phase)
 
 
 def _describe_process(worker: WorkerState) -> dict[str, Any]:

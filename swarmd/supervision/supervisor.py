@@ -1,10 +1,11 @@
 """Keep one subprocess running until it is stopped."""
 
 import asyncio
+import errno
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
 from random import Random
-from typing import Any
+from typing import Any, Final
 
 from swarmd import __version__, logs
 from swarmd.clock import Clock, wait_event
@@ -16,6 +17,7 @@ from swarmd.supervision.phases import TRANSITIONS, Event, Phase, next_phase
 from swarmd.supervision.restarts import Limits, RestartTracker
 
 log = logs.get_logger(__name__)
+_SHORTAGES: Final = (errno.EAGAIN, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
 
 class WorkerRefusedError(CannotBootError):
@@ -168,7 +170,7 @@ class Supervisor:
                 clock=self._clock,
             )
         except OSError as error:
-            return ExitInfo("not started", str(error))
+            return ExitInfo("not started", str(error), transient=error.errno in _SHORTAGES)
         self._monitor = monitor
         try:
             self._update_state(pid=monitor.pid)
@@ -204,7 +206,7 @@ class Supervisor:
         return delay
 
     def _restart_delay(self, exit_info: ExitInfo) -> float | None:
-        if exit_info.refused:
+        if exit_info.transient and self._may_wait():
             return self._restarts.after_transient_error()
         if exit_info.ready_seconds is None:
             return self._restarts.after_failed_start()
