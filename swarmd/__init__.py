@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 __all__ = ["Node", "NodeConfig", "__version__"]
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 
 _PUBLIC = {"Node": "swarmd.node.node", "NodeConfig": "swarmd.config"}
 
