@@ -33,6 +33,8 @@ LIST_OPTIONS: Final = frozenset(
         "listen_engine_api",
     }
 )
+DEFAULT_ELECTION_SECONDS: Final = 3.0
+"""A Raft message can wait for one fsync at each end, and either may take a second."""
 DEFAULT_QUOTA_BYTES: Final = 8 << 30
 DEFAULT_RETAINED_LOG_BYTES: Final = 1 << 30
 
@@ -70,7 +72,7 @@ class NodeConfig:
     store: str = "auto"
     quota_backend_bytes: int = DEFAULT_QUOTA_BYTES
     heartbeat_tick: float = 0.1
-    election_tick: float = 0.6
+    election_tick: float = DEFAULT_ELECTION_SECONDS
     external_ca: tuple[str, ...] = ()
     root_ca_cert: str = ""
     root_ca_key: str = ""

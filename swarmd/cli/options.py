@@ -20,6 +20,7 @@ from click.core import ParameterSource
 from swarmd.cli.settings_file import SettingsFileError, check, read_settings, unknown_keys
 from swarmd.config import (
     DEFAULT_CONTROL_SOCKET,
+    DEFAULT_ELECTION_SECONDS,
     DEFAULT_QUOTA_BYTES,
     DEFAULT_REMOTE_API,
     DEFAULT_RETAINED_LOG_BYTES,
@@ -381,7 +382,7 @@ _NODE_OPTIONS: Final = (
         "--election-tick",
         type=click.FloatRange(min=0, min_open=True, max=3_600),
         default=None,
-        show_default="six heartbeats",
+        show_default="3, or six heartbeats if longer",
         help="Seconds without a leader before the managers start an election.",
     ),
     _option(
@@ -474,7 +475,9 @@ def node_options(command: Command) -> Command:
 def node_config(values: Mapping[str, Any]) -> NodeConfig:
     """Build a NodeConfig from parsed options. Raise click.UsageError if they conflict."""
     heartbeat = values["heartbeat_tick"]
-    election = values["election_tick"] or round(_HEARTBEATS_TO_ELECT * heartbeat, 9)
+    election = values["election_tick"] or max(
+        DEFAULT_ELECTION_SECONDS, round(_HEARTBEATS_TO_ELECT * heartbeat, 9)
+    )
     if not election > heartbeat:  # also rejects NaN
         raise click.UsageError("--election-tick must be more than --heartbeat-tick.")
     _check_unlock_key(values["unlock_key"])

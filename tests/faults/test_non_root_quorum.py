@@ -19,7 +19,7 @@ pytestmark = pytest.mark.skipif(bool(quorum.skip_reason()), reason=quorum.skip_r
 
 class UnprivilegedNode(RealNode):
     def __init__(self):
-        super().__init__("--election-tick=3")
+        super().__init__()
         if UNPRIVILEGED:
             os.chown(self.root, NOBODY, NOBODY)
 

@@ -21,7 +21,6 @@ from swarmd.api.protos import etcd_pb2_grpc
 from tests.support.cluster import RealNode, wait
 from tests.support.networks import Lan, NetNode, lan
 from tests.support.quorum import (
-    RELAXED_TICKS,
     Managers,
     host_pids,
     join_environment,
@@ -34,7 +33,7 @@ from tests.support.quorum import (
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
-_PARTITION_SECONDS = 5.0  # longer than the leader's lease
+_PARTITION_SECONDS = 6.0  # longer than the leader's lease
 _ENTRIES = 12_000  # exceeds etcd's log retention, which forces a snapshot transfer
 
 
@@ -51,10 +50,10 @@ def cluster() -> Iterator[PartitionCluster]:
         pytest.skip(skip_reason())
     with (
         lan() as net,
-        manager_cluster(3, lambda _: NetNode(net.host(), *RELAXED_TICKS)) as managers,
+        manager_cluster(3, lambda _: NetNode(net.host())) as managers,
     ):
         cluster = PartitionCluster(managers.nodes)
-        with NetNode(net.host(), *RELAXED_TICKS) as worker:
+        with NetNode(net.host()) as worker:
             first = managers.nodes[0]
             assert isinstance(first, NetNode)
             worker.join(first.address, first.worker_token)
@@ -250,7 +249,7 @@ def test_five_managers_tolerate_two_failures_and_tasks_survive_three(
     cluster.wait_healthy()
     first = cluster.nodes[0]
     before = first.wait_running(cluster.service, 8)
-    with NetNode(cluster.lan.host(), *RELAXED_TICKS) as fifth:
+    with NetNode(cluster.lan.host()) as fifth:
         fifth.environment |= join_environment(first)
         assert 0 == first.ctl("node", "promote", cluster.worker.id).returncode
         cluster.nodes += [cluster.worker, fifth]

@@ -26,9 +26,7 @@ from tests.support.etcd import skip_reason
 from tests.support.load import Load
 from tests.support.registers import Registers
 
-__all__ = ["RELAXED_TICKS", "Load", "Managers", "manager_cluster", "skip_reason"]
-RELAXED_TICKS: Final = ("--heartbeat-tick=0.2", "--election-tick=2")
-"""Options that give the leader a 3 s lease. A busy host can miss the default lease of 1 s."""
+__all__ = ["Load", "Managers", "manager_cluster", "skip_reason"]
 _CALL_SECONDS: Final = 30.0
 
 

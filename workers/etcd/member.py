@@ -194,7 +194,7 @@ async def describe(
     """Return the available facts for `swarmd status` and the updated quota usage."""
     facts = {"etcd memory": _format_memory(member.pid)} if member.pid else {}
     try:
-        status = await client.status(2)
+        status = await client.status()
     except SwarmError:
         return {**facts, "quorum": "none: waits for the other managers"}, usage
     usage = usage.with_used(status.dbSizeInUse)

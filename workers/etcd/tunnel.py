@@ -6,6 +6,7 @@ Addresses therefore need not be trusted, and it is safe to try any of them.
 
 import asyncio
 import contextlib
+import socket
 import ssl
 from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
@@ -24,6 +25,7 @@ from swarmd.security.tls import disable_time_checks, manager_context
 log = get_logger(__name__)
 _CONNECT_SECONDS: Final = 3.0
 CHUNK_BYTES: Final = 256 * 1024
+_TCP_THIN_LINEAR_TIMEOUTS: Final = 16  # from linux/tcp.h
 
 
 class Tunnels:
@@ -164,6 +166,8 @@ def _tls_context(certificates: NodeCertificates) -> ssl.SSLContext:
 
 async def relay(first: Streams, second: Streams) -> None:
     """Copy data in both directions until either side disconnects, then close both."""
+    for _, writer in (first, second):
+        _retransmit_promptly(writer)
     tasks = [
         asyncio.create_task(_copy(first[0], second[1])),
         asyncio.create_task(_copy(second[0], first[1])),
@@ -175,6 +179,16 @@ async def relay(first: Streams, second: Streams) -> None:
             task.cancel()
         for _, writer in (first, second):
             writer.close()
+
+
+def _retransmit_promptly(writer: asyncio.StreamWriter) -> None:
+    """Disable TCP's exponential backoff for the first retransmissions of sparse traffic.
+
+    Otherwise, a few lost packets in a row stall a connection for longer than an election timeout.
+    """
+    if (connection := writer.get_extra_info("socket")) is not None:
+        with contextlib.suppress(OSError):  # a Unix socket, or already closed
+            connection.setsockopt(socket.IPPROTO_TCP, _TCP_THIN_LINEAR_TIMEOUTS, 1)
 
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

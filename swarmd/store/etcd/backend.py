@@ -13,6 +13,7 @@ from swarmd.security.encryption import DecryptionError, RecordCipher
 from swarmd.store.backend import Change, CompactedError, Row, Snapshot, corrupt_store_error
 from swarmd.store.etcd import keys
 from swarmd.store.etcd.client import EtcdClient
+from swarmd.store.etcd.hedging import ATTEMPT_TIMEOUT_SECONDS, MIN_DELAY_SECONDS, hedge
 from swarmd.store.etcd.lease import EtcdLease
 from swarmd.store.etcd.shared_keys import SharedKeys
 from swarmd.store.etcd.transfer import make_put_request
@@ -22,10 +23,8 @@ _LOAD_ATTEMPTS: Final = 3
 _FIRST_PAGE_ROWS: Final = 64  # start small, because a row can be a megabyte
 _MAX_PAGE_ROWS: Final = 2_000
 _PAGE_BYTES: Final = 4 << 20
-# etcd can silently drop a request when its Raft leader changes. Each write is retried after a
-# multiple of the previous write's duration.
-_MIN_WRITE_TIMEOUT_SECONDS: Final = 0.3
-_WRITE_TIMEOUT_FACTOR: Final = 4.0
+_HEDGE_FACTOR: Final = 4.0  # a write is sent again after this multiple of the last one's duration
+_MAX_HEDGE_SECONDS: Final = 2.0
 
 
 def next_page_size(rows: int, size: int) -> int:
@@ -51,7 +50,7 @@ class EtcdBackend:
         self._rng = rng
         self._version = 0
         self._revision = 0  # the etcd revision of the last transaction seen
-        self._write_timeout = _MIN_WRITE_TIMEOUT_SECONDS
+        self._hedge_delay = MIN_DELAY_SECONDS
 
     @property
     def location(self) -> str:
@@ -104,28 +103,34 @@ class EtcdBackend:
         """
         request = self._build_transaction(version, rows)
         backoff = Backoff(0.02, 0.2, self._rng)
-        started_at, timeout = self._clock.monotonic(), self._write_timeout
-        outcome_unknown = False
-        while remaining := self.lease.remaining:
+        started_at, attempts = self._clock.monotonic(), 0
+
+        async def send() -> int | None:
+            nonlocal attempts
+            attempts += 1
+            return await self._send(request, version)
+
+        while self.lease.held:
             try:
-                committed = await self._send(request, version, min(remaining, timeout))
+                revision = await hedge(send, self.lease.lost, self._hedge_delay)
             except UnavailableError as error:
                 delay = backoff.next()
-                timeout *= 2
-                outcome_unknown = True
                 log.warning(
                     "cannot write to etcd yet", extra=fields(reason=error, retry_seconds=delay)
                 )
                 await self._clock.sleep(delay)
                 continue
             except ResourceExhaustedError:
-                if outcome_unknown:  # give up the lease so that an earlier attempt cannot commit
+                if attempts > 1:  # give up the lease so that another attempt cannot commit
                     break
                 raise
-            if not committed:
+            if revision is None:
                 break
+            self._version, self._revision = version, revision
             elapsed = self._clock.monotonic() - started_at
-            self._write_timeout = max(_MIN_WRITE_TIMEOUT_SECONDS, _WRITE_TIMEOUT_FACTOR * elapsed)
+            self._hedge_delay = min(
+                max(MIN_DELAY_SECONDS, _HEDGE_FACTOR * elapsed), _MAX_HEDGE_SECONDS
+            )
             return
         self.lease.mark_lost()
         message = (
@@ -134,10 +139,10 @@ class EtcdBackend:
         )
         raise UnavailableError(message)
 
-    async def _send(self, request: etcd.TxnRequest, version: int, timeout_seconds: float) -> bool:
-        """Return whether this or an earlier attempt committed. Raises ResourceExhaustedError."""
+    async def _send(self, request: etcd.TxnRequest, version: int) -> int | None:
+        """Return etcd's revision if any attempt has committed. Raises ResourceExhaustedError."""
         try:
-            response = await self._client.txn(request, timeout_seconds)
+            response = await self._client.txn(request, ATTEMPT_TIMEOUT_SECONDS)
             committed, revision = response.succeeded, response.header.revision
             committed = committed or self._was_committed(response, version)
         except ResourceExhaustedError:
@@ -146,13 +151,11 @@ class EtcdBackend:
             # Read the leader second, to prove that the lease was held during the first read.
             leader, _ = await self._client.get(keys.LEADER)
             if leader is None or leader.create_revision != self.lease.fence:
-                return False
+                return None
             committed = stored_version is not None and int(stored_version.value) == version
             if not committed:
                 raise
-        if committed:
-            self._version, self._revision = version, revision
-        return committed
+        return revision if committed else None
 
     async def follow(self) -> AsyncIterator[Change]:
         """Yield commits after the last revision seen, in order. Raises CompactedError."""

@@ -140,6 +140,11 @@ def from_etcd_error(error: grpc.RpcError) -> SwarmError:
         )
     if "too large" in details or "too many operations" in details:
         return ResourceExhaustedError(f"the change is too large for one transaction ({details})")
-    return UnavailableError(
-        f"the managers have no quorum, or etcd is not running ({details}): try again"
-    )
+    if "no leader" in details:
+        return UnavailableError("the managers have no quorum at the moment: try again")
+    if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED or "timed out" in details:
+        return UnavailableError(
+            "etcd did not respond in time: try again, and check the managers' disks and network"
+            " with `swarmd status`"
+        )
+    return UnavailableError(f"etcd could not complete the request ({details}): try again")

@@ -7,6 +7,7 @@ subprocess sees its guard connection close and revokes the lease immediately.
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator
+from functools import partial
 from random import Random
 from typing import Final
 
@@ -16,6 +17,7 @@ from swarmd.clock import Clock, time_limit
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
 from swarmd.store.etcd.client import EtcdClient
+from swarmd.store.etcd.hedging import ATTEMPT_TIMEOUT_SECONDS, hedge
 from swarmd.store.etcd.keepalive import KeepaliveThread
 from swarmd.store.etcd.keys import DATA_KEYS, LEADER, VERSION
 
@@ -27,9 +29,7 @@ _VACANT: Final = etcd.Compare(
 _REVOKE_TIMEOUT_SECONDS: Final = 1.0
 _STEP_DOWN_SECONDS: Final = 2.0
 _LEADER_POLL_SECONDS: Final = 5.0
-_ATTEMPTS_PER_TTL: Final = 5
 _MAX_RETRY_DELAY_SECONDS: Final = 0.05
-_MAX_TTL_FACTOR: Final = 8
 
 
 class EtcdLease:
@@ -46,11 +46,6 @@ class EtcdLease:
         self._keepalive: KeepaliveThread | None = None
         self._lost = asyncio.Event()
         self._campaign_delay = 0.0
-        self._ttl_factor = 1
-        """A multiplier for the TTL and request timeouts, doubled after each failed campaign.
-
-        Without it, a cluster with slow disks could never complete an election.
-        """
         self._leader = ""
         self._changed = asyncio.Event()
         self.fence = 0  # the revision at which this manager created the election key
@@ -139,13 +134,11 @@ class EtcdLease:
             try:
                 await self._wait_vacant()
                 lease = await self._try_acquire()
-                self._ttl_factor = 1
                 if lease:
                     return lease
                 backoff.reset()
                 await self._clock.sleep(backoff.next())  # this host's etcd may be behind
             except SwarmError as error:
-                self._ttl_factor = min(2 * self._ttl_factor, _MAX_TTL_FACTOR)
                 delay = backoff.next()
                 log.warning(
                     "leader election failed: retrying",
@@ -157,6 +150,12 @@ class EtcdLease:
         """Wait until the local etcd member has no election key."""
         while True:
             leader, revision = await self._client.get_local(LEADER)
+            if leader is not None and leader.value.decode() == self._node_id:
+                # This manager could not revoke the lease of its last term, usually for lack of a
+                # quorum. A new Raft leader extends all leases, which would delay the election.
+                self._set_leader("")
+                await hedge(partial(self._client.revoke, leader.lease), asyncio.Event())
+                return
             self._set_leader(leader.value.decode() if leader is not None else "")
             if leader is None:
                 return
@@ -174,21 +173,29 @@ class EtcdLease:
 
     async def _try_acquire(self) -> int:
         """Try to become leader. Return the lease ID, or 0 if another manager won."""
-        granted_at, ttl = self._clock.monotonic(), self._ttl * self._ttl_factor
-        lease = await self._client.grant(ttl, ttl / 2)
-        leader = await self._claim_election_key(lease, granted_at, ttl)
-        self._set_leader(leader.value.decode())
-        if leader.lease != lease:
-            return 0  # let the unused lease expire
-        self._start_keepalive(lease, granted_at, ttl)
-        self.fence = leader.create_revision
-        return lease
+        lost = asyncio.Event()
+        granted_at, lease = await hedge(self._grant, lost)
+        keepalive = self._start_keepalive(lease, granted_at, lost)  # the claim may be slow
+        try:
+            leader = await self._claim_election_key(lease, lost)
+            self._set_leader(leader.value.decode())
+            if leader.lease != lease:
+                return 0  # let the unused lease expire
+            self._keepalive, self._lost, self.fence = keepalive, lost, leader.create_revision
+            return lease
+        finally:
+            if self._keepalive is not keepalive:
+                keepalive.stop()
 
-    async def _claim_election_key(self, lease: int, granted_at: float, ttl: int) -> etcd.KeyValue:
+    async def _grant(self) -> tuple[float, int]:
+        """Create a lease, and return the time from which it counts and its ID."""
+        return self._clock.monotonic(), await self._client.grant(self._ttl, ATTEMPT_TIMEOUT_SECONDS)
+
+    async def _claim_election_key(self, lease: int, lost: asyncio.Event) -> etcd.KeyValue:
         """Create the election key if it does not exist, and return it either way.
 
-        This retries until the lease would expire. A request that timed out may have succeeded, in
-        which case the retry returns the key that it created.
+        This retries until the lease is lost. A request that failed may have been applied, in which
+        case the retry returns the key that it created.
         """
         put = etcd.PutRequest(key=LEADER, value=self._node_id.encode(), lease=lease)
         reads = [
@@ -198,17 +205,14 @@ class EtcdLease:
         request = etcd.TxnRequest(
             compare=[_VACANT], success=[etcd.RequestOp(request_put=put), *reads], failure=reads
         )
-        timeout = ttl / _ATTEMPTS_PER_TTL
+        send = partial(self._client.txn, request, ATTEMPT_TIMEOUT_SECONDS)
         while True:
             try:
-                response = await self._client.txn(request, timeout)
+                response = await hedge(send, lost)
             except UnavailableError as error:
-                if self._clock.monotonic() + timeout > granted_at + ttl:
+                if lost.is_set():
                     raise
-                log.info(
-                    "etcd election request failed: retrying",
-                    extra=fields(reason=error, asked_again=True),
-                )
+                log.info("etcd election request failed: retrying", extra=fields(reason=error))
                 await self._clock.sleep(self._rng.uniform(0, _MAX_RETRY_DELAY_SECONDS))
             else:
                 values = [result.response_range.kvs for result in response.responses[-len(reads) :]]
@@ -217,20 +221,22 @@ class EtcdLease:
                 self.data_keys = data_keys[0] if data_keys else None
                 return leader
 
-    def _start_keepalive(self, lease: int, granted_at: float, ttl: int) -> None:
-        self._lost = asyncio.Event()
-        loop, lost = asyncio.get_running_loop(), self._lost
+    def _start_keepalive(
+        self, lease: int, granted_at: float, lost: asyncio.Event
+    ) -> KeepaliveThread:
+        loop = asyncio.get_running_loop()
 
         def on_expired() -> None:
             with contextlib.suppress(RuntimeError):  # the event loop is already closed
                 loop.call_soon_threadsafe(lost.set)
 
-        self._keepalive = KeepaliveThread(
+        keepalive = KeepaliveThread(
             self._client.socket,
             lease,
-            ttl=ttl,
+            ttl=self._ttl,
             granted_at=granted_at,
             clock=self._clock,
             on_expired=on_expired,
         )
-        self._keepalive.start()
+        keepalive.start()
+        return keepalive

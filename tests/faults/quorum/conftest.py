@@ -11,7 +11,7 @@ import pytest
 from tests.fakes.running_node import is_alive
 from tests.support.cluster import RealNode, wait
 from tests.support.disks import tmpfs_mounts
-from tests.support.quorum import RELAXED_TICKS, Managers, manager_cluster, skip_reason
+from tests.support.quorum import Managers, manager_cluster, skip_reason
 from tests.support.shifted_clock import ShiftedClock
 from tests.support.shifted_clock import skip_reason as clock_skip_reason
 
@@ -50,7 +50,7 @@ def cluster() -> Iterator[QuorumCluster]:
 
         def make_node(_: int) -> RealNode:
             disk = mount(_DISK_OPTIONS) / "state" if os.getuid() == 0 else None
-            node = RealNode(f"--quota-backend-bytes={QUOTA}", *RELAXED_TICKS, state_dir=disk)
+            node = RealNode(f"--quota-backend-bytes={QUOTA}", state_dir=disk)
             if not clock_skip_reason():
                 clocks[node] = ShiftedClock(Path(directory))
                 node.environment |= clocks[node].environment

@@ -21,8 +21,8 @@ from tests.support.shifted_clock import skip_reason as clock_skip_reason
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
-_SLUGGISH_SECONDS = 0.25  # below the election timeout
-_SLOW_SECONDS = 3.5  # above the election timeout, the lease and etcd's slow disk threshold
+_SLUGGISH_SECONDS = 1.0  # tolerated by default
+_SLOW_SECONDS = 3.5  # above the election timeout and etcd's slow disk threshold
 _HOUR, _DAY = 3_600, 86_400
 
 
@@ -74,14 +74,19 @@ def test_slow_leader_disk_loses_no_writes(
     load.check()
 
 
-def test_two_sluggish_disks_lose_no_writes(
-    managers: QuorumCluster,
-) -> None:
+def test_leader_survives_sluggish_disks(managers: QuorumCluster) -> None:
+    def count(text: str) -> int:
+        return sum(node.log.count(text) for node in managers.nodes)
+
+    managers.wait_raft_transfer()
+    events = ("this manager is the leader", "no quorum", "lost the quorum")
+    before = list(map(count, events))
     with managers.load() as load:
-        with slow_disk(*managers.nodes[:2], seconds=_SLUGGISH_SECONDS):
-            load.wait_written(8)
+        with slow_disk(*managers.nodes, seconds=_SLUGGISH_SECONDS):
+            load.wait_written(6)
         load.wait_written(10)
     load.check()
+    assert before == list(map(count, events))
 
 
 def test_disks_too_slow_for_quorum_lose_no_writes_and_are_logged(

@@ -122,3 +122,39 @@ async def test_election_succeeds_despite_lost_response(quorum: Quorum):
         async with asyncio.timeout(60), store.lead():
             assert lost[0].succeeded
             await store.update(create("a"))
+
+
+async def test_slow_election_succeeds_with_the_configured_lease(quorum: Quorum):
+    async with make_store(quorum.members[0]) as store:
+        client = store._backend._client  # type: ignore[attr-defined]
+        grant, txn, ttls = client.grant, client.txn, []
+
+        async def flaky_grant(ttl, seconds):
+            ttls.append(ttl)
+            if len(ttls) <= 2:
+                raise UnavailableError("no leader")
+            return await grant(ttl, seconds)
+
+        async def slow_txn(request, seconds):
+            await asyncio.sleep(3)  # longer than the lease
+            return await txn(request, seconds)
+
+        client.grant, client.txn = flaky_grant, slow_txn
+        async with asyncio.timeout(60), store.lead():
+            await store.update(create("a"))
+        assert {2} == set(ttls)
+
+
+async def test_manager_does_not_wait_for_the_lease_of_its_last_term(quorum: Quorum):
+    async with make_store(quorum.members[0], 3600) as store:
+        client = store._backend._client  # type: ignore[attr-defined]
+        revoke = client.revoke
+
+        async def fail(lease):
+            raise UnavailableError("no quorum")
+
+        async with store.lead():
+            client.revoke = fail
+        client.revoke = revoke
+        async with asyncio.timeout(60), store.lead():
+            await store.update(create("a"))

@@ -62,9 +62,9 @@ def test_defaults_match_swarmkit():
     assert "info" == config.log_level
 
 
-def test_election_tick_defaults_to_six_heartbeats():
+def test_election_tick_defaults_to_three_seconds_or_six_heartbeats():
     config = parse()
-    assert (0.1, 0.6) == (config.heartbeat_tick, pytest.approx(config.election_tick))
+    assert (0.1, 3.0) == (config.heartbeat_tick, pytest.approx(config.election_tick))
     assert 12.0 == parse("--heartbeat-tick", "2").election_tick
 
 

@@ -8,7 +8,7 @@ from grpc import aio
 
 from swarmd.clock import Clock
 from swarmd.errors import NotLeaderError, UnavailableError
-from swarmd.rpc.channel import FAST_KEEPALIVE, dial_manager
+from swarmd.rpc.channel import dial_manager
 from swarmd.rpc.forward import LEADER_TIMEOUT_SECONDS
 from swarmd.security.certificates import NodeCertificates
 from swarmd.store import Store
@@ -20,6 +20,14 @@ _TAKEOVER_SECONDS: Final = 2.0  # time for a new leader to catch up after winnin
 _POLL_SECONDS: Final = 0.03
 _CONNECT_SECONDS: Final = 1.0
 _DRAIN_SECONDS: Final = 0.3
+# Closing the connection fails all forwarded calls, so the timeout allows for repeated packet loss.
+# A dead leader is detected sooner, when its lease expires.
+_CHANNEL_OPTIONS: Final = {
+    "grpc.keepalive_time_ms": 2_000,
+    "grpc.keepalive_timeout_ms": 8_000,
+    "grpc.min_reconnect_backoff_ms": 4_000,  # gRPC uses this as the connect timeout
+    "grpc.max_reconnect_backoff_ms": 1_000,
+}
 
 
 class LeaderConnection:
@@ -113,7 +121,7 @@ class LeaderConnection:
         target = (leader, node.manager_status.addr, self.certificates)
         if self._channel is None or self._target != target:
             await self.close()
-            self._channel = dial_manager(target[1], self.certificates, FAST_KEEPALIVE)
+            self._channel = dial_manager(target[1], self.certificates, _CHANNEL_OPTIONS)
             self._target = target
         channel = self._channel
         if channel.get_state() is grpc.ChannelConnectivity.READY:

@@ -152,20 +152,22 @@ class Membership:
         if not self._lease.held:
             raise NotLeaderError
 
-    async def transfer_raft_leadership(self, others: Collection[str]) -> None:
+    async def transfer_raft_leadership(self, others: Mapping[str, str]) -> None:
         """Transfer Raft leadership to one of `others` if the local member has it.
 
-        Losing a host that leads both Raft and the managers causes two consecutive elections. Pass
-        only reachable members, because writes are blocked during the transfer.
+        Losing a host that leads both Raft and the managers causes two consecutive elections.
+        `others` maps node IDs to addresses. These are checked first, because a transfer to a dead
+        member blocks writes for an election timeout.
         """
         status = await self._client.status()
         if status.leader != status.header.member_id:
             return
         voters = [member for member in (await self.members()).values() if not member.is_learner]
-        other = next((member for member in voters if member.node_id in others), None)
-        if other is not None:
-            request = etcd.MoveLeaderRequest(targetID=other.member_id)
-            await self._client.call(self._client.maintenance.MoveLeader, request)
+        for member in voters:
+            if member.node_id in others and await accepts_connections(others[member.node_id]):
+                request = etcd.MoveLeaderRequest(targetID=member.member_id)
+                await self._client.call(self._client.maintenance.MoveLeader, request)
+                return
 
     async def wait_for_handover(self, node_id: str) -> None:
         """Wait until the node is not the Raft leader, or time out if it runs an older version."""
@@ -177,10 +179,10 @@ class Membership:
             await self._clock.sleep(_POLL_SECONDS)
 
 
-def _find_successors(store: Store, own_id: str) -> set[str]:
-    """Return the IDs of the other managers that are reachable and are not being demoted."""
+def _find_successors(store: Store, own_id: str) -> dict[str, str]:
+    """Return the addresses of the other managers that are reachable and are not being demoted."""
     return {
-        node.id
+        node.id: node.manager_status.addr
         for node in store.view().nodes.find(by.role(api.NodeRole.MANAGER))
         if node.manager_status.reachability == api.RaftMemberStatus.Reachability.REACHABLE
         and node.spec.desired_role == api.NodeRole.MANAGER

@@ -249,9 +249,11 @@ class QuorumMode(ManagerMode):
         while True:
             await self._clock.sleep(_POLL_SECONDS)
             has_quorum = await self._has_quorum()
-            if has_quorum != had_quorum:
+            if has_quorum is None:
+                log.warning("the local etcd member is not responding")
+            elif has_quorum != had_quorum:
                 log.warning("this manager %s the quorum", "reached" if has_quorum else "lost")
-            had_quorum = has_quorum
+                had_quorum = has_quorum
             if has_quorum:
                 deadline = self._clock.monotonic() + _ELECTION_SECONDS
                 self.health.set(RAFT, serving=True)
@@ -265,11 +267,12 @@ class QuorumMode(ManagerMode):
                 log.warning("restarting this manager", extra=fields(reason=error))
                 return
 
-    async def _has_quorum(self) -> bool:
+    async def _has_quorum(self) -> bool | None:
+        """Return whether the local etcd member has a leader, or None if it does not respond."""
         try:
-            return bool((await self._client.status(_POLL_SECONDS)).leader)
+            return bool((await self._client.status()).leader)
         except SwarmError:
-            return False
+            return None
 
     async def _announce(self) -> None:
         """Announce this manager's address whenever it or the stored address changes."""

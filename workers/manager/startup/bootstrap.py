@@ -26,7 +26,7 @@ from swarmd import api
 from swarmd.api import defaults, times
 from swarmd.api.nodes import manager_node
 from swarmd.clock import Clock
-from swarmd.config import NodeConfig
+from swarmd.config import DEFAULT_ELECTION_SECONDS, NodeConfig
 from swarmd.errors import CannotBootError, CorruptStateError, ResourceExhaustedError
 from swarmd.ids import new_id
 from swarmd.logs import fields, get_logger
@@ -121,7 +121,9 @@ def _initial_spec(config: NodeConfig) -> api.ClusterSpec:
             snapshot_interval=_SNAPSHOT_INTERVAL,
             log_entries_for_slow_followers=_ENTRIES_FOR_SLOW_FOLLOWERS,
             heartbeat_tick=_ticks(config.heartbeat_tick, _HEARTBEAT_TICK),
-            election_tick=_ticks(config.election_tick, _ELECTION_TICK),
+            election_tick=_ELECTION_TICK
+            if config.election_tick == DEFAULT_ELECTION_SECONDS
+            else _ticks(config.election_tick, _ELECTION_TICK),
         ),
         dispatcher=api.DispatcherConfig(
             heartbeat_period=times.duration(defaults.HEARTBEAT_SECONDS)
