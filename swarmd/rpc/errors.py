@@ -1,5 +1,6 @@
 """Conversion between SwarmError and gRPC status codes."""
 
+import re
 from typing import Final
 
 from grpc import aio
@@ -25,6 +26,10 @@ from swarmd.logs import fields, get_logger
 log = get_logger(__name__)
 
 MANAGER_STOPPED: Final = "the manager stopped: check whether the change was made, then try again"
+_CONNECTION_FAILED: Final = (
+    "the connection to the manager was lost: check whether the change was made, then try again"
+)
+_TIMED_OUT: Final = "the manager did not respond in time; a requested change may still be made"
 _CLASSES: Final[dict[Status, type[SwarmError]]] = {
     Status.INVALID_ARGUMENT: InvalidArgumentError,
     Status.NOT_FOUND: NotFoundError,
@@ -39,6 +44,12 @@ _CLASSES: Final[dict[Status, type[SwarmError]]] = {
 _NO_HTTP2: Final = "missing selected ALPN"  # see tunnel.py
 # grpcio's messages when the server exits or is killed during a call.
 _CONNECTION_LOST: Final = ("Cancelling all calls", "Socket closed")
+# grpcio has no error code for a connection that breaks during a call, only these messages.
+_CONNECTION_BROKEN: Final = re.compile(
+    r"(Stream removed|recvmsg|sendmsg|ping timeout|keepalive (watchdog )?timeout|GOAWAY received"
+    r"|Connection (reset|timed out)|Broken pipe|Received RST_STREAM|Endpoint closing|End of TCP)"
+)
+_TRANSPORT_STATUSES: Final = (Status.UNAVAILABLE, Status.UNKNOWN, Status.INTERNAL, Status.CANCELLED)
 _OUT_OF_SEQUENCE: Final = str(OutOfSequenceError())
 _NOT_LEADER: Final = str(NotLeaderError())
 
@@ -65,6 +76,10 @@ def from_rpc_error(error: aio.AioRpcError) -> SwarmError:
         return NotLeaderError()
     if status is Status.UNAVAILABLE and any(marker in message for marker in _CONNECTION_LOST):
         return UnavailableError(MANAGER_STOPPED)
+    if status in _TRANSPORT_STATUSES and _CONNECTION_BROKEN.match(message):
+        return UnavailableError(_CONNECTION_FAILED)
+    if status is Status.DEADLINE_EXCEEDED and message.lower() == "deadline exceeded":
+        message = _TIMED_OUT
     if status is Status.UNKNOWN and message.endswith(_OUT_OF_SEQUENCE):
         return OutOfSequenceError()
     return from_status(status, message)

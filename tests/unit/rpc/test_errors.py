@@ -94,3 +94,27 @@ def test_lost_connection_is_reported_as_stopped_manager(details):
     error = decode(grpc.StatusCode.UNAVAILABLE, details)
     assert isinstance(error, UnavailableError)
     assert "the manager stopped" in str(error)
+
+
+@pytest.mark.parametrize("code", [grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.UNKNOWN])
+@pytest.mark.parametrize(
+    "details",
+    [
+        "Stream removed (recvmsg:Connection timed out (110))",
+        "Stream removed (ping timeout)",
+        "Stream removed",
+        "recvmsg:Connection reset by peer",
+        "sendmsg: Broken pipe (32)",
+        "keepalive watchdog timeout",
+    ],
+)
+def test_broken_connection_is_reported_as_an_unknown_outcome(code, details):
+    error = decode(code, details)
+    assert isinstance(error, UnavailableError)
+    assert "check whether the change was made" in str(error)
+
+
+def test_timeout_is_reported_as_an_unknown_outcome():
+    error = decode(grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded")
+    assert Status.DEADLINE_EXCEEDED == error.status
+    assert "may still be made" in str(error)
