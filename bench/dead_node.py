@@ -2,8 +2,8 @@
 
 Each cluster has a manager and two real workers in network namespaces, with default settings. The
 worker that runs a service's only task is disconnected from the switch, as if it had lost power.
-The result is the time until the manager reports a replacement as running. Requires root and the
-programs that the full test suite uses.
+The result is the time until the manager reports a replacement as running. It has no target, because
+most of it is a deliberate delay. Requires root and the programs that the full test suite uses.
 """
 
 import contextlib
@@ -20,7 +20,6 @@ from tests.interop.docker_hosts import DockerBackedNode, docker_host
 from tests.support.cluster import wait
 from tests.support.networks import Host, Lan, NetNode, lan
 
-_TARGET_RATIO: Final = 0.25
 _HEARTBEAT_SECONDS: Final = 5.0
 _CREATE: Final = ("service", "create", "--detach", "--name=one", "--no-resolve-image")
 _SERVICE: Final = ("--constraint=node.role==worker", "--stop-signal=KILL", "busybox", "sleep", "1d")
@@ -88,7 +87,7 @@ def measure(runs: int) -> Iterator[Figure]:
         medians.append(statistics.median(durations))
         yield Figure(f"{name}: recovery from a dead node, p50", medians[-1], "s")
         yield Figure(f"… worst of {runs}", max(durations), "s")
-    yield Figure("ratio", medians[0] / medians[1], "", _TARGET_RATIO)
+    yield Figure("ratio", medians[0] / medians[1], "")
 
 
 @click.command()

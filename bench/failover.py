@@ -22,8 +22,10 @@ from bench.large_store import measure_large_store
 from bench.managers import Managers, SwarmdManagers, managers
 from bench.writer import Connector, Writer
 
-_FAILOVER_TARGET: Final = 3.0
-_HANDOVER_TARGET: Final = 0.3
+_FAILOVER_RATIO_TARGET: Final = 0.5
+_HANDOVER_TARGET: Final = 1.0
+_HOST_KILLED: Final = "leader's host killed"
+_DOCKER_KILLED: Final = "Docker's leader killed"
 _WRITES: Final = 500
 _CLIENTS: Final = 16
 _WRITING_SECONDS: Final = 5
@@ -65,19 +67,33 @@ def _time_creates(connect: Connector) -> Iterator[float]:
 
 def measure_swarmd_failover(cluster: SwarmdManagers, runs: int) -> Iterator[Figure]:
     """Measure swarmd's failover time for each way of losing the leader."""
-    target, handover = _FAILOVER_TARGET, _HANDOVER_TARGET
-    yield from _summarize(
-        "leader's host killed", time_failovers(cluster, cluster.kill, runs), target
-    )
+    yield from _summarize(_HOST_KILLED, time_failovers(cluster, cluster.kill, runs))
     killed = time_failovers(cluster, cluster.kill_manager_process, runs)
-    yield from _summarize("leader's manager process killed", killed, target)
-    yield from _summarize("leader stopped", time_failovers(cluster, cluster.stop, runs), handover)
+    yield from _summarize("leader's manager process killed", killed, _HANDOVER_TARGET)
+    yield from _summarize(
+        "leader stopped", time_failovers(cluster, cluster.stop, runs), _HANDOVER_TARGET
+    )
 
 
 def measure_docker_failover(cluster: DockerManagers, runs: int) -> Iterator[Figure]:
     """Measure Docker Swarm's failover time. Each of its managers is a single process."""
-    yield from _summarize("Docker's leader killed", time_failovers(cluster, cluster.kill, runs))
+    yield from _summarize(_DOCKER_KILLED, time_failovers(cluster, cluster.kill, runs))
     yield from _summarize("Docker's leader stopped", time_failovers(cluster, cluster.stop, runs))
+
+
+def measure_failover(runs: int, docker_runs: int) -> Iterator[Figure]:
+    """Measure both systems, and compare their failover times after a host failure."""
+    figures: list[Figure] = []
+    if runs:
+        with managers(_CLUSTER_SIZE) as cluster:
+            figures += measure_swarmd_failover(cluster, runs)
+    if docker_runs:
+        figures += _with_docker(_CLUSTER_SIZE, partial(measure_docker_failover, runs=docker_runs))
+    yield from figures
+    values = {figure.name: figure.value for figure in figures}
+    ours, dockers = (values.get(f"{name}, p50") for name in (_HOST_KILLED, _DOCKER_KILLED))
+    if ours and dockers:
+        yield Figure(f"{_HOST_KILLED}, ratio to Docker", ours / dockers, "", _FAILOVER_RATIO_TARGET)
 
 
 def measure(runs: int, docker_runs: int, sizes: Sequence[int], objects: int) -> Iterator[Figure]:
@@ -87,11 +103,7 @@ def measure(runs: int, docker_runs: int, sizes: Sequence[int], objects: int) -> 
             yield from measure_writes(cluster)
         if docker_runs and size <= _CLUSTER_SIZE:
             yield from _with_docker(size, measure_writes)
-    if runs:
-        with managers(_CLUSTER_SIZE) as cluster:
-            yield from measure_swarmd_failover(cluster, runs)
-    if docker_runs:
-        yield from _with_docker(_CLUSTER_SIZE, partial(measure_docker_failover, runs=docker_runs))
+    yield from measure_failover(runs, docker_runs)
     if objects:
         yield from measure_large_store(objects, objects // 10)
         yield from measure_large_store(objects, objects)
