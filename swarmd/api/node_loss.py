@@ -19,6 +19,7 @@ RESUME_COMMAND: Final = "swarmctl cluster resume"
 
 _OPTION: Final = options.OPTIONS["node_loss"]
 _LABEL: Final = _OPTION.label
+_OLD_DEFAULT_LEASE_SECONDS: Final = 30.0  # before 0.4.0
 
 
 def is_at_most_one(spec: api.ServiceSpec) -> bool:
@@ -35,6 +36,26 @@ def lease_seconds(task: api.Task) -> float:
         return 0.0
     values = options.of_task(task)
     return values.node_loss_lease if values.node_loss is NodeLoss.AT_MOST_ONE else 0.0
+
+
+def min_lease_seconds(task: api.Task) -> float:
+    """Return the shortest duration for which a leader of any release grants the task's lease."""
+    seconds = lease_seconds(task)
+    if _is_set("node_loss_lease", task.service_annotations):
+        return seconds
+    return min(seconds, _OLD_DEFAULT_LEASE_SECONDS)
+
+
+def explicit_delay(spec: api.ServiceSpec) -> float | None:
+    """Return the service's own `swarmd.node-loss.delay`, or None if the default applies."""
+    is_set = _is_set("node_loss_delay", spec.annotations)
+    return options.of_service(spec).node_loss_delay if is_set else None
+
+
+def _is_set(name: str, annotations: api.Annotations) -> bool:
+    option = options.OPTIONS[name]
+    has_label = bool(annotations.labels.get(option.label))
+    return has_label and option not in options.from_labels(annotations.labels, {}).invalid
 
 
 def lease_id(service: api.Service, task: api.Task) -> str:

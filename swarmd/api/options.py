@@ -151,8 +151,9 @@ class ServiceOptions:
         "swarmd.node-loss.delay",
         option_types.TIMEOUT,
         Scope.SERVICE,
-        "Time to wait for a node that is down before its tasks are replaced",
-        default="0s",
+        "Time to wait for a node that is down before its tasks are replaced; 0 replaces them at"
+        " once",
+        default="15s",
         example="5m",
         feature="service.node-loss",
     )
@@ -161,7 +162,7 @@ class ServiceOptions:
         option_types.LEASE,
         Scope.SERVICE,
         "Time within which a node without a manager stops an at-most-one task",
-        default="30s",
+        default="60s",
         example="2m",
         requires="node_loss",
     )

@@ -28,7 +28,7 @@ def test_leader_that_grants_every_lease(monkeypatch):
 
 def test_orchestrator_that_ignores_the_delay(monkeypatch):
     use_policy(monkeypatch, {"swarmd.node-loss.delay": "10s"})
-    monkeypatch.setattr(loss_policy, "delay_seconds", lambda service: 0.0)
+    monkeypatch.setattr(loss_policy, "delay_seconds", lambda *_: 0.0)
     assert "kept" == first_violation(Plan(faults=("partition",)))
 
 

@@ -1,7 +1,9 @@
 """The agent's main loop, which maintains a session with any reachable manager.
 
 The first reconnection attempts come quickly, because a crashed manager usually returns on the same
-address within about a second. After that, the delay grows to at most eight seconds.
+address within about a second. For the next minute or so, they come every second, so that the agent
+is back before its tasks are replaced or their leases expire. After that, the delay grows to at most
+eight seconds.
 """
 
 import asyncio
@@ -23,6 +25,7 @@ from swarmd.errors import (
     NoHttp2Error,
     NotFoundError,
     PermissionDeniedError,
+    Status,
     SwarmError,
     UnauthenticatedError,
     UnavailableError,
@@ -42,8 +45,9 @@ log = get_logger(__name__)
 
 _MIN_RETRY_SECONDS: Final = 0.1
 _MAX_RETRY_SECONDS: Final = 8.0
-_QUICK_RETRIES: Final = 20  # About three seconds in total.
-_QUICK_RETRY_SECONDS: Final = 0.2
+_QUICK_RETRY_SECONDS: Final = (0.1,) + (0.2,) * 20 + (1.0,) * 80
+_TRANSIENT: Final = frozenset({Status.UNAVAILABLE, Status.DEADLINE_EXCEEDED, Status.ABORTED})
+_ANNOUNCE_SECONDS: Final = 2.0
 _MIN_REJECTED_RETRY_SECONDS: Final = 1.0
 _MAX_REJECTED_RETRY_SECONDS: Final = 60.0
 _FIRST_DESCRIBE_SECONDS: Final = 0.5
@@ -113,8 +117,7 @@ class Agent:
         self._clock = clock
         self._rng = rng
         self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
-        self._quick_backoff = Backoff(_QUICK_RETRY_SECONDS, _QUICK_RETRY_SECONDS, rng)
-        self._quick_retries = _QUICK_RETRIES
+        self._quick_delays = iter(_QUICK_RETRY_SECONDS)
         self._rejected_backoff = Backoff(
             _MIN_REJECTED_RETRY_SECONDS, _MAX_REJECTED_RETRY_SECONDS, rng
         )
@@ -125,6 +128,8 @@ class Agent:
         self._registered = asyncio.Event()
         self._session: Session | None = None
         self._shutdown_metadata: tuple[tuple[str, str], ...] = ()
+        self.announces_restart = True
+        """Whether to notify the manager when `run` is cancelled."""
         self.last_error = ""
         """The address and error of the last failed session; empty while connected."""
         self.manager = ""
@@ -150,6 +155,15 @@ class Agent:
             return False
         return True
 
+    async def _announce_restart(self) -> None:
+        """Ask the manager to keep this node's tasks until the next agent has started."""
+        if self._session is None or self._shutdown_metadata or not self.announces_restart:
+            return
+        heartbeat = self._session.send_heartbeat(shutdown.RESTART, seconds=_ANNOUNCE_SECONDS)
+        (result,) = await asyncio.gather(heartbeat, return_exceptions=True)
+        if isinstance(result, BaseException):
+            log.warning("the manager did not confirm the restart", extra=fields(reason=result))
+
     async def run(self) -> None:
         """Maintain a session with a manager until cancelled."""
         async with asyncio.TaskGroup() as group:
@@ -161,7 +175,7 @@ class Agent:
                     await self._remotes.wait_any()
                 remote = self._remotes.select()
                 try:
-                    await run_in_task(self._run_connection(remote))
+                    await run_in_task(self._run_connection(remote), self._announce_restart)
                 except CertificateExpiringError:
                     log.info(
                         "reconnecting with the renewed certificate",
@@ -228,7 +242,7 @@ class Agent:
         self._remotes.observe_known(remote, GOOD)
         self._backoff.reset()
         self._rejected_backoff.reset()
-        self._quick_retries = _QUICK_RETRIES
+        self._quick_delays = iter(_QUICK_RETRY_SECONDS)
         self._last_logged = ""
         self.manager, self.rejection, self.last_error = remote.addr, "", ""
         self._registered.set()
@@ -241,15 +255,11 @@ class Agent:
             if any(keyword in self.rejection for keyword in _REJECTIONS):
                 self._tasks.contact.is_rejected = True
         self.last_error = f"{remote.addr}: {error}"
-        quick = self._quick_retries > 0 and isinstance(error, UnavailableError)
+        quick = next(self._quick_delays, 0.0) if error.status in _TRANSIENT else 0.0
         rejected = _is_rejection(error)
-        if quick:
-            self._quick_retries -= 1
         # A removed node may keep retrying for days before an operator notices.
-        backoff = (
-            self._quick_backoff if quick else self._rejected_backoff if rejected else self._backoff
-        )
-        delay = backoff.next()
+        backoff = self._rejected_backoff if rejected else self._backoff
+        delay = Backoff(quick, quick, self._rng).next() if quick else backoff.next()
         # These errors recur on every attempt, so warn only once.
         is_repeat = (quick or rejected) and _summarize(error) == self._last_logged
         level = logging.DEBUG if is_repeat else logging.WARNING
@@ -315,7 +325,10 @@ class Agent:
                 await self._configure(self._node)
 
 
-async def run_in_task(coroutine: Coroutine[None, None, None]) -> None:
+async def run_in_task(
+    coroutine: Coroutine[None, None, None],
+    before_cancel: Callable[[], Awaitable[None]] | None = None,
+) -> None:
     """Run a coroutine in a separate task so that it cannot swallow the caller's cancellation.
 
     A TaskGroup that fails while it is being cancelled raises only the failure.
@@ -324,8 +337,12 @@ async def run_in_task(coroutine: Coroutine[None, None, None]) -> None:
     try:
         await asyncio.wait([task])
     except asyncio.CancelledError:
-        task.cancel()
-        await asyncio.gather(task, return_exceptions=True)  # The outcome no longer matters.
+        try:
+            if before_cancel is not None:
+                await before_cancel()
+        finally:
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)  # The outcome no longer matters.
         raise
     task.result()
 

@@ -100,9 +100,14 @@ async def isolated_crash(faults: Faults) -> None:
 
 async def agent_restart(faults: Faults) -> None:
     host = faults.choose_host()
-    faults.trace(f"fault: the agent of {host.name} is killed")
-    host.kill_agent()
-    await asyncio.sleep(faults.rng.uniform(*_SHORT))
+    if faults.rng.random() < 0.5:  # noqa: PLR2004
+        faults.trace(f"fault: the agent of {host.name} is killed")
+        host.kill_agent()
+        await asyncio.sleep(faults.rng.uniform(*_SHORT))
+    else:
+        faults.trace(f"fault: the agent of {host.name} is stopped")
+        await host.stop_agent()
+        await faults.sleep_randomly()
     host.start()
 
 

@@ -29,9 +29,10 @@ class SimulatedGuard:
     def add(self, task: api.Task, deadline: float) -> None:
         self.extend(task.id, deadline)
 
-    def extend(self, task_id: str, deadline: float) -> None:
+    def extend(self, task_id: str, deadline: float) -> float:
         self._deadlines[task_id] = deadline
         self._loop.call_later(max(0.0, deadline - self.now()), self._expire, task_id, deadline)
+        return deadline
 
     def remove(self, task_id: str) -> None:
         self._deadlines.pop(task_id, None)

@@ -50,6 +50,7 @@ class Host:
         self._network = network
         self._rng = rng
         self._agent: asyncio.Task[None] | None = None
+        self._client: Agent | None = None
         self._observer = observer
         self._tasks: TaskSet | None = None
         self._boot_time = 0.0
@@ -70,9 +71,17 @@ class Host:
 
     def kill_agent(self) -> None:
         """Kill the agent abruptly and leave its processes running."""
+        if self._client is not None:
+            self._client.announces_restart = False
         if self._agent is not None:
             self._agent.cancel()
             self._agent = None
+
+    async def stop_agent(self) -> None:
+        """Stop the agent as SIGTERM does, and leave its processes running."""
+        if self._agent is not None:
+            self._agent.cancel()
+            await asyncio.wait([self._agent])
 
     def lose_power(self) -> None:
         self.kill_agent()
@@ -162,7 +171,7 @@ class Host:
                 clock=clock,
                 rng=rng,
             )
-            agent = Agent(
+            agent = self._client = Agent(
                 dial=lambda _: self._network.channel(self.link, self.node_id, "cluster"),  # type: ignore[arg-type,return-value]
                 describe=self._describe,
                 configure=self._configure,

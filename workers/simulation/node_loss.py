@@ -21,6 +21,7 @@ _LEASE: Final = options.OPTIONS["node_loss_lease"].label
 _FOR_JOBS: Final[Sequence[dict[str, str]]] = (
     {_POLICY: NodeLoss.AT_MOST_ONE},
     {_POLICY: NodeLoss.AT_MOST_ONE, _LEASE: "10s"},
+    {_DELAY: "0s"},
 )
 _FOR_SERVICES: Final[Sequence[dict[str, str]]] = (
     *_FOR_JOBS,
@@ -83,7 +84,12 @@ class ChangeChecker:
         if len(tx.pauses):
             yield "paused", f"{describe_task(task)} is replaced during a pause"
         values = options.of_service(service.spec)
-        is_early = now < self._down_since.get(node.id, -float("inf")) + values.node_loss_delay
+        has_default = _DELAY not in service.spec.annotations.labels
+        is_exempt = values.node_loss is not NodeLoss.REPLACE or (
+            has_default and nodes.announced_shutdown(node)
+        )
+        delay = 0.0 if is_exempt else values.node_loss_delay
+        is_early = now < self._down_since.get(node.id, -float("inf")) + delay
         if values.node_loss is NodeLoss.NEVER or is_early:
             yield "kept", f"{describe_task(task)} is replaced against its node-loss policy"
 
@@ -97,7 +103,7 @@ def find_differences(tx: ReadTx) -> Iterator[str]:
         if task is None or tasks.is_terminal(task):
             yield f"lease {lease.id} outlives its task"
     for task in tx.tasks.find():
-        if tasks.is_wanted(task) and task.status.err.startswith(tasks.KEPT_ON):
+        if tasks.is_wanted_job(task) and task.status.err.startswith(tasks.KEPT_ON):
             yield f"{describe_task(task)} is still {task.status.err}"
 
 

@@ -26,7 +26,7 @@ from swarmd.api.protos import objects_pb2 as swarmd_dot_api_dot_protos_dot_objec
 from swarmd.api.protos import plugin_pb2 as swarmd_dot_api_dot_protos_dot_plugin__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!swarmd/api/protos/node_loss.proto\x12\tswarmd.v1\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\"n\n\x05Lease\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x0f\n\x07task_id\x18\x03 \x01(\t\x12\x0f\n\x07node_id\x18\x04 \x01(\t\x12\x0f\n\x07seconds\x18\x05 \x01(\x01\"{\n\x05Pause\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x10\n\x08node_ids\x18\x03 \x03(\t\x12\x13\n\x0btotal_nodes\x18\x04 \x01(\r\x12\x17\n\x0ftimeout_seconds\x18\x05 \x01(\x01\"U\n\x12RenewLeasesRequest\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12\x10\n\x08task_ids\x18\x02 \x03(\t\x12\x19\n\x11released_task_ids\x18\x03 \x03(\t\"\xa0\x01\n\x13RenewLeasesResponse\x12\x18\n\x10granted_task_ids\x18\x01 \x03(\t\x12>\n\x08refusals\x18\x02 \x03(\x0b\x32,.swarmd.v1.RenewLeasesResponse.RefusalsEntry\x1a/\n\rRefusalsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x15\n\x13\x46ollowProbesRequest\")\n\x14\x46ollowProbesResponse\x12\x11\n\taddresses\x18\x01 \x03(\t\"=\n\x13ReportProbesRequest\x12\x11\n\treachable\x18\x01 \x03(\t\x12\x13\n\x0bunreachable\x18\x02 \x03(\t\"\x16\n\x14ReportProbesResponse\"\x1b\n\x19ResumeReschedulingRequest\"0\n\x1aResumeReschedulingResponse\x12\x12\n\nwas_paused\x18\x01 \x01(\x08\x32\xdd\x03\n\x08NodeLoss\x12o\n\x0bRenewLeases\x12\x1d.swarmd.v1.RenewLeasesRequest\x1a\x1e.swarmd.v1.RenewLeasesResponse\"!\xda\xe4\x19\x1d\n\rswarm-manager\n\x0cswarm-worker\x12t\n\x0c\x46ollowProbes\x12\x1e.swarmd.v1.FollowProbesRequest\x1a\x1f.swarmd.v1.FollowProbesResponse\"!\xda\xe4\x19\x1d\n\rswarm-manager\n\x0cswarm-worker0\x01\x12r\n\x0cReportProbes\x12\x1e.swarmd.v1.ReportProbesRequest\x1a\x1f.swarmd.v1.ReportProbesResponse\"!\xda\xe4\x19\x1d\n\rswarm-manager\n\x0cswarm-worker\x12v\n\x12ResumeRescheduling\x12$.swarmd.v1.ResumeReschedulingRequest\x1a%.swarmd.v1.ResumeReschedulingResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!swarmd/api/protos/node_loss.proto\x12\tswarmd.v1\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\"n\n\x05Lease\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x0f\n\x07task_id\x18\x03 \x01(\t\x12\x0f\n\x07node_id\x18\x04 \x01(\t\x12\x0f\n\x07seconds\x18\x05 \x01(\x01\"{\n\x05Pause\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x10\n\x08node_ids\x18\x03 \x03(\t\x12\x13\n\x0btotal_nodes\x18\x04 \x01(\r\x12\x17\n\x0ftimeout_seconds\x18\x05 \x01(\x01\"U\n\x12RenewLeasesRequest\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12\x10\n\x08task_ids\x18\x02 \x03(\t\x12\x19\n\x11released_task_ids\x18\x03 \x03(\t\"\x8e\x02\n\x13RenewLeasesResponse\x12\x18\n\x10granted_task_ids\x18\x01 \x03(\t\x12>\n\x08refusals\x18\x02 \x03(\x0b\x32,.swarmd.v1.RenewLeasesResponse.RefusalsEntry\x12<\n\x07seconds\x18\x03 \x03(\x0b\x32+.swarmd.v1.RenewLeasesResponse.SecondsEntry\x1a/\n\rRefusalsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a.\n\x0cSecondsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x01:\x02\x38\x01\"\x15\n\x13\x46ollowProbesRequest\")\n\x14\x46ollowProbesResponse\x12\x11\n\taddresses\x18\x01 \x03(\t\"=\n\x13ReportProbesRequest\x12\x11\n\treachable\x18\x01 \x03(\t\x12\x13\n\x0bunreachable\x18\x02 \x03(\t\"\x16\n\x14ReportProbesResponse\"\x1b\n\x19ResumeReschedulingRequest\"0\n\x1aResumeReschedulingResponse\x12\x12\n\nwas_paused\x18\x01 \x01(\x08\x32\xdd\x03\n\x08NodeLoss\x12o\n\x0bRenewLeases\x12\x1d.swarmd.v1.RenewLeasesRequest\x1a\x1e.swarmd.v1.RenewLeasesResponse\"!\xda\xe4\x19\x1d\n\rswarm-manager\n\x0cswarm-worker\x12t\n\x0c\x46ollowProbes\x12\x1e.swarmd.v1.FollowProbesRequest\x1a\x1f.swarmd.v1.FollowProbesResponse\"!\xda\xe4\x19\x1d\n\rswarm-manager\n\x0cswarm-worker0\x01\x12r\n\x0cReportProbes\x12\x1e.swarmd.v1.ReportProbesRequest\x1a\x1f.swarmd.v1.ReportProbesResponse\"!\xda\xe4\x19\x1d\n\rswarm-manager\n\x0cswarm-worker\x12v\n\x12ResumeRescheduling\x12$.swarmd.v1.ResumeReschedulingRequest\x1a%.swarmd.v1.ResumeReschedulingResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,6 +35,8 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_RENEWLEASESRESPONSE_REFUSALSENTRY']._loaded_options = None
   _globals['_RENEWLEASESRESPONSE_REFUSALSENTRY']._serialized_options = b'8\001'
+  _globals['_RENEWLEASESRESPONSE_SECONDSENTRY']._loaded_options = None
+  _globals['_RENEWLEASESRESPONSE_SECONDSENTRY']._serialized_options = b'8\001'
   _globals['_NODELOSS'].methods_by_name['RenewLeases']._loaded_options = None
   _globals['_NODELOSS'].methods_by_name['RenewLeases']._serialized_options = b'\332\344\031\035\n\rswarm-manager\n\014swarm-worker'
   _globals['_NODELOSS'].methods_by_name['FollowProbes']._loaded_options = None
@@ -50,21 +52,23 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_RENEWLEASESREQUEST']._serialized_start=350
   _globals['_RENEWLEASESREQUEST']._serialized_end=435
   _globals['_RENEWLEASESRESPONSE']._serialized_start=438
-  _globals['_RENEWLEASESRESPONSE']._serialized_end=598
-  _globals['_RENEWLEASESRESPONSE_REFUSALSENTRY']._serialized_start=551
-  _globals['_RENEWLEASESRESPONSE_REFUSALSENTRY']._serialized_end=598
-  _globals['_FOLLOWPROBESREQUEST']._serialized_start=600
-  _globals['_FOLLOWPROBESREQUEST']._serialized_end=621
-  _globals['_FOLLOWPROBESRESPONSE']._serialized_start=623
-  _globals['_FOLLOWPROBESRESPONSE']._serialized_end=664
-  _globals['_REPORTPROBESREQUEST']._serialized_start=666
-  _globals['_REPORTPROBESREQUEST']._serialized_end=727
-  _globals['_REPORTPROBESRESPONSE']._serialized_start=729
-  _globals['_REPORTPROBESRESPONSE']._serialized_end=751
-  _globals['_RESUMERESCHEDULINGREQUEST']._serialized_start=753
-  _globals['_RESUMERESCHEDULINGREQUEST']._serialized_end=780
-  _globals['_RESUMERESCHEDULINGRESPONSE']._serialized_start=782
-  _globals['_RESUMERESCHEDULINGRESPONSE']._serialized_end=830
-  _globals['_NODELOSS']._serialized_start=833
-  _globals['_NODELOSS']._serialized_end=1310
+  _globals['_RENEWLEASESRESPONSE']._serialized_end=708
+  _globals['_RENEWLEASESRESPONSE_REFUSALSENTRY']._serialized_start=613
+  _globals['_RENEWLEASESRESPONSE_REFUSALSENTRY']._serialized_end=660
+  _globals['_RENEWLEASESRESPONSE_SECONDSENTRY']._serialized_start=662
+  _globals['_RENEWLEASESRESPONSE_SECONDSENTRY']._serialized_end=708
+  _globals['_FOLLOWPROBESREQUEST']._serialized_start=710
+  _globals['_FOLLOWPROBESREQUEST']._serialized_end=731
+  _globals['_FOLLOWPROBESRESPONSE']._serialized_start=733
+  _globals['_FOLLOWPROBESRESPONSE']._serialized_end=774
+  _globals['_REPORTPROBESREQUEST']._serialized_start=776
+  _globals['_REPORTPROBESREQUEST']._serialized_end=837
+  _globals['_REPORTPROBESRESPONSE']._serialized_start=839
+  _globals['_REPORTPROBESRESPONSE']._serialized_end=861
+  _globals['_RESUMERESCHEDULINGREQUEST']._serialized_start=863
+  _globals['_RESUMERESCHEDULINGREQUEST']._serialized_end=890
+  _globals['_RESUMERESCHEDULINGRESPONSE']._serialized_start=892
+  _globals['_RESUMERESCHEDULINGRESPONSE']._serialized_end=940
+  _globals['_NODELOSS']._serialized_start=943
+  _globals['_NODELOSS']._serialized_end=1420
 # @@protoc_insertion_point(module_scope)

@@ -91,6 +91,7 @@ async def test_replacement_waits_for_its_node_after_a_leader_change(plane):
 async def test_unpinned_process_leaves_a_node_that_is_down(plane):
     db = await deploy_on_busy_node(plane, service())
     await plane.disconnect("a")
+    await plane.wait(15)
     assert plane.nodes_of(db) == ["b"]
 
 
@@ -111,6 +112,7 @@ async def test_task_that_cannot_move_survives_a_partition(plane, fields):
 async def test_pinned_replica_waits_until_it_is_released(plane, outage):
     db = await deploy_on_busy_node(plane, service(labels=PIN))
     await outage(plane, "a")
+    await plane.wait(15)
     (task,) = plane.desired(db)
     assert task.status.err.startswith("pinned to a (d")
     assert task.status.err.endswith("swarmctl service update --label-rm swarmd.pin db")
@@ -126,6 +128,7 @@ async def test_pinned_replica_waits_until_it_is_released(plane, outage):
 async def test_hostname_constraint_follows_a_reinstalled_host(plane):
     db = await plane.deploy(service(placement={"constraints": ["node.hostname==a"]}))
     await plane.disconnect("a")
+    await plane.wait(15)
     await plane.connect("b")
     await plane.change(plane.node("b"), lambda node: setattr(node.description, "hostname", "a"))
     assert plane.nodes_of(db) == ["b"]

@@ -5,8 +5,8 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import nodes, option_support, tasks
-from swarmd.api.protos.node_loss_pb2 import RenewLeasesRequest, ResumeReschedulingRequest
+from swarmd.api import nodes, option_support, shutdown, tasks
+from swarmd.api.protos.node_loss_pb2 import Lease, RenewLeasesRequest, ResumeReschedulingRequest
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.store import by
 from tests.unit.manager.control_plane import (
@@ -67,6 +67,86 @@ def is_paused(plane):
 # Policies
 
 
+def global_job():
+    return job(mode="global_job")
+
+
+async def mark_down(plane, name):
+    """Mark a node as down at once, as the host probes do."""
+    del plane.agents[name]
+    plane.dispatcher._expire_now(name)
+    await plane.settle()
+    assert nodes.is_down(plane.node(name))
+
+
+@pytest.mark.parametrize("build", [service, job, global_job])
+@pytest.mark.parametrize("returns", [True, False])
+async def test_task_is_kept_without_traffic_for_15_seconds_by_default(plane, build, returns):
+    deployed = await plane.deploy(build())
+    (task,) = plane.running(deployed)
+    await plane.connect("b", "c")
+    await mark_down(plane, "a")
+    await plane.wait(10)
+    await plane.advance(4)
+    assert tasks.is_unreachable(plane.get(task))
+    if returns:
+        await plane.connect("a")
+    await plane.wait(5)
+    assert returns == tasks.is_wanted_job(plane.get(task))
+    assert not (returns and tasks.is_unreachable(plane.get(task)))
+
+
+@pytest.mark.parametrize("build", [service, job])
+async def test_service_can_opt_in_to_immediate_replacement(plane, build):
+    definition = build()
+    definition.spec.task.restart.condition = Condition.ON_FAILURE
+    definition.spec.annotations.labels["swarmd.node-loss.delay"] = "0s"
+    deployed = await plane.deploy(definition)
+    await plane.connect("b")
+    await mark_down(plane, "a")
+    assert ["b"] == plane.nodes_of(deployed)
+
+
+async def test_kept_task_counts_toward_the_concurrency_of_its_job(plane):
+    migrate = job()
+    migrate.spec.task.restart.condition = Condition.NONE
+    migrate.spec.replicated_job.max_concurrent = 1
+    migrate.spec.replicated_job.total_completions = 2
+    await plane.deploy(migrate)
+    await plane.connect("b")
+    await mark_down(plane, "a")
+    assert 1 == len(plane.tasks(migrate))
+    await plane.wait(15)
+    assert ["b"] == plane.nodes_of(migrate)
+
+
+@pytest.mark.parametrize("new_leader", [False, True])
+async def test_announced_restart_keeps_tasks_for_90_seconds(plane, new_leader):
+    db = await deploy_on_a(plane, {"swarmd.node-loss.delay": "0s"})
+    agent = plane.agents.pop("a")
+    agent.context.metadata = (shutdown.RESTART,)
+    await agent.heartbeat()
+    await agent.report()  # a call that was still in flight
+    if new_leader:
+        await change_leader(plane)
+    await plane.wait(85)
+    (task,) = plane.running(db)
+    assert (task.node_id, tasks.is_unreachable(task)) == ("a", False)
+    assert not nodes.can_take_tasks(plane.node("a"))
+    await plane.wait(10)
+    assert ["b"] == plane.nodes_of(db)
+
+
+async def test_announced_restart_ends_with_the_next_session(plane):
+    await deploy_on_a(plane, {})
+    plane.agents["a"].context.metadata = (shutdown.RESTART,)
+    await plane.agents["a"].heartbeat()
+    await plane.connect("a")
+    assert nodes.is_ready(plane.node("a"))
+    await plane.disconnect("a")
+    assert nodes.is_down(plane.node("a"))
+
+
 async def test_standby_of_an_update_is_not_started_next_to_a_kept_task(plane):
     db = await deploy_on_a(plane, {"swarmd.node-loss": "never"})
     del plane.agents["a"]  # it never prepares the new task
@@ -122,6 +202,18 @@ async def test_task_is_never_replaced_until_the_operator_acts(plane, release):
 # Leases
 
 
+async def test_lease_of_an_older_leader_keeps_its_duration(plane):
+    db = await deploy_on_a(plane, AT_MOST_ONE)
+    (task,) = plane.running(db)
+    lease = Lease(id="db.1", task_id=task.id, node_id="a", seconds=30)
+    await plane.store.update(lambda tx: tx.leases.create(lease))
+    await change_leader(plane)
+    agent = plane.agents["a"]
+    request = RenewLeasesRequest(session_id=agent.session_id, task_ids=[task.id])
+    response = await plane.dispatcher.node_loss.RenewLeases(request, agent.context)
+    assert {task.id: 30} == response.seconds
+
+
 async def test_task_continues_if_its_node_returns_within_the_lease(plane):
     db = await deploy_on_a(plane, AT_MOST_ONE)
     (task,) = plane.running(db)
@@ -143,7 +235,7 @@ async def test_task_is_replaced_a_full_lease_after_the_last_possible_renewal(pla
     if new_leader:
         await plane.wait(25)
         await change_leader(plane)
-    await plane.wait(30)
+    await plane.wait(60)
     assert ["a"] == plane.nodes_of(db)
     await plane.wait(5)
     assert ["b"] == plane.nodes_of(db)
@@ -167,7 +259,7 @@ async def test_lease_outlives_the_objects_of_its_task(plane, action):
     else:
         await plane.delete(db)
         db = await plane.deploy(service(labels=AT_MOST_ONE))
-    await plane.wait(30)
+    await plane.wait(60)
     (new,) = plane.desired(db)
     assert "its lease to expire" in await renew(plane, new)
     await plane.wait(5)
@@ -328,7 +420,7 @@ async def test_operator_resumes_services_and_jobs(plane):
     assert ["a"] == plane.nodes_of(migrate)
     api_server = plane.dispatcher.node_loss
     assert (await api_server.ResumeRescheduling(ResumeReschedulingRequest(), None)).was_paused
-    await plane.wait(5)
+    await plane.wait(15)
     assert {"e", "f"} == {*plane.nodes_of(web), *plane.nodes_of(migrate)}
     await plane.disconnect("e")
     assert not is_paused(plane)
@@ -372,6 +464,7 @@ async def test_clean_shutdowns_and_one_loss_do_not_pause(plane):
     await plane.shut_down("b")
     await plane.disconnect("a")
     assert not is_paused(plane)
+    await plane.wait(15)
     assert ["c"] == plane.nodes_of(db)
 
 
@@ -392,14 +485,14 @@ async def test_managers_lost_before_a_forced_new_cluster_do_not_pause(plane, dem
     await plane.start_leader()
     await demote(plane, *demoted)
     await plane.connect("c")
-    await plane.wait(40)
+    await plane.wait(55)
     assert expected == plane.nodes_of(db)
 
 
 async def test_pause_ends_if_the_lost_managers_are_demoted(plane):
     web = await lose_most_nodes(plane)
     await demote(plane, *"abcd")
-    await plane.wait(5)
+    await plane.wait(15)
     assert {"e", "f"} == set(plane.nodes_of(web))
 
 

@@ -67,8 +67,14 @@ class GuardClient:
         if self._on_disk:
             on_disk(partial(_link, lease_file.path_of(self._on_disk, task.id), path))
 
-    def extend(self, task_id: str, deadline: float) -> None:
-        lease_file.set_deadline(lease_file.path_of(self._directory, task_id), deadline)
+    def extend(self, task_id: str, deadline: float) -> float:
+        path = lease_file.path_of(self._directory, task_id)
+        if (terms := lease_file.read(path)) is None:
+            raise OSError(f"cannot read {path}")
+        # An older release may have written shorter terms, and the guard rejects a later deadline.
+        deadline = min(deadline, lease_file.now() + terms.seconds)
+        lease_file.set_deadline(path, deadline)
+        return deadline
 
     def remove(self, task_id: str) -> None:
         if self._on_disk:

@@ -54,8 +54,8 @@ class Guard(Protocol):
     def add(self, task: api.Task, deadline: float) -> None:
         """Set the first deadline of a task."""
 
-    def extend(self, task_id: str, deadline: float) -> None:
-        """Move a deadline."""
+    def extend(self, task_id: str, deadline: float) -> float:
+        """Move a deadline as far as the terms of the lease allow, and return the result."""
 
     def remove(self, task_id: str) -> None:
         """Remove the deadline of a task that has exited."""
@@ -66,7 +66,7 @@ class Guard(Protocol):
 
 def grace_seconds(task: api.Task) -> float:
     """Return how long before the end of its lease a task receives the stop signal."""
-    return min(defaults.stop_grace(task.spec), _MAX_GRACE_SHARE * node_loss.lease_seconds(task))
+    return min(defaults.stop_grace(task.spec), _MAX_GRACE_SHARE * node_loss.min_lease_seconds(task))
 
 
 @dataclass(slots=True)
@@ -200,7 +200,9 @@ class LeaseHolder:
             self._leases[task_id].refusal = response.refusals[task_id]
         for lease in filter(None, map(self._leases.get, response.granted_task_ids)):
             if not lease.has_lapsed(self._guard.now()):
-                deadline = sent_at + node_loss.lease_seconds(lease.task)
+                task = lease.task
+                granted = response.seconds.get(task.id) or node_loss.min_lease_seconds(task)
+                deadline = sent_at + min(granted, node_loss.lease_seconds(task))
                 self._set_deadline(lease, deadline, is_new=lease.deadline is None)
         self._answered.set()
         self._answered = asyncio.Event()
@@ -211,7 +213,7 @@ class LeaseHolder:
             if is_new:
                 self._guard.add(lease.task, deadline)
             else:
-                self._guard.extend(lease.task.id, deadline)
+                deadline = self._guard.extend(lease.task.id, deadline)
         except OSError as error:
             lease.refusal = f"cannot save the task's lease: {error}"
             log.warning("cannot save a lease", extra=fields(task=lease.task.id, reason=error))
@@ -225,7 +227,7 @@ class LeaseHolder:
         intervals = (
             _RETRY_SECONDS
             if lease.deadline is None
-            else node_loss.lease_seconds(lease.task) / _RENEWALS_PER_LEASE
+            else node_loss.min_lease_seconds(lease.task) / _RENEWALS_PER_LEASE
             for lease in self._leases.values()
         )
         return min((_MAX_RENEWAL_SECONDS, *intervals))

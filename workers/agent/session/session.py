@@ -92,12 +92,14 @@ class Session:
             raise first_error(failures) from None
         raise AssertionError("a session must end with an error")
 
-    async def send_heartbeat(self) -> float:
+    async def send_heartbeat(
+        self, *metadata: tuple[str, str], seconds: float = RPC_SECONDS
+    ) -> float:
         """Send one heartbeat and return the seconds until the next is due."""
         request = api.HeartbeatRequest(session_id=self.id)
         try:
             response = await self._dispatcher.Heartbeat(
-                request, timeout=RPC_SECONDS, metadata=self._vitals()
+                request, timeout=seconds, metadata=(*self._vitals(), *metadata)
             )
         except aio.AioRpcError as error:
             raise from_rpc_error(error) from error

@@ -22,11 +22,10 @@ def check_node_loss(tx: ReadTx, service: api.Service, old: api.Service | None) -
 def _find_conflict(service: api.Service) -> str:
     values = options.of_service(service.spec)
     policy, delay = options.OPTIONS["node_loss"].label, options.OPTIONS["node_loss_delay"].label
-    if values.node_loss_delay and values.node_loss is not NodeLoss.REPLACE:
+    if node_loss.explicit_delay(service.spec) and values.node_loss is not NodeLoss.REPLACE:
         return f"{delay} cannot be combined with {policy}={values.node_loss}: remove one of them"
-    if services.is_job(service) and (values.node_loss_delay or values.node_loss is NodeLoss.NEVER):
-        label = delay if values.node_loss_delay else f"{policy}=never"
-        return f"{label} is not supported for jobs: remove it, or use {policy}=at-most-one"
+    if services.is_job(service) and values.node_loss is NodeLoss.NEVER:
+        return f"{policy}=never is not supported for jobs: remove it, or use {policy}=at-most-one"
     return ""
 
 

@@ -5,7 +5,9 @@ at which it sent its last granted request. The leader gives the lease to another
 agent has released it, or after a longer time has passed on the leader's clock. This holds whatever
 the orchestrators, the enforcers or a user do to the tasks and nodes in the store.
 
-The holder is stored but renewals are not, so a new leader waits for a full lease.
+The holder and the duration are stored but renewals are not, so a new leader waits for a full lease.
+Releases differ in the default duration, but all of them wait for the stored one, and no agent
+assumes a longer one.
 """
 
 import asyncio
@@ -57,14 +59,15 @@ class Leases:
         response = RenewLeasesResponse()
         for task_id in dict.fromkeys(request.task_ids):
             try:
-                await self._grant(node_id, task_id)
+                lease = await self._grant(node_id, task_id)
             except FailedPreconditionError as error:
                 response.refusals[task_id] = str(error)
             else:
                 response.granted_task_ids.append(task_id)
+                response.seconds[task_id] = lease.seconds
         return response
 
-    async def _grant(self, node_id: str, task_id: str) -> None:
+    async def _grant(self, node_id: str, task_id: str) -> Lease:
         lease = self._held.get(task_id)
         if lease is None:
             build_lease(self._store.view(), node_id, task_id)  # a refusal needs no transaction
@@ -75,6 +78,7 @@ class Leases:
         if lease.node_id != node_id or not is_current:
             raise FailedPreconditionError("the task's lease has expired")
         self._start_timer(lease)
+        return lease
 
     def _start_timer(self, lease: Lease) -> None:
         self._held[lease.task_id] = lease

@@ -38,6 +38,7 @@ from workers.manager.dispatcher.heartbeats import (
     GRACE_PERIODS,
     UNKNOWN_GRACE_PERIODS,
     Deadlines,
+    configured_period,
     period,
 )
 from workers.manager.dispatcher.host_probes import HostProbes
@@ -52,7 +53,12 @@ from workers.manager.dispatcher.messages import (
 from workers.manager.dispatcher.node_loss_api import NodeLossApi
 from workers.manager.dispatcher.orphans import Orphans
 from workers.manager.dispatcher.report_sizes import check_description, truncate_status
-from workers.manager.dispatcher.serving_clock import DrainCalls, ServingClock, no_pending_calls
+from workers.manager.dispatcher.serving_clock import (
+    POLL_SECONDS,
+    DrainCalls,
+    ServingClock,
+    no_pending_calls,
+)
 from workers.manager.dispatcher.sessions import Feed, Feeds, NodeNotFoundError, Sessions
 from workers.manager.dispatcher.status_updates import NodeReport, StatusUpdates
 
@@ -62,6 +68,7 @@ _BURST_SECONDS: Final = 10 * _BATCH_SECONDS
 _EVENTS_PER_ITERATION: Final = 500
 _UNKNOWN_MESSAGE: Final = 'Node moved to "unknown" state due to leadership change in cluster'
 _State = api.NodeStatus.State
+_RESTARTING: Final = NodeReport(_State.UNKNOWN, shutdown.RESTARTING)
 _STATUS_BY_PHASE: Final = {
     None: NodeReport(_State.READY),
     shutdown.Phase.STOPPING: NodeReport(_State.DISCONNECTED, nodes.SHUTTING_DOWN),
@@ -102,7 +109,7 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         self._sessions = Sessions(clock, rng)
         self.vitals = self._sessions.vitals
         self._clones = clones.CloneDetector(self._sessions, self._wake, clock, rng)
-        self.serving_clock = ServingClock(clock, drain_calls)
+        self.serving_clock = ServingClock(clock, drain_calls, self._stall_check_interval)
         """The clock for heartbeat deadlines. The caller must run it to detect stalls."""
         self._heartbeats = Deadlines(clock, self.serving_clock)
         self._limit = ConcurrencyLimit()
@@ -184,6 +191,8 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         self._sessions.record_vitals(node_id, vitals.from_metadata(context.invocation_metadata()))
         if phase := shutdown.from_metadata(context.invocation_metadata()):
             await self._shut_down(node_id, phase)
+        elif shutdown.announces_restart(context.invocation_metadata()):
+            await self._expect_restart(node_id, request.session_id)
         return api.HeartbeatResponse(period=times.duration(next_period))
 
     async def Assignments(
@@ -322,10 +331,16 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         last_period = self._sessions.touch(node_id, next_period) or self._period()
         if self._sessions.expire_clones(node_id) and not self._sessions.shutdown_phase(node_id):
             self._updates.report_node(node_id, NodeReport(_State.READY))
-        self._heartbeats.set(node_id, GRACE_PERIODS * last_period)
+        minimum = shutdown.RESTART_SECONDS if self._sessions.is_restarting(node_id) else 0.0
+        self._heartbeats.set(node_id, max(minimum, GRACE_PERIODS * last_period))
 
     def _period(self) -> float:
         return period(self._cluster(), self._rng, self._clock.monotonic())
+
+    def _stall_check_interval(self) -> float:
+        """Let a single node sleep. A stall shorter than a period cannot make it miss a deadline."""
+        is_alone = len(self._store.view().nodes) == 1
+        return configured_period(self._cluster()) if is_alone else POLL_SECONDS
 
     def _cluster(self) -> api.Cluster:
         return next(iter(self._store.view().clusters.find()), api.Cluster())
@@ -353,17 +368,27 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
 
     async def _expect_nodes(self) -> None:
         """Mark nodes as UNKNOWN until their agents register with this leader."""
-        report = NodeReport(_State.UNKNOWN, _UNKNOWN_MESSAGE)
         written = None
         for node in self._store.view().nodes.find():
             if node.status.state == _State.DOWN:
                 self._orphans.start_timer(node.id)
                 continue
             self._sessions.expect(node.id, node.status.addr)
-            self._heartbeats.set(node.id, UNKNOWN_GRACE_PERIODS * self._period())
+            report = NodeReport(_State.UNKNOWN, _UNKNOWN_MESSAGE)
+            seconds = UNKNOWN_GRACE_PERIODS * self._period()
+            if node.status.message == shutdown.RESTARTING:
+                report, seconds = _RESTARTING, max(seconds, shutdown.RESTART_SECONDS)
+            self._heartbeats.set(node.id, seconds)
             written = self._updates.report_node(node.id, report)
         if written is not None:
             await written.wait()
+
+    async def _expect_restart(self, node_id: str, session_id: str) -> None:
+        """Extend the deadline of a node that has tasks to keep. Probes still detect a dead host."""
+        if any(map(tasks.is_assigned, self._store.view().tasks.find(by.node(node_id)))):
+            self._sessions.record_restart(node_id)
+            self._record_heartbeat(node_id, session_id)
+            await self._updates.report_node(node_id, _RESTARTING).wait()
 
     async def _shut_down(self, node_id: str, phase: shutdown.Phase) -> None:
         """Store the phase, after the task statuses that the node has reported."""

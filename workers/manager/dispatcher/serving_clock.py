@@ -30,9 +30,19 @@ async def drain_pending_calls() -> None:
 
 
 class ServingClock:
-    """A monotonic clock without stalls. `drain_calls` waits until pending calls are handled."""
+    """A monotonic clock without stalls.
 
-    def __init__(self, clock: Clock, drain_calls: DrainCalls = no_pending_calls) -> None:
+    `drain_calls` waits until pending calls are handled, and `interval` returns the seconds between
+    checks for a stall.
+    """
+
+    def __init__(
+        self,
+        clock: Clock,
+        drain_calls: DrainCalls = no_pending_calls,
+        interval: Callable[[], float] = lambda: POLL_SECONDS,
+    ) -> None:
+        self._interval = interval
         self._drain_calls = drain_calls
         self._clock = clock
         self._stalled = 0.0
@@ -44,9 +54,9 @@ class ServingClock:
     async def run(self) -> None:
         """Measure event loop delays until cancelled."""
         while True:
-            start = self._clock.monotonic()
-            await self._clock.sleep(POLL_SECONDS)
-            self._record_stall(self._clock.monotonic() - start - POLL_SECONDS, "event loop stalled")
+            start, interval = self._clock.monotonic(), self._interval()
+            await self._clock.sleep(interval)
+            self._record_stall(self._clock.monotonic() - start - interval, "event loop stalled")
 
     async def catch_up(self) -> bool:
         """Handle pending calls. Returns False if that was too slow to expire deadlines safely."""

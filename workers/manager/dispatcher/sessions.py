@@ -66,6 +66,7 @@ class Registration:
     vitals: Vitals | None = None  # from the last heartbeat
     period: float = 0.0  # the last heartbeat period sent to the agent, or 0
     shutdown: Phase | None = None
+    is_restarting: bool = False
     called_at: float = _NEVER  # the last call in this session
 
 
@@ -178,7 +179,7 @@ class Sessions:
     def resume(self, node_id: str, host: str) -> None:
         """Resume a session, possibly from a new address."""
         entry = self._nodes[node_id]
-        entry.host = host
+        entry.host, entry.is_restarting = host, False
         if entry.resumed is not None:
             entry.resumed.set()
 
@@ -202,6 +203,13 @@ class Sessions:
 
     def record_shutdown(self, node_id: str, phase: Phase | None) -> None:
         self._nodes[node_id].shutdown = phase
+
+    def is_restarting(self, node_id: str) -> bool:
+        """Return whether the agent has announced a restart in its session."""
+        return self._nodes[node_id].is_restarting
+
+    def record_restart(self, node_id: str) -> None:
+        self._nodes[node_id].is_restarting = True
 
     def vitals(self) -> dict[str, Vitals]:
         """Return the latest vitals of the nodes that report them."""

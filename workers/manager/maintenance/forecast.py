@@ -11,7 +11,7 @@ from random import Random
 from typing import Any, Final, Self
 
 from swarmd import api
-from swarmd.api import defaults, moves, nodes, services, tasks
+from swarmd.api import defaults, moves, node_loss, nodes, services, tasks
 from swarmd.api.protos.maintenance_pb2 import PlanRequest, PlanResponse, TaskChange
 from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError, NotFoundError
@@ -21,7 +21,7 @@ from swarmd.store.memory import MemoryBackend
 from swarmd.store.tables import KIND_BY_NAME
 from workers.manager.allocator.allocator import Allocator
 from workers.manager.ipam.address_pool import AddressPool
-from workers.manager.orchestrators import replicated, restarts
+from workers.manager.orchestrators import lost_tasks, replicated, restarts
 from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.moves import begin
 from workers.manager.orchestrators.updater import shut_down
@@ -149,7 +149,8 @@ def _evict(tx: WriteTx, task_id: str, now: float, rng: Random) -> None:
     elif is_draining or services.is_job(service):
         restarts.restart(tx, task_id, now, rng)
     else:
-        replicated.restart_replicated(tx, task_id, now, rng)
+        has_default_delay = node_loss.explicit_delay(service.spec) is None
+        lost_tasks.keep_or_replace(tx, task_id, has_default_delay, now, rng)
 
 
 def _exit(tx: WriteTx, task_id: str) -> None:

@@ -5,7 +5,7 @@ in the same slot, so a successful job has one completed task per slot. A slot is
 restart policy allows no further attempt.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
@@ -34,14 +34,17 @@ class JobPlan:
 
 
 def plan_replicated(
-    service: api.Service, job_tasks: Sequence[api.Task], node_table: ReadTable[api.Node]
+    service: api.Service,
+    job_tasks: Sequence[api.Task],
+    node_table: ReadTable[api.Node],
+    kept: Collection[str] = (),
 ) -> JobPlan:
     """Plan up to max_concurrent tasks at once, until there are total_completions."""
     current, plan = _split_iterations(service, job_tasks)
     plan.remove = [task for task in plan.remove if not tasks.is_terminal(task)]
     grouped = slots.by_number(current)
     failed = [task for task in current if _has_failed(task) or _is_stranded(task, node_table)]
-    plan.restart = failed
+    plan.restart = failed = [task for task in failed if task.id not in kept]
     exhausted = [
         task for task in failed if not restart_policy.should_restart(task, grouped[task.slot])
     ]
@@ -67,12 +70,12 @@ def plan_global(
             continue
         if nodes.can_take_tasks(node) and not _is_occupied(grouped.get(node.id, [])):
             plan.new_nodes.append(node.id)
-        if not nodes.can_keep_tasks(node) and not _resumes_on(node):
+        if not nodes.can_keep_tasks(node) and not resumes_on(node):
             _shut_down_slot(plan, grouped.get(node.id, []))
     return plan
 
 
-def _resumes_on(node: api.Node | None) -> bool:
+def resumes_on(node: api.Node | None) -> bool:
     """Return whether a global job waits for a node that was shut down."""
     return nodes.announced_shutdown(node) and not nodes.is_drained(node)
 
@@ -89,21 +92,26 @@ def is_stalled(
     def waits(task: api.Task) -> bool:
         node = node_table.get(task.node_id)
         if tasks.is_assigned(task):
-            return nodes.is_down(node)
+            return nodes.is_down(node) and resumes_on(node)
         interrupted = any(map(tasks.was_stopped_by_shutdown, slots_by_node[task.node_id]))
-        return _resumes_on(node) or (interrupted and not nodes.can_take_tasks(node))
+        return resumes_on(node) or (interrupted and not nodes.can_take_tasks(node))
 
     unfinished = list(filter(_is_active, current))
     return bool(unfinished) and all(map(waits, unfinished))
 
 
 def plan(
-    service: api.Service, job_tasks: Sequence[api.Task], node_table: ReadTable[api.Node]
+    service: api.Service,
+    job_tasks: Sequence[api.Task],
+    node_table: ReadTable[api.Node],
+    kept: Collection[str] = (),
 ) -> JobPlan:
-    """Plan the next changes for a replicated or global job."""
+    """Plan the next changes for a job. `kept` has the IDs of tasks that wait for a down node."""
     if services.is_replicated_job(service):
-        return plan_replicated(service, job_tasks, node_table)
-    return plan_global(service, job_tasks, node_table.find())
+        return plan_replicated(service, job_tasks, node_table, kept)
+    changes = plan_global(service, job_tasks, node_table.find())
+    changes.shut_down = [task for task in changes.shut_down if task.id not in kept]
+    return changes
 
 
 def result(service: api.Service, job_tasks: Sequence[api.Task], pending: JobPlan) -> str | None:

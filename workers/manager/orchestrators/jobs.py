@@ -11,15 +11,14 @@ from random import Random
 from typing import Any
 
 from swarmd import api, ids
-from swarmd.api import labels, nodes, runs, services, tasks
-from swarmd.api.protos.node_loss_pb2 import Pause
+from swarmd.api import labels, runs, services, tasks
 from swarmd.clock import Clock
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, by, get_cluster
 from workers.manager.orchestrators import (
     event_filters,
     job_plan,
+    lost_tasks,
     new_task,
-    restart_policy,
     restarts,
     slots,
     updater,
@@ -28,6 +27,7 @@ from workers.manager.orchestrators.batch_loop import BatchLoop
 from workers.manager.orchestrators.job_plan import JobPlan
 from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.removals import remove
+from workers.manager.placement import loss_policy
 
 
 class Jobs(BatchLoop):
@@ -40,15 +40,11 @@ class Jobs(BatchLoop):
     def selects(self) -> Sequence[Select[Any]]:
         return (
             Select(api.Service, where=event_filters.service_filter(services.is_job)),
-            Select(api.Task, where=event_filters.is_job_task_exit),
+            Select(api.Task, where=_frees_slot),
             Select(api.Node, actions={Updated}, where=event_filters.is_node_lost),
-            Select(Pause, actions={Deleted}),
         )
 
     async def resync(self) -> None:
-        self._queue_all()
-
-    def _queue_all(self) -> None:
         jobs = [
             service for service in self.store.view().services.find() if services.is_job(service)
         ]
@@ -58,9 +54,7 @@ class Jobs(BatchLoop):
         if not isinstance(event, Created | Updated | Deleted):
             return
         obj = event.object
-        if isinstance(obj, Pause):
-            self._queue_all()
-        elif isinstance(obj, api.Node):
+        if isinstance(obj, api.Node):
             node_tasks = self.store.view().tasks.find(by.node(obj.id))
             self._to_reconcile.update((task.service_id, None) for task in node_tasks)
         else:
@@ -87,25 +81,27 @@ def plan_changes(tx: ReadTx, service: api.Service, now: float, rng: Random) -> I
         )
         yield from map(_shut_down, remaining)
         return
-    plan = job_plan.plan(service, job_tasks, tx.nodes)
+    iteration = services.job_iteration(service)
+    current = (task for task in job_tasks if task.job_iteration.index == iteration)
+    kept = dict.fromkeys(task.id for task in current if loss_policy.job_wait_message(tx, task))
+    keep = partial(lost_tasks.keep_or_replace, delay_passed=False, now=now, rng=rng)
+    yield from (partial(keep, task_id=task_id) for task_id in kept)
+    plan = job_plan.plan(service, job_tasks, tx.nodes, kept)
     template = new_task.template(service, get_cluster(tx), now)
     restart = partial(restarts.restart, now=now, rng=rng)
     yield from _plan_new_tasks(plan, template, job_tasks, rng)
     yield from map(_shut_down, plan.shut_down)
-    due = (task for task in plan.restart if not _is_paused(tx, task))
-    yield from (partial(restart, task_id=task.id) for task in due)
+    yield from (partial(restart, task_id=task.id) for task in plan.restart)
     yield from (partial(remove, task_id=task.id) for task in plan.remove)
 
 
-def _is_paused(tx: ReadTx, task: api.Task) -> bool:
-    """Return whether a rescheduling pause postpones the restart of a task on a down node."""
-    if (
-        not len(tx.pauses)
-        or tasks.is_terminal(task)
-        or not nodes.is_down(tx.nodes.get(task.node_id))
-    ):
-        return False
-    return restart_policy.should_restart(task, tx.tasks.find(by.slot(task.service_id, task.slot)))
+def _frees_slot(event: Any) -> bool:
+    """Return whether a job task exited, or is no longer kept on a node that is down."""
+    if event_filters.is_job_task_exit(event):
+        return True
+    task = event.object
+    is_retired = tasks.belongs_to_job(task) and not tasks.is_wanted_job(task)
+    return is_retired and isinstance(event, Updated) and tasks.is_wanted_job(event.old)
 
 
 def _shut_down(task: api.Task) -> Change:

@@ -1,6 +1,6 @@
 """Replacement of the tasks that were kept on a down node, once their delay or a pause ends.
 
-`affinity.waits_for_node` makes the other orchestrators keep these tasks.
+`affinity.waits_for_node` and `loss_policy.job_wait_message` make the other orchestrators keep them.
 """
 
 import heapq
@@ -14,7 +14,14 @@ from swarmd.api import nodes, services, tasks, times
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.clock import Clock, wait_event
 from swarmd.store import Committed, Deleted, Event, Select, Store, Updated, WriteTx, by
-from workers.manager.orchestrators import event_filters, moves, recovery, restarts
+from workers.manager.orchestrators import (
+    event_filters,
+    job_plan,
+    moves,
+    recovery,
+    restarts,
+    updater,
+)
 from workers.manager.orchestrators.loop import TimedLoop
 from workers.manager.placement import affinity, loss_policy
 
@@ -77,7 +84,7 @@ class LostTasks(TimedLoop):
             self._scheduled.remove(timer := heapq.heappop(self._timers))
             self._check_nodes([timer[1]])
         to_check, self._to_check = self._to_check, {}
-        release = partial(_release, now=self.clock.now(), rng=self.rng)
+        change = partial(keep_or_replace, now=self.clock.now(), rng=self.rng)
         changes = []
         for task in filter(None, map(self.store.view().tasks.get, to_check)):
             if (due := self._due_time(task)) is None:
@@ -85,17 +92,18 @@ class LostTasks(TimedLoop):
             if due > now and (due, task.node_id) not in self._scheduled:
                 self._scheduled.add((due, task.node_id))
                 heapq.heappush(self._timers, (due, task.node_id))
-            changes.append(partial(release, task_id=task.id, delay_passed=due <= now))
+            changes.append(partial(change, task_id=task.id, delay_passed=due <= now))
         await self.commit(changes)
 
     def _due_time(self, task: api.Task) -> float | None:
         """Return when the delay of a kept task ends, or None if the task is not kept."""
-        service = self.store.view().services.get(task.service_id)
-        if service is None or not services.is_replicated(service):
+        tx = self.store.view()
+        service = tx.services.get(task.service_id)
+        if service is None or services.is_global(service):
             return None
         if task.node_id not in self._down_since or not _is_kept(task):
             return None
-        return self._down_since[task.node_id] + loss_policy.delay_seconds(service)
+        return self._down_since[task.node_id] + loss_policy.delay_seconds(tx, service, task)
 
     def _check_nodes(self, node_ids: Iterable[str]) -> None:
         tx = self.store.view()
@@ -111,19 +119,41 @@ class LostTasks(TimedLoop):
 
 
 def _is_kept(task: api.Task) -> bool:
-    return task.status.err.startswith(tasks.KEPT_ON) and tasks.is_wanted(task)
+    return task.status.err.startswith(tasks.KEPT_ON) and tasks.is_wanted_job(task)
 
 
 def _changes_loss(event: Any) -> bool:
     return isinstance(event, Deleted) or nodes.is_down(event.object) != nodes.is_down(event.old)
 
 
-def _release(tx: WriteTx, task_id: str, delay_passed: bool, now: float, rng: Random) -> None:
+def keep_or_replace(tx: WriteTx, task_id: str, delay_passed: bool, now: float, rng: Random) -> None:
     """Replace a task, unless its node has returned or there is still a reason to keep it."""
     task = tx.tasks.get(task_id)
+    if task is not None and tasks.belongs_to_job(task):
+        _keep_or_replace_job_task(tx, task, delay_passed, now, rng)
+        return
     if task is None or not recovery.needs_restart(tx, task):
         return
     if affinity.keep_for_node(tx, task, delay_passed=delay_passed):
         return
     if not moves.handle_exit(tx, task, now, rng):
         restarts.restart(tx, task_id, now, rng)
+
+
+def _keep_or_replace_job_task(
+    tx: WriteTx, task: api.Task, delay_passed: bool, now: float, rng: Random
+) -> None:
+    node = tx.nodes.get(task.node_id)
+    if not (nodes.is_down(node) and tasks.is_wanted_job(task) and tasks.is_assigned(task)):
+        return
+    error = loss_policy.job_wait_message(tx, task, delay_passed=delay_passed)
+    if error != task.status.err:
+        task = tx.tasks.copy(task.id)
+        task.status.err = error
+        tx.tasks.update(task)
+    if error:
+        return
+    if not services.is_per_node(tx.services.get(task.service_id)):
+        restarts.restart(tx, task.id, now, rng)
+    elif not job_plan.resumes_on(node):
+        updater.shut_down(tx, task.id)

@@ -1,15 +1,27 @@
 """The reasons to keep a task on a node that is down, apart from pins."""
 
+import math
+from typing import Final
+
 from swarmd import api
-from swarmd.api import labels, node_loss, options, services, tasks, times
+from swarmd.api import labels, node_loss, nodes, options, services, tasks, times
 from swarmd.api.option_types import NodeLoss
-from swarmd.store import ReadTx
+from swarmd.store import ReadTx, get_cluster
+
+_MAX_DEFAULT_PERIODS: Final = 3  # a shorter heartbeat period asks for faster replacement
 
 
-def delay_seconds(service: api.Service) -> float:
-    """Return how long a node must be down before the service's tasks are replaced."""
+def delay_seconds(tx: ReadTx, service: api.Service, task: api.Task) -> float:
+    """Return how long a task's node must be down before the task is replaced."""
     values = options.of_service(service.spec)
-    return values.node_loss_delay if values.node_loss is NodeLoss.REPLACE else 0.0
+    if values.node_loss is not NodeLoss.REPLACE:
+        return 0.0
+    if (explicit := node_loss.explicit_delay(service.spec)) is not None:
+        return explicit
+    if nodes.announced_shutdown(tx.nodes.get(task.node_id)):
+        return 0.0
+    period = times.seconds((get_cluster(tx) or api.Cluster()).spec.dispatcher.heartbeat_period)
+    return min(values.node_loss_delay, _MAX_DEFAULT_PERIODS * period if period > 0 else math.inf)
 
 
 def reason_to_keep(
@@ -26,14 +38,25 @@ def reason_to_keep(
             return " until its lease expires"
     elif node_loss.is_at_most_one(service.spec):
         return " because it has no lease and may still be running"
-    return "" if services.is_global(service) else _reason_to_wait(tx, service, delay_passed)
+    return "" if services.is_global(service) else _reason_to_wait(tx, service, task, delay_passed)
 
 
-def _reason_to_wait(tx: ReadTx, service: api.Service, delay_passed: bool) -> str:
+def job_wait_message(tx: ReadTx, task: api.Task, *, delay_passed: bool = False) -> str:
+    """Return the explanation for keeping a job's task on a down node, or "" if it is not kept."""
+    node, service = tx.nodes.get(task.node_id), tx.services.get(task.service_id)
+    if node is None or service is None or not nodes.is_down(node) or nodes.is_drained(node):
+        return ""
+    if not (tasks.is_wanted_job(task) and tasks.is_assigned(task)):
+        return ""
+    reason = reason_to_keep(tx, service, task, delay_passed=delay_passed)
+    return reason and f"{tasks.KEPT_ON}{node.description.hostname or node.id} (down){reason}"
+
+
+def _reason_to_wait(tx: ReadTx, service: api.Service, task: api.Task, delay_passed: bool) -> str:
     if options.of_service(service.spec).node_loss is NodeLoss.NEVER:
         return "; to replace it, drain or remove the node"
     if len(tx.pauses):
         return f" while rescheduling is paused; to replace it: {node_loss.RESUME_COMMAND}"
-    if (delay := delay_seconds(service)) and not delay_passed:
+    if (delay := delay_seconds(tx, service, task)) and not delay_passed:
         return f" for {times.format_duration(delay)}"
     return ""

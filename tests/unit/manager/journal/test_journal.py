@@ -124,6 +124,7 @@ async def test_node_failure_is_recorded_as_restart_reason(web):
     async with start_cluster(web) as cluster:
         node = cluster.store.view().nodes.find()[0]
         await cluster.change(node, _node_state(api.NodeStatus.State.DOWN))
+        await cluster.advance(15)
         lines = await cluster.read_journal(node_id=node.id)
         assert {"down:", "2 restarted: its node is down"} <= set(lines)
 

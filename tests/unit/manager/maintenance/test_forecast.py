@@ -44,7 +44,7 @@ async def test_plan_matches_what_happens(plane, field):
         await plane.disconnect("a")
     else:
         await plane.set_availability("a", "DRAIN")
-    await plane.wait(10)
+    await plane.wait(15)
     assert sorted(plane.nodes_of(svc)) == ["b", "c"]
     assert plane.desired(pinned)[0].status.err.startswith("pinned to a")
 

@@ -271,7 +271,7 @@ async def test_stuck_task_blocks_replacement_for_grace_period_plus_timeout(grace
         assert 2 == len(cluster.running(web))
 
 
-async def test_tasks_of_down_node_move_immediately():
+async def test_tasks_of_down_node_move_without_waiting_for_them_to_stop():
     async with Cluster() as cluster:
         lost, good = builders.node(id="a"), builders.node(id="b")
         await cluster.create(lost, good, web := builders.service(replicas=2))
@@ -279,6 +279,7 @@ async def test_tasks_of_down_node_move_immediately():
         (lost_task,) = [task for task in cluster.running(web) if task.node_id == "a"]
         cluster.ignores_stop = {lost_task.id}
         await cluster.change(lost, lambda n: setattr(n.status, "state", NodeState.DOWN))
+        await cluster.advance(15)
         new = [task for task in cluster.desired(web) if task.slot == lost_task.slot]
         assert [State.RUNNING] == [task.desired_state for task in new]
         assert State.SHUTDOWN == cluster.get(lost_task).desired_state

@@ -263,6 +263,7 @@ async def test_node_loss_fails_run_without_restart_policy():
         await cluster.change(
             node, lambda updated: setattr(updated.status, "state", api.NodeStatus.State.DOWN)
         )
+        await cluster.advance(15)
         assert status_message(cluster, backup).endswith("its node is lost")
         assert 1 == len(cluster.tasks(backup))
 
