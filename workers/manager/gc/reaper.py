@@ -31,6 +31,7 @@ from swarmd.store import (
     by,
     get_cluster,
 )
+from workers.manager import task_order
 from workers.manager.guard import Guard
 
 log = get_logger(__name__)
@@ -157,7 +158,9 @@ def find_expired(tx: ReadTx, slot: Slot) -> tuple[list[api.Task], bool]:
         return old, False
     finished = [task for task in slot_tasks if tasks.is_terminal(task) or tasks.never_runs(task)]
     candidates = (
-        task for task in sorted(finished, key=tasks.since) if not _is_job_result(service, task)
+        task
+        for task in task_order.oldest_first(finished, tasks.since)
+        if not _is_job_result(service, task)
     )
     surplus = list(islice(candidates, len(slot_tasks) - limit))
     return old + surplus, len(slot_tasks) - len(finished) > 1

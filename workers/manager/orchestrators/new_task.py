@@ -12,6 +12,7 @@ from swarmd.api import breakers, canaries, labels, reloads, services, tasks, tim
 from swarmd.store import ReadTx, WriteTx, get_cluster
 from workers.manager.orchestrators import slots, start_order
 from workers.manager.placement import affinity
+from workers.manager.task_order import MAX_SKEW_SECONDS
 
 UPDATE_LABEL: Final = labels.UPDATE
 CREATED: Final = "created"
@@ -145,8 +146,12 @@ def belongs_to_update(task: api.Task, service: api.Service) -> bool:
     """Return whether the service's current update created or reloaded the task."""
     if task.annotations.labels.get(UPDATE_LABEL) != str(service.spec_version.index):
         return False
-    started_at = service.update_status.started_at
-    return max(tasks.created(task), reloads.requested_at(task)) >= times.seconds(started_at)
+    started_at = times.seconds(service.update_status.started_at)
+    if max(tasks.created(task), reloads.requested_at(task)) >= started_at:
+        return True
+    # After the clock was set back, a task that was written since the start has an earlier time.
+    is_later = task.meta.version.index > service.meta.version.index
+    return is_later and times.seconds(task.meta.updated_at) < started_at - MAX_SKEW_SECONDS
 
 
 def _log_driver(spec: api.TaskSpec, cluster: api.Cluster | None) -> api.Driver | None:

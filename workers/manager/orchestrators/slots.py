@@ -11,6 +11,7 @@ from itertools import count, islice
 
 from swarmd import api
 from swarmd.api import labels, moves, tasks
+from workers.manager import task_order
 
 Slot = list[api.Task]
 
@@ -35,7 +36,8 @@ def desired(slot: Sequence[api.Task]) -> Slot:
 
 
 def newest(slot: Sequence[api.Task]) -> api.Task:
-    return max(slot, key=lambda task: (tasks.created(task), tasks.since(task)))
+    ordered = task_order.oldest_first(reversed(slot), lambda t: (tasks.created(t), tasks.since(t)))
+    return ordered[-1]
 
 
 def oldest_first(slot: Sequence[api.Task]) -> Slot:
