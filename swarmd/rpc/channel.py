@@ -5,7 +5,6 @@ import socket
 import time
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager
-from datetime import UTC, datetime
 from typing import Any, Final
 
 import grpc
@@ -22,7 +21,12 @@ from swarmd.rpc.control_socket import (
     fetch_server_certificate,
 )
 from swarmd.rpc.errors import from_rpc_error
-from swarmd.security.certificates import NodeCertificates, parse_chain, parse_identity
+from swarmd.security.certificates import (
+    NodeCertificates,
+    parse_chain,
+    parse_identity,
+    validity_error,
+)
 from swarmd.security.identity import Identity
 from swarmd.security.root_ca import digest
 from swarmd.security.tls import channel_credentials
@@ -104,22 +108,18 @@ def fetch_identity(address: str) -> Identity | None:
 
 def _check_validity(pem: bytes, address: str, now: float) -> None:
     """Check the validity period, to raise a clearer error than the TLS library would."""
-    (certificate, *_), local_time = parse_chain(pem), datetime.fromtimestamp(now, UTC)
-    begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
-    if begin <= local_time < end:
+    certificate = parse_chain(pem)[0]
+    problem = validity_error(f"the certificate of the manager at {address}", certificate, now)
+    if not problem:
         return
-    if local_time < begin:
-        problem, hint = f"is not valid until {begin:%Y-%m-%d %H:%M}", ""
-    else:
-        problem = f"expired at {end:%Y-%m-%d %H:%M}"
+    hint = ""
+    if certificate.not_valid_after_utc.timestamp() <= now:
         hint = (
             ". If both clocks are correct, the manager was offline for too long and will get a new"
             " certificate once a majority of managers are running"
         )
-    raise UnauthenticatedError(  # the agent matches on "set the clock"
-        f"the certificate of the manager at {address} {problem} UTC, but the time on this host is"
-        f" {local_time:%Y-%m-%d %H:%M} UTC: set the clock that is wrong{hint}"
-    )
+    # The agent matches on "set the clock".
+    raise UnauthenticatedError(f"{problem}: set the clock that is wrong{hint}")
 
 
 def _fetch_manager_certificate(address: str) -> bytes:

@@ -202,6 +202,34 @@ class NodeCertificates:
     def is_expired(self, now: float) -> bool:
         return datetime.fromtimestamp(now, UTC) >= self.not_after
 
+    def validity_error(self, now: float) -> str:
+        """Return why a peer with this time would reject the certificate, or an empty string."""
+        leaf = parse_chain(self.certificate_pem)[0]
+        return root_validity_error(self.root_pem, now) or validity_error(
+            "this node's certificate", leaf, now
+        )
+
+
+def validity_error(name: str, certificate: x509.Certificate, now: float) -> str:
+    """Describe a validity period that excludes this host's time, or return an empty string."""
+    begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    local_time = datetime.fromtimestamp(now, UTC)
+    if begin <= local_time < end:
+        return ""
+    problem, limit = ("is not valid until", begin) if local_time < begin else ("expired at", end)
+    return (
+        f"{name} {problem} {limit:%Y-%m-%d %H:%M} UTC, but the time on this host is"
+        f" {local_time:%Y-%m-%d %H:%M} UTC"
+    )
+
+
+def root_validity_error(roots_pem: bytes, now: float) -> str:
+    """Return `validity_error` for the root CA, unless any root in the bundle is valid."""
+    return min(
+        (validity_error("the root CA certificate", root, now) for root in parse_chain(roots_pem)),
+        key=len,
+    )
+
 
 def encode_issuer(authority: x509.Certificate) -> tuple[bytes, bytes]:
     """Return a CA's subject and public key, both as DER."""

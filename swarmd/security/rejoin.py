@@ -9,6 +9,9 @@ request that contains its ID. The request must be signed with the key of either:
 
 Older keys are rejected, because they could not have requested the newest certificate. A node can
 therefore rejoin only if it could have renewed.
+
+A node needs no token if its certificate has not really expired, but was dated by a wrong clock. It
+must then sign the request with the key of both that certificate and its newest one.
 """
 
 from collections.abc import Sequence
@@ -36,6 +39,7 @@ QUORUM_HEADER: Final = "swarmd-quorum"
 SUPPORTS_QUORUM: Final = "yes"
 ETCD_HEADER: Final = "swarmd-etcd"
 """IssueNodeCertificate metadata: the node's etcd version."""
+_INVALID: Final = (BadCertificateError, ValueError, TypeError, UnsupportedAlgorithm)
 
 
 def make_rejoin_request(node_id: str, pem: bytes) -> bytes:
@@ -67,7 +71,19 @@ def verify_rejoin_request(
             _has_same_key(csr, previous[0])
             and previous[0].not_valid_after_utc > newest.not_valid_before_utc
         )
-    except (BadCertificateError, ValueError, TypeError, UnsupportedAlgorithm):
+    except _INVALID:
+        return False
+
+
+def verify_key_holder(csr: bytes, newest_pem: bytes, pem: bytes, roots_pem: bytes) -> bool:
+    """Return whether the untrusted `pem` certifies the current key of the requesting node."""
+    try:
+        chain, roots = parse_chain(pem), parse_chain(roots_pem)
+        return _is_issued_to(chain, get_requested_node_id(csr), roots) and all(
+            _has_same_key(csr, certificate)
+            for certificate in (chain[0], parse_chain(newest_pem)[0])
+        )
+    except _INVALID:
         return False
 
 

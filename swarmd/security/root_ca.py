@@ -1,5 +1,6 @@
 """The cluster's root CA, which issues node certificates."""
 
+import functools
 import hashlib
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
@@ -28,6 +29,9 @@ DEFAULT_EXPIRY_SECONDS: Final = 2160 * 3600.0  # 90 days
 MIN_EXPIRY_SECONDS: Final = 3600.0
 BACKDATE_SECONDS: Final = 3600.0  # for nodes whose clock is behind
 MIN_ROOT_VALIDITY_SECONDS: Final = 365 * 24 * 3600.0
+EARLIEST_TRUE_TIME: Final = datetime(2026, 12, 1, tzinfo=UTC).timestamp()
+"""A time before this code was written. A clock that shows an earlier one is certainly wrong."""
+_ALWAYS: Final = datetime(1950, 1, 1, tzinfo=UTC), datetime(9999, 12, 31, tzinfo=UTC)
 _MIN_RSA_BITS: Final = 2048
 
 PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey
@@ -46,10 +50,10 @@ class RootCA:
         key = ec.generate_private_key(ec.SECP256R1())
         # Names are compared byte by byte, and Go programs such as CFSSL use this string type.
         name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, CA, _ASN1Type.PrintableString)])
-        end = _years_after(_to_datetime(now), ROOT_YEARS)
-        builder = _make_builder(
-            name, name, key.public_key(), _to_datetime(now - BACKDATE_SECONDS), end
-        )
+        # Every node trusts the root, so it must stay valid if the clock is corrected later.
+        start = _to_datetime(min(now - BACKDATE_SECONDS, EARLIEST_TRUE_TIME))
+        end = _years_after(_to_datetime(max(now, EARLIEST_TRUE_TIME)), ROOT_YEARS)
+        builder = _make_builder(name, name, key.public_key(), start, end)
         builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), True)
         builder = builder.add_extension(_key_usage(is_ca=True), True)
         builder = builder.add_extension(_key_identifier(key.public_key()), False)
@@ -181,6 +185,22 @@ def issue_node_certificates(
     return NodeCertificates.from_pem(root.ca_cert, chain, key)
 
 
+@functools.lru_cache(maxsize=1)
+def control_certificate(certificates: NodeCertificates) -> bytes:
+    """Return a self-signed certificate (PEM) for the node's key that is valid at any time.
+
+    Clients of the control socket trust the certificate that it presents, but gRPC always checks the
+    validity period. No node accepts this certificate, because the root CA did not sign it.
+    """
+    key = serialization.load_pem_private_key(certificates.key_pem, password=None)
+    assert isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey)
+    subject = _make_subject(certificates.identity)
+    names = x509.SubjectAlternativeName([x509.DNSName(MANAGER)])
+    builder = _make_builder(subject, subject, key.public_key(), *_ALWAYS)
+    certificate = builder.add_extension(names, False).sign(key, hashes.SHA256())
+    return certificate.public_bytes(serialization.Encoding.PEM)
+
+
 def check_root(pem: bytes, now: float) -> None:
     """Raise BadCertificateError unless the certificate is suitable as a cluster's root."""
     certificates = parse_chain(pem)
@@ -191,7 +211,7 @@ def check_root(pem: bytes, now: float) -> None:
     if not _is_ca(root):
         raise BadCertificateError("the desired CA certificate is not marked as a CA")
     if root.not_valid_before_utc > _to_datetime(now):
-        raise BadCertificateError("CA certificate is not valid yet")
+        raise BadCertificateError("CA certificate is not valid yet: check this host's clock")
     if root.not_valid_after_utc < _to_datetime(now + MIN_ROOT_VALIDITY_SECONDS):
         raise BadCertificateError("CA certificate expires too soon")
     _check_key_type(root.public_key())

@@ -3,12 +3,14 @@
 import math
 import os
 import ssl
+from dataclasses import replace
 from typing import Any, Final
 
 import grpc
 
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import ROLES, Identity
+from swarmd.security.root_ca import control_certificate
 from swarmd.system import libc
 
 _CIPHERS: Final = "ECDHE+AESGCM:ECDHE+CHACHA20"
@@ -26,7 +28,7 @@ def remote_context(certificates: NodeCertificates) -> ssl.SSLContext:
 
 def local_context(certificates: NodeCertificates) -> ssl.SSLContext:
     """Build the control socket's context. File permissions replace client certificates."""
-    return _server_context(certificates)
+    return _server_context(replace(certificates, certificate_pem=control_certificate(certificates)))
 
 
 def client_context(certificates: NodeCertificates, roots_pem: bytes) -> ssl.SSLContext:

@@ -17,7 +17,7 @@ from swarmd.api import exec_requests
 from swarmd.api.node_problems import ProblemKind
 from swarmd.clock import Clock, SystemClock
 from swarmd.config import NodeConfig
-from swarmd.errors import CorruptStateError
+from swarmd.errors import CorruptStateError, SwarmError
 from swarmd.ipc.messages import (
     MANAGER,
     WORKER,
@@ -29,6 +29,7 @@ from swarmd.ipc.messages import (
 from swarmd.ipc.parent_link import ParentLink
 from swarmd.logs import fields, get_logger
 from swarmd.rpc import task_stats
+from swarmd.rpc.channel import check_clock
 from swarmd.security import identity
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state.state_dir import StateDir, remove_file
@@ -94,6 +95,10 @@ async def join(link: ParentLink, clock: Clock, rng: Random) -> None:
         has_store = state_dir.store.exists() or state_dir.quorum.exists()
         if certificates.identity.role == identity.MANAGER and has_store:
             return
+        try:
+            await check_clock(config.join_addr)
+        except SwarmError:
+            return  # This host's clock may be wrong, so run the tasks while `Renewal` retries.
         extra = fields(**asdict(node_report(certificates)))
         log.warning("this node's certificate has expired: joining again", extra=extra)
     elif not config.join_addr or (not config.join_token and state_dir.remotes.exists()):
@@ -128,7 +133,7 @@ async def run_agent(
     problems = problems or Problems()
     publisher = ProblemPublisher(problems, clock)
     config, state_dir = link.config, StateDir(link.config.state_dir)
-    dialer = Dialer(state_dir, clock)
+    dialer = Dialer(state_dir, clock, config.listen_control_api)
     node_id = dialer.certificates.identity.node_id
     link.report(node_report(dialer.certificates, dialer.role))
 

@@ -27,6 +27,7 @@ _CHECKS: Final[dict[str, Callable[[NodeConfig], Iterable[Finding]]]] = {
     "firewall": network.check_firewall,
     "disk": host.check_disk,
     "clock": host.check_clock,
+    "tls": host.check_certificate,
     "boot": host.check_boot,
     "managers": network.check_managers,
 }
@@ -40,8 +41,9 @@ _COLORS: Final = {Severity.OK: "green", Severity.WARNING: "yellow", Severity.ERR
 def doctor(config: Path | None, state_dir: Path, as_json: bool) -> None:
     """Check that this host can run a node, and print a fix for each problem.
 
-    Checks the required programs, cgroups, ports, firewall, disk, clock, start at boot and the
-    connection to the managers. The node does not need to be running, and nothing is changed.
+    Checks the required programs, cgroups, ports, firewall, disk, clock, certificate, start at boot
+    and the connection to the managers. The node does not need to be running, and nothing is
+    changed.
 
     Exit status: 1 if any check reports an error, otherwise 0.
     """

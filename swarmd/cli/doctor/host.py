@@ -1,9 +1,10 @@
-"""Checks of the host's programs, cgroups, disk, clock and init system."""
+"""Checks of the host's programs, cgroups, disk, clock, certificate and init system."""
 
 import ctypes
 import os
 import shlex
 import shutil
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -16,6 +17,7 @@ from swarmd.cli.preflight import uses_saved_options
 from swarmd.cli.systemd import UNIT, find_unit
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError
+from swarmd.security.certificates import parse_chain, root_validity_error, validity_error
 from swarmd.state.state_dir import StateDir
 from swarmd.system.etcd_program import find_etcd
 from swarmd.system.libc import LIBC
@@ -130,6 +132,23 @@ def check_clock(_config: NodeConfig) -> Iterator[Finding]:
         )
     else:
         yield ok("the clock is synchronized")
+
+
+def check_certificate(config: NodeConfig) -> Iterator[Finding]:
+    """Check that the root CA and this node's certificate are valid at this host's time."""
+    state_dir, now = StateDir(config.state_dir), time.time()
+    if not state_dir.node_certificate.exists():
+        yield skipped("this node has no certificate yet")
+        return
+    certificate = parse_chain(state_dir.node_certificate.read_bytes())[0]
+    set_clock = "set the clock with `timedatectl set-ntp true`; if it is correct,"
+    if problem := root_validity_error(state_dir.root_ca.read_bytes(), now):
+        yield error(problem, f"{set_clock} run `swarmctl ca rotate` on a manager")
+    elif problem := validity_error("this node's certificate", certificate, now):
+        fix = "start the node, which replaces the certificate. A worker may need --join-token"
+        yield error(problem, f"{set_clock} {fix}")
+    else:
+        yield ok(f"the certificate is valid until {certificate.not_valid_after_utc:%Y-%m-%d}")
 
 
 def check_boot(config: NodeConfig) -> Iterator[Finding]:

@@ -138,7 +138,7 @@ async def deploy_victims(cluster):
     attached = service("attached", networks=[{"target": network.id}])
     attached.spec.endpoint.ports.add(target_port=80, publish_mode="HOST")
     pinned = service("pinned", labels={"swarmd.pin": "true", labels.DEPENDS_ON: "attached"})
-    delayed = service("delayed", replicas=2, restart={"delay": {"seconds": 20}})
+    delayed = service("delayed", replicas=2, restart={"condition": "ANY", "delay": {"seconds": 20}})
     victims = [job(), scheduled, everywhere, attached, pinned, delayed]
     for victim in victims:
         victim.spec.task.placement.constraints.append("node.id==other")

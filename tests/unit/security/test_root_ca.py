@@ -9,7 +9,12 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from swarmd.security.certificates import BadCertificateError, new_request, parse_chain
+from swarmd.security.certificates import (
+    BadCertificateError,
+    new_request,
+    parse_chain,
+    root_validity_error,
+)
 from swarmd.security.identity import MANAGER, WORKER, Identity
 from swarmd.security.rejoin import get_requested_node_id
 from swarmd.security.root_ca import DEFAULT_EXPIRY_SECONDS, RootCA, digest
@@ -39,12 +44,22 @@ def make_request(key):
     return request.sign(key, algorithm).public_bytes(serialization.Encoding.PEM)
 
 
-def test_root_is_swarm_ca_on_p256_for_twenty_years(root):
-    certificate = parse_chain(root.certificate_pem)[0]
+def test_root_is_swarm_ca_on_p256_for_twenty_years():
+    now = datetime(2030, 1, 1, tzinfo=UTC)
+    certificate = parse_chain(RootCA.create(now.timestamp()).certificate_pem)[0]
     assert "CN=swarm-ca" == certificate.subject.rfc4514_string()
     assert isinstance(certificate.public_key().curve, ec.SECP256R1)
-    assert timedelta(days=365 * 20) == certificate.not_valid_after_utc - NOW
+    assert timedelta(days=365 * 20) == certificate.not_valid_after_utc - now
     assert get_extension(certificate, x509.BasicConstraints).ca
+
+
+@pytest.mark.parametrize("year", [1970, 2000, 2031, 2100])
+def test_root_from_a_wrong_clock_is_valid_once_the_clock_is_right(year):
+    certificate = RootCA.create(datetime(year, 1, 1, tzinfo=UTC).timestamp()).certificate_pem
+    for checked in (year, 2030):
+        assert "" == root_validity_error(
+            certificate, datetime(checked, 1, 1, tzinfo=UTC).timestamp()
+        )
 
 
 def test_digest_is_the_sha256_of_the_pem_bytes():

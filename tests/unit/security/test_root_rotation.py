@@ -119,11 +119,11 @@ def test_new_root_tolerates_one_hour_of_clock_skew():
 
 @pytest.mark.parametrize(
     ("age_seconds", "message"),
-    [(-7200, "not valid yet"), (19.5 * 365 * 86400, "expires too soon")],
+    [(-50 * 365 * 86400, "not valid yet"), (19.5 * 365 * 86400, "expires too soon")],
 )
 def test_root_must_be_valid_for_next_year(age_seconds: float, message: str):
     with pytest.raises(BadCertificateError, match=message):
-        check_root(RootCA.create(NOW - age_seconds).certificate_pem, NOW)
+        check_root(RootCA.create(NOW).certificate_pem, NOW + age_seconds)
 
 
 def test_normalize_pem_removes_surrounding_text():

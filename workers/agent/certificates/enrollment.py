@@ -136,6 +136,21 @@ async def enroll(
     return certificates
 
 
+async def replace_misdated(
+    address: str, current: NodeCertificates, clock: Clock, rng: Random
+) -> bytes:
+    """Request a certificate for the current key without a token, and return its PEM chain.
+
+    Raise SwarmError unless the manager finds that a wrong clock dated the current certificate.
+    """
+    node_id = current.identity.node_id
+    csr = make_rejoin_request(node_id, current.key_pem)
+    request = Request(csr, current.key_pem, expired_certificate=current.certificate_pem)
+    async with dial_to_join(address, current.root_pem) as channel:
+        await issue(channel, request)
+        return await wait_issued(channel, node_id, csr, clock, rng)
+
+
 def _make_dialer(tunnels: Tunnels) -> JoinDialer:
     return lambda address, root: tunnels.channel(
         address, lambda: dial_to_join(address, root), lambda: manager_context(root)

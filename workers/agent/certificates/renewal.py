@@ -6,6 +6,7 @@ manager process renews the certificate instead.
 
 import asyncio
 import contextlib
+import math
 from collections.abc import AsyncIterator, Awaitable, Callable
 from datetime import datetime
 from random import Random
@@ -26,6 +27,7 @@ from workers.agent.certificates.enrollment import (
     Request,
     accepts_swarmd_managers,
     issue,
+    replace_misdated,
     wait_issued,
 )
 from workers.agent.session.dialer import Dialer
@@ -37,7 +39,8 @@ _EARLIEST: Final = 0.5  # The renewal window, as fractions of the certificate's 
 _LATEST: Final = 0.8
 _MIN_RETRY_SECONDS: Final = 5.0
 _MAX_RETRY_SECONDS: Final = 3600.0
-_MAX_SLEEP_SECONDS: Final = 3600.0  # Limits the delay after the host resumes from suspend.
+_MAX_SLEEP_SECONDS: Final = 10.0  # Limits the delay after a clock step or a suspend.
+_IDLE_SECONDS: Final = 3600.0
 _MANAGER_RENEWAL_TIMEOUT: Final = 60.0  # Time for the local manager to renew after expiry.
 _PROMOTION_ADVICE: Final = (
     "no action is required and tasks keep running; to list this node as a worker again, demote it,"
@@ -85,6 +88,7 @@ class Renewal:
         self._announced_root = b""
         self._rotate = False
         self._warned = False
+        self._quiet_until = -math.inf
 
     def handle_message(self, message: api.SessionMessage) -> None:
         """Schedule an update if the manager announces a new root CA, role or rotation."""
@@ -117,12 +121,31 @@ class Renewal:
                 await self._update_certificates()
                 if self._dialer.certificates is previous:  # Avoid a busy loop.
                     raise UnavailableError("the certificate did not change")
+                self._check_not_due(previous)
                 backoff.reset()
             except (SwarmError, OSError) as error:
-                delay = backoff.next()
-                extra = fields(reason=error, retry_seconds=round(delay))
-                log.warning("cannot renew the certificate", extra=extra)
-                await self._clock.sleep(delay)
+                await self._back_off(error, backoff.next())
+
+    async def _back_off(self, error: Exception, delay: float) -> None:
+        """Wait before the next attempt, but only briefly while the certificate is invalid.
+
+        A clock on this or another host can be corrected at any time.
+        """
+        now = self._clock.monotonic()
+        if now >= self._quiet_until:
+            self._quiet_until = now + delay
+            log.warning("cannot renew the certificate", extra=fields(reason=error))
+        while delay > 0:
+            await self._clock.sleep(min(delay, _MAX_SLEEP_SECONDS))
+            delay = delay - _MAX_SLEEP_SECONDS if self._dialer.is_valid else 0
+
+    def _check_not_due(self, previous: NodeCertificates) -> None:
+        """Raise UnavailableError if a new certificate would be renewed again at once."""
+        current = self._dialer.certificates
+        due = renewal_time(current.not_before, current.not_after, self._rng)
+        is_due = due <= self._clock.now() or not self._dialer.is_valid
+        if is_due and current.certificate_pem != previous.certificate_pem:
+            raise UnavailableError("this host's clock differs from the manager's")
 
     async def _wait_due(self) -> None:
         """Wait until a renewal is due or requested. Reschedule if the certificate is replaced."""
@@ -130,7 +153,7 @@ class Renewal:
         while not self._requested.is_set():
             if self._dialer.role != WORKER:
                 can_rejoin = self._dialer.expired and self._rejoin is not None
-                timeout = _MANAGER_RENEWAL_TIMEOUT if can_rejoin else _MAX_SLEEP_SECONDS
+                timeout = _MANAGER_RENEWAL_TIMEOUT if can_rejoin else _IDLE_SECONDS
                 await wait_event(self._requested, self._clock, timeout)
                 if can_rejoin and self._dialer.expired:
                     return
@@ -139,7 +162,7 @@ class Renewal:
                 certificates = self._dialer.certificates
                 due = renewal_time(certificates.not_before, certificates.not_after, self._rng)
             remaining = due - self._clock.now()
-            if remaining <= 0:
+            if remaining <= 0 or not self._dialer.is_valid:
                 return
             await wait_event(self._requested, self._clock, min(remaining, _MAX_SLEEP_SECONDS))
 
@@ -149,7 +172,9 @@ class Renewal:
         rotate, self._rotate = self._rotate, False
         try:
             if rotate or not await self._adopt_root():
-                await self._renew()
+                # A requested renewal also works if this host's clock is behind.
+                can_renew = self._dialer.is_valid or (rotate and not self._dialer.expired)
+                await (self._renew() if can_renew else self._recover())
         except BaseException:
             self._rotate |= rotate
             self._requested.set()
@@ -168,9 +193,6 @@ class Renewal:
         return True
 
     async def _renew(self) -> None:
-        if self._dialer.expired:
-            await self._rejoin_cluster()
-            return
         csr, key = new_request()
         remote = self._remotes.select()
         try:
@@ -186,6 +208,8 @@ class Renewal:
             raise
         except aio.UsageError as error:
             raise UnavailableError("the session closed during the renewal") from error
+        if renewed.is_expired(self._clock.now()):
+            raise UnavailableError("the new certificate has already expired: check the clocks")
         await self._install(renewed, reason)
         if reason:
             self._warn_not_promoted(reason)
@@ -232,17 +256,29 @@ class Renewal:
                 extra=fields(reason=reason, do=_PROMOTION_ADVICE),
             )
 
-    async def _rejoin_cluster(self) -> None:
-        if self._rejoin is None:
-            raise UnavailableError(
-                "the certificate expired: start this node with --join-addr and a valid --join-token"
-            )
+    async def _recover(self) -> None:
+        """Replace a certificate that is expired or not valid yet, and so cannot authenticate."""
+        if self._rejoin is None or not self._dialer.expired:
+            await self._replace_misdated()
+            return
         try:
             await self._rejoin()
         except CannotBootError as error:
             raise UnavailableError(str(error)) from error
         await self._dialer.reload()
         self._on_renewed()
+
+    async def _replace_misdated(self) -> None:
+        current, address = self._dialer.certificates, self._remotes.select().addr
+        try:
+            chain = await replace_misdated(address, current, self._clock, self._rng)
+        except SwarmError as error:
+            raise UnavailableError(
+                f"{current.validity_error(self._clock.now())}: if the clocks are correct, start"
+                f" this node with --join-addr and a valid --join-token ({error})"
+            ) from error
+        await self._install(self._assemble(chain, current.key_pem), self._dialer.worker_reason)
+        log.info("replaced a certificate that was issued under a wrong clock")
 
     async def _install(self, certificates: NodeCertificates, worker_reason: str = "") -> None:
         await self._dialer.save(certificates, worker_reason)

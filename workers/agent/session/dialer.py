@@ -1,7 +1,8 @@
 """Connect to managers with this node's current certificates."""
 
 import asyncio
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 
 from grpc import aio
@@ -9,7 +10,7 @@ from grpc import aio
 from swarmd.clock import Clock
 from swarmd.errors import CorruptStateError, UnauthenticatedError
 from swarmd.logs import fields, get_logger
-from swarmd.rpc.channel import dial_manager
+from swarmd.rpc.channel import dial_control, dial_manager
 from swarmd.rpc.tunnel import Tunnels
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER, WORKER
@@ -22,8 +23,12 @@ log = get_logger(__name__)
 class Dialer:
     """The agent's channel factory. New certificates apply only to channels opened afterwards."""
 
-    def __init__(self, state_dir: StateDir, clock: Clock) -> None:
-        """Load the certificates. Raise CorruptStateError if they are invalid."""
+    def __init__(self, state_dir: StateDir, clock: Clock, control: Path | None = None) -> None:
+        """Load the certificates. Raise CorruptStateError if they are invalid.
+
+        `control` is the socket on which this node's manager listens, if it has one.
+        """
+        self._control = control
         self._clock = clock
         self._state_dir = state_dir
         self._tunnels = Tunnels()
@@ -40,20 +45,29 @@ class Dialer:
     def expired(self) -> bool:
         return self.certificates.is_expired(self._clock.now())
 
+    @property
+    def is_valid(self) -> bool:
+        """Whether this host's time is within the certificate's validity period."""
+        return self.certificates.is_valid(self._clock.now())
+
     def certificate_expiry(self) -> float:
         """Return the expiry of the current certificate as a Unix time."""
         return self.certificates.not_after.timestamp()
 
     def dial(self, address: str) -> AbstractAsyncContextManager[aio.Channel]:
-        """Open a channel to a manager. Raise UnauthenticatedError if the certificate expired."""
+        """Open a channel to a manager. Raise UnauthenticatedError if the certificate expired.
+
+        If TLS cannot succeed at the current time, a manager node uses its own control socket.
+        """
+        problem = self.certificates.validity_error(self._clock.now())
+        if problem and self._control is not None and self.role == MANAGER:
+            return _dial_own_manager(self._control)
         if self.expired:
             expiry = f"{self.certificates.not_after:%Y-%m-%d %H:%M} UTC"
-            advice = (
-                "it will be renewed as soon as the managers have a quorum"
-                if self.role == MANAGER
-                else "start it with --join-addr and a valid --join-token to rejoin"
+            raise UnauthenticatedError(
+                f"this node's certificate expired on {expiry}: if this host's clock is correct,"
+                " start it with --join-addr and a valid --join-token to rejoin"
             )
-            raise UnauthenticatedError(f"this node's certificate expired on {expiry}: {advice}")
         certificates = self.certificates
         return self._tunnels.channel(
             address,
@@ -91,6 +105,12 @@ class Dialer:
         certificates.save(self._state_dir)
         if not worker_reason:
             marker.unlink(missing_ok=True)
+
+
+@asynccontextmanager
+async def _dial_own_manager(control: Path) -> AsyncIterator[aio.Channel]:
+    async with await dial_control(control) as channel:
+        yield channel
 
 
 def _read_marker(marker: Path) -> str:

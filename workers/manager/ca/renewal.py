@@ -2,6 +2,9 @@
 
 Like any node, the manager submits its request through its node object. Existing connections stay
 open, and new ones use the new certificate. The local agent reads the same files.
+
+A manager whose certificate is expired or not valid yet cannot reach the leader. It signs a new one
+with the root key in its store.
 """
 
 import asyncio
@@ -10,28 +13,35 @@ from random import Random
 from typing import Final
 
 from swarmd import api
+from swarmd.api import nodes
 from swarmd.api.protos.ca_pb2_grpc import NodeCAStub
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, wait_event
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.forward import Leader, translate_leader_errors
-from swarmd.security.certificates import BadCertificateError, NodeCertificates, new_request
-from swarmd.security.root_ca import BACKDATE_SECONDS
+from swarmd.security.certificates import (
+    BadCertificateError,
+    NodeCertificates,
+    new_request,
+    root_validity_error,
+)
+from swarmd.security.root_ca import BACKDATE_SECONDS, issue_node_certificates
 from swarmd.state.state_dir import StateDir
 from swarmd.store import Select, Store, Watcher, get_cluster
 from workers.manager.ca.requests import request_renewal
 from workers.manager.ca.rotation import is_signed_by_next_root
-from workers.manager.ca.signer import Signer
+from workers.manager.ca.signer import Signer, expiry_seconds
 
 log = get_logger(__name__)
 
 _RENEWAL_START: Final = 0.5  # fraction of the validity period
 _RENEWAL_END: Final = 0.8
 _MIN_RETRY_SECONDS: Final = 5.0
-_MAX_RETRY_SECONDS: Final = 3600.0
+_MAX_RETRY_SECONDS: Final = 60.0
 _CALL_TIMEOUT_SECONDS: Final = 30.0
-_MAX_SLEEP_SECONDS: Final = 3600.0  # limits the delay after the host resumes from suspend
+_MAX_SLEEP_SECONDS: Final = 10.0  # limits the delay after a clock step or a suspend
+_CONFIRM_SECONDS: Final = 9.0  # a clock that is only briefly wrong does not replace a certificate
 _State = api.IssuanceStatus.State
 
 
@@ -61,6 +71,7 @@ class CertificateRenewer:
         self._rng = rng
         self._wakeup = asyncio.Event()
         self._exposed = False
+        self._invalid_since: float | None = None
         self._renew_at = self._renewal_time()
 
     def mark_key_exposed(self) -> None:
@@ -88,8 +99,7 @@ class CertificateRenewer:
                 log.warning("cannot renew this manager's certificate", extra=details)
                 await self._clock.sleep(delay)
                 continue
-            remaining = max(0.0, self._renew_at - self._clock.now())
-            await wait_event(self._wakeup, self._clock, min(remaining, _MAX_SLEEP_SECONDS))
+            await wait_event(self._wakeup, self._clock, _MAX_SLEEP_SECONDS)
 
     async def _follow(self, watcher: Watcher) -> None:
         self._wakeup.set()
@@ -108,10 +118,39 @@ class CertificateRenewer:
             and node.role == api.NodeRole.MANAGER  # a demoted manager restarts as a worker
         )
         lost = node is not None and self._is_key_lost(node.certificate, cluster.root_ca)
-        if rotate or lost or self._exposed or self._clock.now() >= self._renew_at:
+        now = self._clock.now()
+        is_valid = self._certificates.is_valid(now)
+        # If the root is not valid either, the clock is wrong and a new certificate would not help.
+        can_help = not root_validity_error(root, now)
+        must_replace = self._is_confirmed(is_invalid=can_help and not is_valid)
+        if must_replace and cluster.root_ca.ca_key and nodes.is_manager(node):
+            await self._sign_own(cluster)
+        elif must_replace or rotate or lost or self._exposed:
             await self._renew(root)
+        elif can_help and is_valid and now >= self._renew_at:
+            await self._renew(root)
+            if self._clock.now() >= self._renew_at:
+                raise UnavailableError("the new certificate is already due: check the clocks")
         elif root != self._certificates.root_pem:
             await self._adopt_root(root)
+
+    def _is_confirmed(self, *, is_invalid: bool) -> bool:
+        """Return whether the certificate has been invalid for long enough to replace it."""
+        if not is_invalid:
+            self._invalid_since = None
+            return False
+        if self._invalid_since is None:
+            self._invalid_since = self._clock.monotonic()
+        return self._clock.monotonic() - self._invalid_since >= _CONFIRM_SECONDS
+
+    async def _sign_own(self, cluster: api.Cluster) -> None:
+        current, now = self._certificates, self._clock.now()
+        expiry = expiry_seconds(cluster)
+        await self._install(issue_node_certificates(cluster.root_ca, current.identity, expiry, now))
+        log.warning(
+            "replaced this manager's certificate: check the clock",
+            extra=fields(reason=current.validity_error(now)),
+        )
 
     def _is_key_lost(self, issued: api.Certificate, root: api.RootCA) -> bool:
         """Return whether an earlier process crashed before saving the issued certificate's key.
@@ -144,6 +183,7 @@ class CertificateRenewer:
             raise UnavailableError(f"certificate was not issued: {reason}")
         await self._install(NodeCertificates.from_pem(root, issued.certificate, key))
         self._exposed = False
+        self._invalid_since = None
         end = f"{self._certificates.not_after:%Y-%m-%d %H:%M} UTC"
         log.info("renewed this manager's certificate", extra=fields(until=end))
 

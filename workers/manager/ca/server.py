@@ -27,6 +27,7 @@ from swarmd.security.rejoin import (
     QUORUM_HEADER,
     SUPPORTS_QUORUM,
     get_requested_node_id,
+    verify_key_holder,
     verify_rejoin_request,
 )
 from swarmd.store import Store, WriteTx, by, get_cluster
@@ -129,13 +130,14 @@ class CAServer(CAServicer, NodeCAServicer):
     async def _join(
         self, request: api.IssueNodeCertificateRequest, metadata: Mapping[str, Any]
     ) -> api.Node:
-        cluster = self._cluster()
+        cluster, previous = self._cluster(), metadata.get(PREVIOUS_CERTIFICATE_HEADER, b"")
+        if not request.token and (node_id := self._find_misdated_node(request.csr, previous)):
+            log.warning("replacing a certificate from a wrong clock", extra=fields(node=node_id))
+            return await self._renew(node_id, request.csr)
         role = role_for_token(request.token, cluster.root_ca.join_tokens)
         if role == api.NodeRole.MANAGER:
             await self._check_manager(metadata)
-        existing = self._find_rejoining_node(
-            request.csr, role, metadata.get(PREVIOUS_CERTIFICATE_HEADER, b"")
-        )
+        existing = self._find_rejoining_node(request.csr, role, previous)
         if existing is not None:
             log.info("node rejoined under its former ID", extra=fields(node=existing.id))
             return await self._renew(existing.id, request.csr)
@@ -163,6 +165,17 @@ class CAServer(CAServicer, NodeCAServicer):
         managers = self._store.view().nodes.find(by.role(api.NodeRole.MANAGER))
         if reason := why_too_old(str(metadata.get(ETCD_HEADER, "")), managers):
             raise FailedPreconditionError(f"this node cannot be a manager: {reason}")
+
+    def _find_misdated_node(self, csr: bytes, pem: bytes) -> str:
+        """Return the ID of the requesting node if a wrong clock made its certificate invalid."""
+        node, root = (
+            self._store.view().nodes.get(get_requested_node_id(csr)),
+            self._cluster().root_ca,
+        )
+        roots = root.ca_cert + root.root_rotation.ca_cert
+        if node is None or not verify_key_holder(csr, node.certificate.certificate, pem, roots):
+            return ""
+        return node.id if self._signer.is_misdated(node.id, pem) else ""
 
     def _find_rejoining_node(
         self, csr: bytes, role: api.NodeRole.ValueType, old_certificate: bytes

@@ -1,6 +1,7 @@
 """The signer, which issues certificates for pending requests and commits them in batches."""
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from random import Random
@@ -20,7 +21,12 @@ from swarmd.security.certificates import (
 )
 from swarmd.security.external_ca import ExternalCA, ExternalCAError
 from swarmd.security.identity import MANAGER, WORKER, Identity
-from swarmd.security.root_ca import DEFAULT_EXPIRY_SECONDS, get_signer, parse_request_key
+from swarmd.security.root_ca import (
+    DEFAULT_EXPIRY_SECONDS,
+    EARLIEST_TRUE_TIME,
+    get_signer,
+    parse_request_key,
+)
 from swarmd.security.root_ca import Signer as RootSigner
 from swarmd.store import (
     Committed,
@@ -97,6 +103,7 @@ class Signer:
         self._root = api.RootCA()
         self._signer: RootSigner | None = None
         self._waiters: dict[str, set[asyncio.Future[api.Node]]] = {}
+        self._doubtful: dict[str, tuple[bytes, float]] = {}  # by node: PEM and monotonic expiry
         self.running = False
 
     async def run(self) -> None:
@@ -130,6 +137,19 @@ class Signer:
             waiters.discard(waiter)
             if not waiters and self._waiters.get(node_id) is waiters:
                 del self._waiters[node_id]
+
+    def is_misdated(self, node_id: str, pem: bytes) -> bool:
+        """Return whether a certificate is only invalid because it was issued under a wrong clock.
+
+        An expired one qualifies if this process issued it when its clock may have been behind, and
+        its lifetime has not really passed.
+        """
+        certificate, now = parse_chain(pem)[0], self._clock.now()
+        if now < certificate.not_valid_before_utc.timestamp():
+            return now >= EARLIEST_TRUE_TIME
+        issued, expires_at = self._doubtful.get(node_id, (b"", 0.0))
+        is_expired = now >= certificate.not_valid_after_utc.timestamp()
+        return is_expired and pem == issued and self._clock.monotonic() < expires_at
 
     async def _follow_with_retry(self) -> None:
         backoff = Backoff(0.2, 10.0, self._rng)
@@ -182,11 +202,13 @@ class Signer:
             return
         signer, now = self._get_signer(cluster), self._clock.now()
         expiry = expiry_seconds(cluster)
-        await self._commit(
-            await asyncio.to_thread(
-                lambda: [sign(signer, node, cluster.id, expiry, now) for node in nodes]
-            )
+        results = await asyncio.to_thread(
+            lambda: [sign(signer, node, cluster.id, expiry, now) for node in nodes]
         )
+        for node, result in zip(nodes, results, strict=True):
+            if result.certificate and _may_be_behind(now, node.certificate.certificate):
+                self._doubtful[node.id] = result.certificate, self._clock.monotonic() + expiry
+        await self._commit(results)
 
     async def _process_external(self, node_id: str) -> bool:
         """Send the node's request to an external CA. Returns True if none was pending.
@@ -251,6 +273,14 @@ class Signer:
         for waiter in (waiter for waiters in self._waiters.values() for waiter in waiters):
             if not waiter.done():
                 waiter.set_exception(UnavailableError("this manager no longer signs certificates"))
+
+
+def _may_be_behind(now: float, previous_pem: bytes) -> bool:
+    """Return whether the time is implausible, or earlier than a node's previous certificate."""
+    begin = EARLIEST_TRUE_TIME
+    with contextlib.suppress(BadCertificateError):
+        begin = max(begin, parse_chain(previous_pem)[0].not_valid_before_utc.timestamp())
+    return now < begin
 
 
 def expiry_seconds(cluster: api.Cluster) -> float:

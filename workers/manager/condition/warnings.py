@@ -74,6 +74,8 @@ def _iter_warnings(state: ClusterState, now: float) -> Iterator[tuple[str, str]]
         if seconds >= LAG_SECONDS:
             message = f"manager {name} is {seconds:.0f} s behind the leader; check on that host"
             yield message, "swarmd status"
+    if state.root is not None and now < state.root.not_before:
+        yield "the root CA certificate is not valid yet: check the leader's clock", "swarmd doctor"
     if state.root is not None and state.root.not_after - now < ROOT_SECONDS:
         yield (
             f"the root CA certificate {_format_expiry(state.root.not_after - now)}",

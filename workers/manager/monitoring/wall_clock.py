@@ -25,7 +25,7 @@ class ClockJumpMonitor:
             if abs(offset - previous) >= _JUMP_SECONDS:
                 message = (
                     "system clock jumped: it was set, or the host was suspended. Check the time,"
-                    " because it affects certificates (but not leadership or tasks)"
+                    " because connections between hosts depend on it"
                 )
                 log.warning(message, extra=fields(seconds=round(offset - previous)))
             previous = offset

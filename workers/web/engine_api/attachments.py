@@ -192,7 +192,8 @@ class _Attacher:
 
         if not (address := _process(self._host, "agent").get("facts", {}).get("manager")):
             raise UnavailableError("cannot look up swarm networks: no manager is reachable")
-        dialer = Dialer(StateDir(self._host.config.state_dir), SystemClock())
+        config = self._host.config
+        dialer = Dialer(StateDir(config.state_dir), SystemClock(), config.listen_control_api)
         try:
             async with dialer.dial(address) as channel:
                 return await getattr(ResourceAllocatorStub(channel), method)(

@@ -163,3 +163,28 @@ async def test_stale_root_file_is_updated_at_startup(manager):
     state_dir.root_ca.write_bytes(manager.initial.root_pem)
     await bootstrap(store, state_dir, NodeConfig(hostname="h"), clock, Random(1))
     assert current == NodeCertificates.load(state_dir)
+
+
+async def run_for(manager, seconds):
+    for _ in range(0, seconds, 5):
+        manager.clock.advance(seconds=5)
+        for _ in range(50):
+            await asyncio.sleep(0)
+        await manager.clock.wait_sleepers()
+
+
+async def test_certificate_follows_a_lasting_clock_step_in_either_direction(manager):
+    for step in (365 * DAY, -300 * DAY):
+        manager.clock.set(seconds=step)
+        await run_for(manager, 30)
+        assert (await manager.next()).is_valid(manager.clock.now())
+    assert manager.renewals.empty()
+
+
+@pytest.mark.parametrize(("days", "seconds"), [(365, 5), (-365 * 50, 60), (365 * 50, 60)])
+async def test_brief_or_implausible_clock_step_keeps_the_certificate(manager, days, seconds):
+    manager.clock.set(seconds=days * DAY)
+    await run_for(manager, seconds)
+    manager.clock.set(seconds=-days * DAY)
+    await run_for(manager, 60)
+    assert manager.renewals.empty()
