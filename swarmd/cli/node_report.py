@@ -6,6 +6,7 @@ import os
 from dataclasses import dataclass, field
 from typing import Any, Final, Self
 
+from swarmd.state import mirror
 from swarmd.state.state_dir import StateDir
 from swarmd.supervision.exits import has_exited
 
@@ -23,8 +24,10 @@ class NodeReport:
     def read(cls, state_dir: StateDir) -> Self:
         """Read the report, treating an invalid one as empty. May raise PermissionError."""
         try:
-            facts = json.loads(state_dir.node_report.read_bytes())
-        except (FileNotFoundError, NotADirectoryError, json.JSONDecodeError):
+            facts = json.loads(mirror.read(state_dir.node_report))
+        except (FileNotFoundError, NotADirectoryError, ValueError):
+            facts = {}
+        if not (isinstance(facts, dict) and isinstance(facts.get("pid"), int)):
             facts = {}
         alive = is_locked(state_dir)
         if alive and facts and has_exited(int(facts["pid"])):

@@ -173,12 +173,13 @@ def _check_disk(state_dir: StateDir) -> str:
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
         )
+    except OSError:
+        return ""  # The host is out of processes or descriptors, which the agent reports.
+    try:
         return probe.communicate(timeout=_DISK_SECONDS)[0].decode(errors="replace")
     except subprocess.TimeoutExpired:
         probe.kill()
         return f"the disk of {state_dir.root} did not complete a write in {_DISK_SECONDS:g} s"
-    except OSError:
-        return ""  # The host is out of processes or descriptors, which the agent reports.
 
 
 def _agent_fact(fact: str, processes: list[dict[str, Any]]) -> str:

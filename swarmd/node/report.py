@@ -11,7 +11,8 @@
     control_api             the control socket's path
     processes               name, state, pid, since, restarts, last_exit, reason and facts
 
-Readers check that the lock is held: a killed parent leaves its last report behind.
+Readers check that the lock is held: a killed parent leaves its last report behind. While the
+disk accepts no writes, the report is in the mirror that swarmd.state.mirror reads.
 """
 
 import asyncio
@@ -21,21 +22,16 @@ from collections.abc import AsyncIterator, Callable, Collection
 from dataclasses import asdict
 from pathlib import Path
 from random import Random
-from typing import Any, Final
+from typing import Any
 
-from swarmd import logs
-from swarmd.backoff import Backoff
 from swarmd.errors import CannotBootError
 from swarmd.node.phases import NodePhase
 from swarmd.node.plan import OPTIONAL, NodeFacts, missing, obstacle
-from swarmd.state.state_dir import replace_file
+from swarmd.state.mirror import MirroredFile
 from swarmd.supervision.phases import Phase
 from swarmd.supervision.supervisor import WorkerState
 
 Snapshot = Callable[[], dict[str, Any]]
-log = logs.get_logger(__name__)
-_FIRST_RETRY_SECONDS: Final = 0.5
-_MAX_RETRY_SECONDS: Final = 15.0
 
 
 def describe(
@@ -89,13 +85,11 @@ def _describe_process(worker: WorkerState) -> dict[str, Any]:
 class ReportWriter:
     """A background writer that coalesces changes made during a write."""
 
-    def __init__(self, path: Path, snapshot: Snapshot, random: Random) -> None:
-        self._path = path
+    def __init__(self, path: Path, snapshot: Snapshot, random: Random | None = None) -> None:  # noqa: ARG002 - part of the released signature
+        self._file = MirroredFile(path)
         self._snapshot = snapshot
-        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _MAX_RETRY_SECONDS, random)
         self._changed = asyncio.Event()
         self._closed = False
-        self._failed = False
 
     def change(self) -> None:
         """Schedule a write."""
@@ -113,22 +107,8 @@ class ReportWriter:
             await self._changed.wait()
             self._changed.clear()
             closed = self._closed
-            # A write can take seconds on a busy disk, and must not block heartbeat processing.
-            await asyncio.to_thread(self._write, json.dumps(self._snapshot()).encode())
-            if self._failed:
-                asyncio.get_running_loop().call_later(self._backoff.next(), self.change)
-
-    def _write(self, data: bytes) -> None:
-        """Write the file. Consecutive failures are logged once and do not stop the node."""
-        try:
-            replace_file(self._path, data)
-        except OSError as error:
-            if not self._failed:
-                log.warning("cannot write the node report", extra=logs.fields(reason=error))
-            self._failed = True
-        else:
-            self._failed = False
-            self._backoff.reset()
+            # A write can take a second on a busy disk, and must not block heartbeat processing.
+            await asyncio.to_thread(self._file.write, json.dumps(self._snapshot()).encode())
 
 
 @contextlib.asynccontextmanager

@@ -40,6 +40,7 @@ from swarmd.cli.main import main as swarmd
 from swarmd.ctl.main import main as swarmctl
 from swarmd.errors import OutOfSequenceError
 from swarmd.rpc.channel import fetch_server_certificate
+from swarmd.state import mirror
 from swarmd.state.state_dir import StateDir, supervisord_socket, usual_supervisord_socket
 from tests.fakes.running_node import is_alive
 from tests.support import builders, fork_client, node_logs
@@ -122,6 +123,8 @@ class RealNode:
         self.kill_all()
         for directory in (self.state_dir, self.state_dir / "supervisor"):
             StateDir(directory).remove_volatile()
+        for directory in ("run", "worker"):
+            mirror.discard(self.state_dir / directory / "*")
         shutil.rmtree(self.root, ignore_errors=True)
 
     # Commands.
@@ -205,7 +208,7 @@ class RealNode:
     @property
     def report(self) -> dict[str, Any]:
         try:
-            report: dict[str, Any] = json.loads((self.state_dir / "run/node.json").read_bytes())
+            report: dict[str, Any] = json.loads(mirror.read(self.state_dir / "run/node.json"))
         except (FileNotFoundError, NotADirectoryError):
             return {}
         return report if is_alive(report["pid"]) else {}

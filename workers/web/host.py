@@ -10,6 +10,7 @@ from swarmd.clock import time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import UnavailableError
 from swarmd.ipc.messages import MANAGER, WORKER
+from swarmd.state import mirror
 from swarmd.state.state_dir import StateDir
 from workers.web.engine_api.engine import EngineClient
 
@@ -51,7 +52,7 @@ class Host:
     def report(self) -> dict[str, Any]:
         """Return the parent's latest status report, with fields such as node_id and role."""
         try:
-            report = json.loads(self._report_path.read_bytes())
+            report = json.loads(mirror.read(self._report_path))
         except (OSError, ValueError):
             return {}
         return report if isinstance(report, dict) else {}

@@ -84,7 +84,9 @@ async def test_final_state_is_written_on_exit(tmp_path):
 async def test_write_failure_is_logged_once(tmp_path, caplog):
     async with keep_report(tmp_path / "missing" / "node.json", dict, Random(0)) as report:
         report.change()
-    assert ["cannot write the node report"] == [record.message for record in caplog.records]
+    assert ["cannot write a file; retrying", "cannot keep a file in memory"] == [
+        record.message for record in caplog.records
+    ]
 
 
 async def test_failed_write_is_retried(tmp_path, caplog):

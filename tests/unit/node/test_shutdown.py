@@ -7,8 +7,8 @@ import subprocess
 from swarmd.ipc.messages import Status, StopTasks, TasksStopped
 from swarmd.ipc.shutdown import request_shutdown
 from swarmd.node import run
-from swarmd.node.report import ReportWriter
 from swarmd.node.signals import Request, RequestQueue
+from swarmd.state.mirror import MirroredFile
 from tests.fakes.child import until
 
 
@@ -65,7 +65,7 @@ def fail(*_):
 
 async def test_failed_report_writer_stops_the_node(harness, monkeypatch):
     await harness.make_ready()
-    monkeypatch.setattr(ReportWriter, "_write", fail)
+    monkeypatch.setattr(MirroredFile, "write", fail)
     agent = await harness.child("agent")
     agent.emit(Status({"tasks": "1"}))
     assert "injected" in str(await harness.node.err())

@@ -1,0 +1,77 @@
+"""Mirrored files stay current while their disk fails, and reach it when it recovers."""
+
+import os
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from swarmd.state import mirror
+from swarmd.state.mirror import MirroredFile
+from swarmd.state.state_dir import replace_file
+from tests.support.cluster import wait
+from tests.support.disks import fill, tmpfs_mounts
+
+
+@pytest.fixture
+def path() -> Iterator[Path]:
+    with tmpfs_mounts() as mount:
+        file = mount("size=1m") / "file"
+        MirroredFile(file).write(b"old")
+        yield file
+        mirror.discard(file)
+
+
+def wait_saved(path: Path, data: bytes) -> None:
+    wait(lambda: not mirror.mirror_path(path).exists(), "the mirror to be removed")
+    assert data == path.read_bytes()
+
+
+def test_content_is_readable_on_a_full_disk_and_saved_later(path):
+    assert not mirror.mirror_path(path).exists()
+    ballast, file = fill(path.parent), MirroredFile(path)
+    for data in (b"new", b"newer"):
+        file.write(data)
+        assert (data, b"old") == (mirror.read(path), path.read_bytes())
+    ballast.unlink()
+    wait_saved(path, b"newer")
+
+
+def test_stalled_write_does_not_block_later_ones(path):
+    resumed = threading.Event()
+
+    def save(path: Path, data: bytes) -> None:
+        resumed.wait()
+        replace_file(path, data)
+
+    file = MirroredFile(path, save)
+    file.write(b"new")
+    file.write(b"newer")
+    assert b"newer" == mirror.read(path)
+    resumed.set()
+    wait_saved(path, b"newer")
+
+
+def test_next_writer_saves_the_mirror_of_a_crashed_one(path):
+    mirror.mirror_path(path).write_bytes(b"new")
+    assert b"new" == MirroredFile(path).load()
+    wait_saved(path, b"new")
+
+
+def test_earlier_writer_does_not_overwrite_a_later_one(path):
+    ballast = fill(path.parent)
+    threads = set(threading.enumerate())
+    MirroredFile(path).write(b"first")
+    MirroredFile(path).write(b"second")
+    ballast.unlink()
+    for thread in set(threading.enumerate()) - threads:
+        thread.join()
+    wait_saved(path, b"second")
+
+
+def test_mirror_of_another_user_is_ignored(path):
+    planted = mirror.mirror_path(path)
+    planted.write_bytes(b"forged")
+    os.chown(planted, 12345, 12345)
+    assert b"old" == mirror.read(path)
