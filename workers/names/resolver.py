@@ -68,10 +68,22 @@ class Resolver:
     def _find_client(self, source: str, destination: str) -> DnsClient:
         """Return the scope of the task with either address, or else of the network queried."""
         registered = self._clients.find(source) or self._clients.find(destination)
-        if registered:
-            return registered
+        if client := registered or self._discover_client(source):
+            return client
         network = self.snapshot.network_by_address.get(destination, "")
         return DnsClient(
             networks=[network] if network and network not in self.snapshot.ingress else [],
             is_internal=network in self.snapshot.internal,
         )
+
+    def _discover_client(self, address: str) -> DnsClient | None:
+        """Return the scope of a local task that the agent could not register on a failing disk."""
+        snapshot = self.snapshot
+        task = snapshot.find_task(address)
+        service = snapshot.services.get(task.service_id) if task else None
+        if task is None or service is None or task.node_id != snapshot.node_id:
+            return None
+        attached = [network.id for network in service.networks if network.id in task.addresses]
+        networks = [network for network in attached if network not in snapshot.ingress]
+        is_internal = snapshot.internal.issuperset(task.addresses)
+        return DnsClient(service.stack, networks, is_internal) if networks else None

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from swarmd.api.protos.discovery_pb2 import FollowResponse
 from swarmd.clock import Clock
+from swarmd.state import mirror
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.state_dir import StateDir
 from workers.names.forwarder import Forwarder
@@ -34,6 +35,6 @@ def load_snapshot(state_dir: StateDir, previous: Snapshot | None = None) -> Snap
 def _read_node_id(report: Path) -> str:
     """Return the node ID from the parent's status report, or "" if it is unavailable."""
     try:
-        return str(json.loads(report.read_bytes())["node_id"])
+        return str(json.loads(mirror.read(report))["node_id"])
     except (OSError, ValueError, KeyError, TypeError):
         return ""

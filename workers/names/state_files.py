@@ -8,31 +8,26 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
-from google.protobuf.message import DecodeError
-
 from swarmd.api.protos.discovery_pb2 import FollowResponse
-from swarmd.logs import fields, get_logger
+from swarmd.state import mirror
 from swarmd.system.libc import LIBC
+from workers.agent.networks import cache_files
 
-log = get_logger(__name__)
 _IN_MOVED_TO: Final = 0x80  # inotify event for a file renamed into the directory
 _BUFFER_BYTES: Final = 4096
 
 
 def read_discovery(path: Path) -> FollowResponse | None:
     """Read the discovery data. Return None on error, so that the caller keeps its old data."""
-    try:
-        return FollowResponse.FromString(path.read_bytes())
-    except FileNotFoundError:
-        return FollowResponse()
-    except (OSError, DecodeError) as error:
-        log.warning("failed to read service discovery data", extra=fields(file=path, reason=error))
-        return None
+    return cache_files.load(FollowResponse, path, lambda: mirror.read(path))
 
 
 @contextlib.contextmanager
 def watch_file(path: Path, on_change: Callable[[], None]) -> Iterator[None]:
-    """Call `on_change` from the event loop whenever the file is replaced. Raises OSError."""
+    """Call `on_change` from the event loop whenever the file or its mirror is replaced.
+
+    Raises OSError.
+    """
     watch = LIBC.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
     if watch < 0:
         raise _last_error(path)
@@ -46,6 +41,8 @@ def watch_file(path: Path, on_change: Callable[[], None]) -> Iterator[None]:
     try:
         if LIBC.inotify_add_watch(watch, os.fsencode(path.parent), _IN_MOVED_TO) < 0:
             raise _last_error(path)
+        # Without shared memory there are no mirrors, so a failure does not matter.
+        LIBC.inotify_add_watch(watch, os.fsencode(mirror.mirror_path(path).parent), _IN_MOVED_TO)
         loop.add_reader(watch, read_events)
         yield
     finally:

@@ -4,10 +4,11 @@ import pytest
 
 from swarmd import api
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundTask
-from swarmd.state.dns_clients import DnsClient
+from swarmd.state.dns_clients import DnsClient, DnsClients
 from tests.support.dns_server import NODE, network, service
 from workers.names.answers import answer_query
 from workers.names.messages import Query, Type, read_name
+from workers.names.resolver import Resolver
 from workers.names.snapshots import Snapshot
 
 
@@ -68,6 +69,17 @@ def test_name_resolves(name, octets):
 @pytest.mark.parametrize("name", ["mq-1", "mq-1.front", "all-tasks.mq"])
 def test_task_names_are_unknown_on_other_networks(name):
     assert look_up(name, client_network="back") is None
+
+
+def test_unregistered_local_task_has_the_scope_of_its_service(tmp_path):
+    addresses = {"ingress": "10.0.0.9", "front": "10.1.0.9", "back": "10.2.0.9"}
+    discovery = FollowResponse(
+        networks=[network("ingress", ingress=True), network("front"), network("back")],
+        services=[service("shop_web", "ingress", "front", "back", stack="shop")],
+        starting_tasks=[FoundTask(service_id="shop_web", node_id=NODE, addresses=addresses)],
+    )
+    resolver = Resolver(Snapshot(discovery, NODE), DnsClients(tmp_path), None)
+    assert DnsClient("shop", ["front", "back"]) == resolver._find_client("10.2.0.9", "10.2.0.1")
 
 
 def test_ipv6_query_for_a_hostname_is_not_forwarded():

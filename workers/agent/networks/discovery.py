@@ -12,7 +12,6 @@ from pathlib import Path
 from random import Random
 from typing import Any, Final
 
-from google.protobuf.message import DecodeError
 from grpc import aio
 
 from swarmd.api.protos.discovery_pb2 import (
@@ -29,8 +28,9 @@ from swarmd.clock import Clock
 from swarmd.errors import SwarmError, UnimplementedError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.errors import from_rpc_error
+from swarmd.state.mirror import MirroredFile
 from swarmd.state.state_dir import swap_file
-from workers.agent.networks import node_addresses
+from workers.agent.networks import cache_files, node_addresses
 
 log = get_logger(__name__)
 _FIRST_RETRY_SECONDS: Final = 0.1
@@ -56,12 +56,12 @@ class Discovery:
         self.tasks: dict[str, FoundTask] = {}
         self.starting_tasks: dict[str, FoundTask] = {}
         self._tasks_by_service: dict[str, dict[str, FoundTask]] = defaultdict(dict)
-        self._path = path
+        self._file = MirroredFile(path, swap_file)
         self._clock = clock
         self._rng = rng
         self._changed = asyncio.Event()
         self._save_lock = asyncio.Lock()
-        self._merge([_load(path)])
+        self._merge([cache_files.load(FollowResponse, path, self._file.load) or FollowResponse()])
 
     def service_tasks(self, service_id: str) -> Sequence[FoundTask]:
         """Return the tasks of a service that accept connections, ordered by slot."""
@@ -119,12 +119,8 @@ class Discovery:
             tasks=self.tasks.values(),
             starting_tasks=self.starting_tasks.values(),
         )
-        try:
-            async with self._save_lock:
-                await asyncio.to_thread(_save, self._path, snapshot)
-        except OSError as error:
-            details = fields(file=self._path, reason=error)
-            log.warning("failed to save service discovery data; DNS may be stale", extra=details)
+        async with self._save_lock:
+            await asyncio.to_thread(lambda: self._file.write(cache_files.encode(snapshot)))
         self._changed.set()
         self._changed = asyncio.Event()
 
@@ -155,14 +151,3 @@ class Discovery:
             del self._tasks_by_service[task.service_id][key]
             if not self._tasks_by_service[task.service_id]:
                 del self._tasks_by_service[task.service_id]
-
-
-def _load(path: Path) -> FollowResponse:
-    try:
-        return FollowResponse.FromString(path.read_bytes())
-    except (OSError, DecodeError):
-        return FollowResponse()
-
-
-def _save(path: Path, snapshot: FollowResponse) -> None:
-    swap_file(path, snapshot.SerializeToString())

@@ -9,11 +9,11 @@ import asyncio
 import sys
 from pathlib import Path
 
-from google.protobuf.message import DecodeError
-
 from swarmd import api
 from swarmd.errors import SwarmError
+from swarmd.state import mirror
 from swarmd.state.state_dir import StateDir
+from workers.agent.networks import cache_files
 from workers.agent.networks.ingress import routes
 from workers.agent.networks.isolation import packet_filter
 from workers.agent.networks.overlay import firewall, plan
@@ -23,9 +23,9 @@ from workers.names import redirect
 
 async def main(state_dir: StateDir) -> int:
     """Clean up and return the exit status. On failure, print the error and return 1."""
-    try:
-        node = api.Node.FromString(state_dir.attachments.read_bytes())
-    except (OSError, DecodeError):
+    path = state_dir.attachments
+    node = cache_files.load(api.Node, path, lambda: mirror.read(path))
+    if node is None or not node.id:
         return 0
     kernel = Kernel()
     try:

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from swarmd.state.state_dir import replace_file
+from swarmd.state.mirror import MirroredFile
 
 _IPV4: Final = Path("/proc/sys/net/ipv4")
 _BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
@@ -20,7 +20,7 @@ class Forwarding:
     """The forwarding settings that swarmd changed. Methods block and raise OSError."""
 
     def __init__(self, directory: Path) -> None:
-        self._path = directory / "forwarding"
+        self._file = MirroredFile(directory / "forwarding")
 
     def interfaces(self) -> frozenset[str]:
         """Return the interfaces that would not forward packets without swarmd."""
@@ -34,18 +34,19 @@ class Forwarding:
         """Enable forwarding, after recording the interfaces in case the agent crashes."""
         if interfaces != self._load():
             lines = [_BOOT_ID.read_text().strip(), *sorted(interfaces)]
-            replace_file(self._path, "\n".join(lines).encode())
+            self._file.write("\n".join(lines).encode())
         _write((name for name in interfaces if not _is_set(_setting(name))), "1")
 
     def restore(self) -> None:
         """Disable forwarding on the interfaces for which swarmd enabled it."""
-        _write(self.interfaces() & self._load(), "0")
-        self._path.unlink(missing_ok=True)
+        if changed := self._load():
+            _write(self.interfaces() & changed, "0")
+            self._file.write(b"")
 
     def _load(self) -> frozenset[str]:
         try:
-            lines = self._path.read_text().split()
-        except FileNotFoundError:
+            lines = self._file.load().decode(errors="replace").split()
+        except OSError:
             return frozenset()
         return frozenset(lines[1:] if lines[:1] == _BOOT_ID.read_text().split() else ())
 

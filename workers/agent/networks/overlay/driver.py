@@ -6,12 +6,11 @@ with the kernel's state whenever either changes, and periodically in case an eve
 
 import asyncio
 import contextlib
+import os
 import socket
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
-
-from google.protobuf.message import DecodeError
 
 from swarmd import api
 from swarmd.api import networks
@@ -20,9 +19,10 @@ from swarmd.clock import Clock, wait_event
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.state.state_dir import replace_file
+from swarmd.state.mirror import MirroredFile
 from workers.agent.executors import AttachedNetwork
 from workers.agent.executors.errors import NotReadyError, RejectedError, TemporaryError
+from workers.agent.networks import cache_files
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.isolation.packet_filter import PacketFilter
 from workers.agent.networks.isolation.ruleset import Policy, node_sources
@@ -69,9 +69,9 @@ class OverlayDriver:
         self._filter = PacketFilter(path.parent)
         self._policy = Policy()
         self._reconciling = asyncio.Lock()
-        self._node = _load(path, node_id)
+        self._file = MirroredFile(path)
+        self._node = _load(self._file, node_id)
         self._discovery = discovery
-        self._path = path
         self._clock = clock
         self._kernel = Kernel()
         self._encryption = encryption
@@ -80,8 +80,9 @@ class OverlayDriver:
         self._installed: dict[str, HostNetwork] = {}
         self._errors: dict[str, str] = {}
         self._members: Mapping[str, frozenset[str]] = {}
-        self._has_firewall_rules = path.exists()
-        self._needs_resync = path.exists()  # a previous agent may have left devices behind
+        self._was_attached = bool(self._node.attachments) or os.path.exists(path)  # noqa: PTH110 - never raises
+        self._has_firewall_rules = self._was_attached
+        self._needs_resync = self._was_attached  # a previous agent may have left devices behind
         self._links_changed = False
         self._applied: tuple[dict[str, HostNetwork], set[str], Tunnel | None] | None = (
             {},
@@ -150,8 +151,9 @@ class OverlayDriver:
         if record != self._node:
             self._node = record
             self._wakeup.set()
-            if record.attachments or self._path.exists():
-                await asyncio.to_thread(_save, self._path, record)
+            if record.attachments or self._was_attached:
+                self._was_attached = True
+                await asyncio.to_thread(self._file.write, cache_files.encode(record))
 
     def task_networks(self, task: api.Task) -> list[AttachedNetwork]:
         """Return the local configuration of the task's overlay networks.
@@ -411,20 +413,11 @@ class OverlayDriver:
         self._has_firewall_rules = is_needed
 
 
-def _load(path: Path, node_id: str) -> api.Node:
-    try:
-        node = api.Node.FromString(path.read_bytes())
-    except (OSError, DecodeError):
+def _load(file: MirroredFile, node_id: str) -> api.Node:
+    node = cache_files.load(api.Node, file.path, file.load)
+    if node is None or node.id != node_id:
         node = api.Node(id=node_id)
     if _UNCHECKED not in node.spec.annotations.labels:
         network_ids = (attachment.network.id for attachment in node.attachments)
         node.spec.annotations.labels[_UNCHECKED] = " ".join(network_ids)
     return node
-
-
-def _save(path: Path, node: api.Node) -> None:
-    try:
-        replace_file(path, node.SerializeToString())
-    except OSError as error:
-        details = fields(file=path, reason=error)
-        log.warning("failed to save network attachments", extra=details)
