@@ -73,8 +73,10 @@ def engine_lost_message(task_id: str, engine: str = "supervisord") -> str:
 
 
 def lost_engine(task: api.Task) -> bool:
-    """Return whether the task failed because its engine or host went down."""
-    return task.status.state == _FAILED and task.status.err.endswith(_ENGINE_LOST_SUFFIX)
+    """Return whether the task failed, or could not start, because its engine or host went down."""
+    return task.status.state in (_FAILED, _REJECTED) and task.status.err.endswith(
+        _ENGINE_LOST_SUFFIX
+    )
 
 
 def mark_stopping(status: api.TaskStatus) -> None:

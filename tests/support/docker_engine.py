@@ -30,6 +30,7 @@ from docker.errors import APIError, DockerException
 from swarmd import api
 from swarmd.clock import SystemClock
 from swarmd.state.state_dir import StateDir
+from tests.fakes.running_node import freeze
 from tests.support import builders
 from workers.agent.executors import Dependencies
 from workers.agent.executors.docker.controller import DockerController
@@ -90,6 +91,16 @@ class Dockerd:
     def stop(self) -> None:
         """Stop the daemon gracefully."""
         self._signal(signal.SIGTERM)
+
+    @contextlib.contextmanager
+    def hung(self) -> Iterator[None]:
+        """Suspend the daemon for the duration of the block."""
+        assert self._process is not None
+        freeze(self._process.pid)
+        try:
+            yield
+        finally:
+            self._process.send_signal(signal.SIGCONT)
 
     def close(self) -> None:
         """Remove all containers and stop all processes."""
@@ -379,8 +390,9 @@ async def tcp_proxy(daemon: Dockerd) -> AsyncIterator[int]:
                 await writer.drain()
 
     async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        inner_reader, inner_writer = await asyncio.open_unix_connection(str(daemon.socket))
-        await asyncio.gather(copy(reader, inner_writer), copy(inner_reader, writer))
+        with contextlib.closing(writer), contextlib.suppress(OSError):
+            inner_reader, inner_writer = await asyncio.open_unix_connection(str(daemon.socket))
+            await asyncio.gather(copy(reader, inner_writer), copy(inner_reader, writer))
 
     server = await asyncio.start_server(forward, "127.0.0.1", 0)
     try:

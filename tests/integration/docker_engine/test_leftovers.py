@@ -23,6 +23,7 @@ from tests.support.docker_engine import (
 )
 from workers.agent.executors.docker import ownership
 from workers.agent.executors.errors import ExecutorError
+from workers.agent.problems import Problems
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -85,7 +86,7 @@ async def test_cleanup_succeeds_without_an_engine(state_dir: StateDir) -> None:
 
 
 def test_leave_requires_force_if_an_engine_is_unreachable(state_dir: StateDir) -> None:
-    ownership.ensure_owner(state_dir, Random())
+    ownership.ensure_owner(state_dir, Random(), Problems())
     ownership.record_engine(state_dir, "unix:///run/no-such-engine.sock")
     args = ["leave", f"--state-dir={state_dir.root}"]
     result = CliRunner().invoke(main, args)

@@ -5,6 +5,7 @@ import pytest
 from swarmd import api
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundTask
 from swarmd.state.dns_clients import DnsClient, DnsClients
+from swarmd.state.state_dir import StateDir
 from tests.support.dns_server import NODE, network, service
 from workers.names.answers import answer_query
 from workers.names.messages import Query, Type, read_name
@@ -78,7 +79,7 @@ def test_unregistered_local_task_has_the_scope_of_its_service(tmp_path):
         services=[service("shop_web", "ingress", "front", "back", stack="shop")],
         starting_tasks=[FoundTask(service_id="shop_web", node_id=NODE, addresses=addresses)],
     )
-    resolver = Resolver(Snapshot(discovery, NODE), DnsClients(tmp_path), None)
+    resolver = Resolver(Snapshot(discovery, NODE), DnsClients(StateDir(tmp_path)), None)
     assert DnsClient("shop", ["front", "back"]) == resolver._find_client("10.2.0.9", "10.2.0.1")
 
 

@@ -18,6 +18,7 @@ from swarmd.errors import CannotBootError, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import StateDir
 from workers.agent.executors import Controller, Dependencies, Executor, SweepsOrphans
+from workers.agent.executors.docker import ownership
 from workers.agent.executors.errors import RejectedError
 from workers.agent.problems import Problems
 
@@ -120,7 +121,9 @@ def choose_engines(
         if scheme == EngineKind.SUPERVISOR:
             executors.append(_create_supervisor(address, state_dir, clock, rng, problems))
         elif scheme in _DOCKER_SCHEMES:
-            executors.append(_create_docker(address, state_dir, clock, rng, config))
+            executors.append(
+                _create_docker(address, state_dir, clock, rng, config, problems=problems)
+            )
         else:
             msg = f"--engine-addr {address}: unknown scheme {scheme!r}"
             raise CannotBootError(f"{msg}; use supervisor:// or unix:///path/to.sock")
@@ -133,20 +136,22 @@ def _detect_engines(state_dir: StateDir) -> Sequence[str]:
     A previously used Docker Engine is included even if it is down: at boot it may start later.
     """
     docker = f"unix://{_DOCKER_SOCKET}"
-    used = _read_lines(state_dir.container_engines)
+    used = ownership.engines(state_dir)
     return ["supervisor://", *([docker] if _DOCKER_SOCKET.is_socket() or docker in used else [])]
 
 
-def _read_lines(path: Path) -> list[str]:
-    return path.read_text().splitlines() if path.exists() else []
-
-
 def _create_docker(
-    address: str, state_dir: StateDir, clock: Clock, rng: Random, config: NodeConfig | None
+    address: str,
+    state_dir: StateDir,
+    clock: Clock,
+    rng: Random,
+    config: NodeConfig | None,
+    *,
+    problems: Problems | None,
 ) -> Executor:
     from workers.agent.executors.docker.executor import DockerExecutor  # noqa: PLC0415
 
-    return DockerExecutor(address, state_dir, clock, rng, config)
+    return DockerExecutor(address, state_dir, clock, rng, config, problems=problems)
 
 
 def _create_supervisor(

@@ -39,6 +39,6 @@ def record_container(task_dir: Path, container_id: str) -> None:
 def read_container(task_dir: Path) -> str:
     """Return the ID of an attachment's container, or "" if it is not connected yet."""
     try:
-        return (task_dir / _CONTAINER_FILE).read_text()
-    except FileNotFoundError:
+        return (task_dir / _CONTAINER_FILE).read_text(errors="replace")
+    except OSError:
         return ""

@@ -6,5 +6,6 @@ would silently ignore are rejected. The executor sends stop signals and times gr
 so that stopping many containers does not tie up threads.
 
 Engine events only signal that a container may have changed. Its state always comes from an
-inspection, so a missed event or an engine outage delays an update but never loses a task.
+inspection, so a missed event delays an update but never loses a task. While the engine is
+unreachable, the kernel shows whether a container's processes still run.
 """

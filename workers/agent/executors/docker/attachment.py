@@ -5,10 +5,10 @@ the task's address. The task completes, which releases the address, once the con
 or disconnected. A stopped container keeps its address, so the engine can restart it on its own.
 """
 
-import asyncio
 import contextlib
 import shutil
 from collections.abc import AsyncIterator
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -50,9 +50,7 @@ class AttachmentController:
         self._reservation.enter_context(self._context.networks.reserve(self._networks))
         for network in self._networks:
             await self._context.networks.ensure(network)
-        await asyncio.to_thread(
-            self._context.dns_clients.register, self._directory, self._dns_client, [self._address]
-        )
+        await self._context.register_dns_client(self._directory, self._dns_client, [self._address])
 
     async def start(self) -> None:
         """Do nothing; the client starts the container."""
@@ -85,7 +83,8 @@ class AttachmentController:
 
     async def remove(self) -> None:
         await self.close()
-        await asyncio.to_thread(shutil.rmtree, self._directory, ignore_errors=True)
+        self._context.disk.forget(self._directory.name)
+        await self._context.disk.call(partial(shutil.rmtree, self._directory, ignore_errors=True))
         await self._context.networks.prune()
 
     async def close(self) -> None:

@@ -2,9 +2,10 @@
 
 import asyncio
 import shutil
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import aclosing
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,29 +14,35 @@ from swarmd.api import defaults, tasks
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
-from swarmd.state.dns_clients import DnsClients
+from swarmd.state.dns_clients import DnsClient, DnsClients
 from workers.agent.executors import Dependencies
 from workers.agent.executors.docker import (
     container,
     exec_process,
     images,
+    outages,
     output,
     ports,
+    processes,
     requirements,
     state,
 )
 from workers.agent.executors.docker.cluster_socket import ClusterSockets, wait_relay_exit
+from workers.agent.executors.docker.disk_access import DiskAccess
 from workers.agent.executors.docker.engine import Engine
-from workers.agent.executors.docker.errors import ConflictError
+from workers.agent.executors.docker.errors import ConflictError, EngineLostError
 from workers.agent.executors.docker.files import TaskFiles
 from workers.agent.executors.docker.networks import BridgeNetworks
+from workers.agent.executors.docker.outages import Progress
+from workers.agent.executors.docker.processes import ContainerProcesses
 from workers.agent.executors.docker.requirements import EngineFeatures
-from workers.agent.executors.docker.run_markers import RunMarker
+from workers.agent.executors.docker.run_markers import RunMarker, run_id
 from workers.agent.executors.docker.state import ContainerState
 from workers.agent.executors.errors import (
     AlreadyStartedError,
     ExecutorError,
     GoneError,
+    InProgressError,
     RejectedError,
     TemporaryError,
 )
@@ -59,16 +66,29 @@ class ControllerContext:
     sockets: ClusterSockets
     networks: BridgeNetworks
     dns_clients: DnsClients
+    disk: DiskAccess
+    processes: ContainerProcesses
+    discarded: dict[str, bytes]
+    """By task ID, the run that was reset. Its marker may not have reached the disk."""
     owner: str
     clock: Clock
     node: Callable[[], api.Node]
     features: Callable[[], EngineFeatures]
     on_exit: Callable[[str], None]
     """Called with the ID of an exited task, whose container is kept but must not run."""
+    on_abandon: Callable[[str], None]
+    """Like `on_exit`, for a task that was lost although its container may be running."""
     on_reset: Callable[[str], None]
     """Called with the ID of an exited task whose container may run again."""
     on_remove: Callable[[str], None]
     """Called with the ID of a task that has been removed completely."""
+
+    async def register_dns_client(
+        self, directory: Path, client: DnsClient, addresses: Sequence[str]
+    ) -> None:
+        """Register a task's addresses. Until that succeeds, DNS identifies it through discovery."""
+        register = partial(self.dns_clients.register, directory, client, addresses)
+        await self.disk.write(directory.name, "DNS record", register)
 
 
 class DockerController:
@@ -87,56 +107,31 @@ class DockerController:
         self._context = context
         self._engine = context.engine
         self._name = container.name(task)
+        self._created_at = context.clock.monotonic()
+        self._container_id = task.status.container.container_id
+        self._pid = task.status.container.pid
+        self._progress = outages.progress_of(task.status)
+        self._reported_outage: float | None = None
 
     async def update(self, task: api.Task) -> None:
         self._task = task
 
     async def prepare(self) -> None:
         """Validate the spec against the engine, pull the image, and create the container."""
-        await self._engine.wait_connected()
-        spec = expand_spec(self._task, self._context.node())
-        requirements.check(self._task, spec, self._context.features())
-        self._config(spec)  # Reject an invalid spec before any side effects.
-        if not (await self._exists() and await self._reuse_container(spec)):
-            await images.ensure(self._engine, spec)
-            with self._context.networks.reserve(self._dependencies.networks):
-                for network in self._dependencies.networks:
-                    await self._context.networks.ensure(network)
-                await self._create(spec)
-        if self._dependencies.networks:
-            await self._context.networks.connect(self._name, self._dependencies.networks)
+        await self._across_outages(self._prepare)
 
     async def start(self) -> None:
         """Start the container and wait until it is healthy."""
-        current = await self._state()
-        if current.is_created or await self._is_marked(RunMarker.DISCARDED, current):
-            await self._start()
-        elif current.has_exited or current.health != "starting":
-            raise AlreadyStartedError(f"task {self._task.id} was already started")
-        current = await self._wait(lambda s: s.has_exited or s.health != "starting")
-        if current.has_health_check:
-            await self._raise_if_failed(current)
+        await self._across_outages(self._start_and_wait)
 
     async def wait(self) -> None:
         """Wait for the container to exit. Stop it and raise if it becomes unhealthy."""
-        try:
-            current = await self._monitor()
-            while current.has_exited and await self._is_restarted():
-                current = await self._monitor()
-        except GoneError:  # A renamed container may still be running.
-            await self._mark_exited()
-            raise
-        await self._raise_if_failed(current)
-        await self._mark_exited()
+        await self._across_outages(self._supervise, is_quiet=True)
 
     async def shutdown(self) -> None:
         """Send the stop signal, then SIGKILL after the grace period, and wait for the exit."""
-        try:
-            current = await self._state()
-            await self._stop(current)
-        except GoneError:
-            log.debug("nothing to shut down", extra=fields(task=self._name))
-        await self._mark_exited()
+        with suppress(EngineLostError):
+            await self._across_outages(self._shut_down)
 
     async def terminate(self) -> None:
         try:
@@ -165,18 +160,26 @@ class DockerController:
 
     async def reset(self) -> None:
         """Allow the same container to start again, which preserves its logs."""
+        if self._engine.outage_start is not None:
+            await self._engine.wait_reachable()
         try:
             await self._stop(await self._state())
-            await asyncio.to_thread(RunMarker.DISCARDED.write, self._directory, await self._state())
+            current = await self._state()
         except GoneError:
             log.debug("no container to reset", extra=fields(task=self._name))
+        else:
+            self._context.discarded[self._task.id] = run_id(current)
+            marker = RunMarker.DISCARDED
+            await self._context.disk.write(
+                self._task.id, marker.value, partial(marker.write, self._directory, current)
+            )
         self._context.on_reset(self._task.id)
 
     async def remove(self) -> None:
         """Remove the container, its anonymous volumes and its files."""
         await self._remove_container()
         await self._mark_exited()
-        await asyncio.to_thread(shutil.rmtree, self._directory, ignore_errors=True)
+        await self._context.disk.call(partial(shutil.rmtree, self._directory, ignore_errors=True))
         self._context.on_remove(self._task.id)
         if self._task.networks:
             await self._context.networks.prune()
@@ -212,6 +215,101 @@ class DockerController:
                 message.context.CopyFrom(context)
                 yield message
 
+    async def _across_outages(
+        self, step: Callable[[], Awaitable[None]], *, is_quiet: bool = False
+    ) -> None:
+        """Run a step, and repeat it after an outage of the engine unless the task is lost.
+
+        Unless `is_quiet` is set, each outage is first reported in the task's status.
+        """
+        while True:
+            try:
+                return await step()
+            except TemporaryError as error:
+                if await self._engine.is_reachable():
+                    raise
+                if not is_quiet and self._reported_outage != self._engine.outage_start:
+                    self._reported_outage = self._engine.outage_start
+                    raise InProgressError(self._engine.error) from error
+            lost = asyncio.ensure_future(self._wait_lost())
+            reachable = asyncio.ensure_future(self._engine.wait_reachable())
+            try:
+                await asyncio.wait([lost, reachable], return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                lost.cancel()
+                reachable.cancel()
+            if lost.done() and self._engine.outage_start is not None:
+                if not lost.result():
+                    self._context.on_abandon(self._task.id)
+                await self._mark_exited()
+                raise EngineLostError(self._task.id)
+
+    async def _wait_lost(self) -> bool:
+        """Wait until the task is lost, and return whether its container was seen to have exited."""
+        context, has_exited = self._context, False
+        since = max(self._engine.outage_start or 0.0, self._created_at)
+        while True:
+            if self._container_id and self._progress is not Progress.UNSTARTED:
+                if await processes.wait_exit(self._container_id, self._pid, context.clock):
+                    self._progress, has_exited = Progress.STARTED, True
+                has_exited |= self._progress is Progress.STARTED and context.processes.are_visible
+            live_restore = bool(self._engine.info.get("LiveRestoreEnabled"))
+            seconds = outages.patience(
+                self._task, self._progress, has_exited=has_exited, live_restore=live_restore
+            )
+            if seconds is None:
+                await asyncio.Event().wait()
+            elif (remaining := since + seconds - context.clock.monotonic()) > 0:
+                await context.clock.sleep(remaining)
+            else:
+                return has_exited
+
+    async def _prepare(self) -> None:
+        await self._engine.wait_connected()
+        spec = expand_spec(self._task, self._context.node())
+        requirements.check(self._task, spec, self._context.features())
+        self._config(spec)  # Reject an invalid spec before any side effects.
+        if not (await self._exists() and await self._reuse_container(spec)):
+            await images.ensure(self._engine, spec)
+            with self._context.networks.reserve(self._dependencies.networks):
+                for network in self._dependencies.networks:
+                    await self._context.networks.ensure(network)
+                await self._create(spec)
+        if self._dependencies.networks:
+            await self._context.networks.connect(self._name, self._dependencies.networks)
+
+    async def _start_and_wait(self) -> None:
+        current = await self._state()
+        if current.is_created or await self._is_marked(RunMarker.DISCARDED, current):
+            await self._start()
+        elif current.has_exited or current.health != "starting":
+            raise AlreadyStartedError(f"task {self._task.id} was already started")
+        current = await self._wait(lambda s: s.has_exited or s.health != "starting")
+        if current.has_health_check:
+            await self._raise_if_failed(current)
+
+    async def _supervise(self) -> None:
+        self._progress = Progress.STARTED
+        try:
+            if not (self._container_id and self._context.processes.are_visible):
+                await self._state()  # An adopted container has not been observed yet.
+            current = await self._monitor()
+            while current.has_exited and await self._is_restarted():
+                current = await self._monitor()
+        except GoneError:  # A renamed container may still be running.
+            await self._mark_exited()
+            raise
+        await self._raise_if_failed(current)
+        await self._mark_exited()
+
+    async def _shut_down(self) -> None:
+        try:
+            current = await self._state()
+            await self._stop(current)
+        except GoneError:
+            log.debug("nothing to shut down", extra=fields(task=self._name))
+        await self._mark_exited()
+
     async def _monitor(self) -> ContainerState:
         """Wait until the container exits or is unhealthy. Fail it if its Docker socket breaks."""
 
@@ -230,7 +328,7 @@ class DockerController:
         finally:
             ended.cancel()
             relay_exited.cancel()
-        await self.shutdown()
+        await self._shut_down()
         raise ExecutorError(tasks.engine_lost_message(self._task.id, "Docker socket relay"))
 
     async def _exists(self) -> bool:
@@ -252,7 +350,7 @@ class DockerController:
         current = state.read(inspected)
         if not await self._is_marked(RunMarker.DISCARDED, current):
             return True
-        files = await asyncio.to_thread(self._write_files, spec)
+        files = await self._write_files(spec)
         files += await asyncio.to_thread(self._context.sockets.create, self._task, spec)
         mounted = {mount.get("Source") for mount in inspected["HostConfig"].get("Mounts") or ()}
         is_broken = current.status == "dead" or bool(current.failure)
@@ -272,10 +370,17 @@ class DockerController:
             log.debug("nothing to remove", extra=fields(task=self._name))
 
     async def _is_marked(self, marker: RunMarker, current: ContainerState) -> bool:
-        return await asyncio.to_thread(marker.applies, self._directory, current)
+        if not current.has_exited:
+            return False
+        discarded = self._context.discarded.get(self._task.id)
+        if marker is RunMarker.DISCARDED and discarded == run_id(current):
+            return True
+        return bool(
+            await self._context.disk.call(partial(marker.applies, self._directory, current))
+        )
 
     async def _create(self, spec: api.ContainerSpec) -> None:
-        files = await asyncio.to_thread(self._write_files, spec)
+        files = await self._write_files(spec)
         sockets = await asyncio.to_thread(self._context.sockets.create, self._task, spec)
         config = self._config(spec, files, sockets)
         try:
@@ -314,15 +419,18 @@ class DockerController:
             sockets=sockets,
         )
 
-    def _write_files(self, spec: api.ContainerSpec) -> list[dict[str, object]]:
+    async def _write_files(self, spec: api.ContainerSpec) -> list[dict[str, object]]:
         if dns_client := dns_client_for(self._task):
             addresses = [network.address for network in self._dependencies.networks]
-            self._context.dns_clients.register(self._directory, dns_client, addresses)
+            await self._context.register_dns_client(self._directory, dns_client, addresses)
         payloads = Payloads(self._task, spec, self._context.node(), self._dependencies)
         root = self._context.features().root
-        return self._context.files.write(self._task.id, spec, payloads, root)
+        return await asyncio.to_thread(
+            self._context.files.write, self._task.id, spec, payloads, root
+        )
 
     async def _start(self) -> None:
+        self._progress = Progress.START_REQUESTED
         try:
             await self._engine.call(lambda client: client.start(self._name))
         except (TemporaryError, GoneError):
@@ -330,6 +438,7 @@ class DockerController:
         except ExecutorError as error:
             await self._mark_exited()
             raise ExecutorError(f"starting container failed: {error}") from error
+        self._progress = Progress.STARTED
 
     async def _is_restarted(self) -> bool:
         """Return whether a signalled container starts again soon, as after `docker restart`."""
@@ -350,11 +459,11 @@ class DockerController:
             or await self._engine.was_stopped_by_engine(current)
         ):
             await self._mark_exited()
-            raise ExecutorError(tasks.engine_lost_message(self._task.id, "Docker Engine"))
+            raise EngineLostError(self._task.id)
         is_unhealthy = not current.has_exited and current.health == "unhealthy"
         if is_unhealthy:
             log.info("stopping an unhealthy container", extra=fields(task=self._name))
-            await self.shutdown()
+            await self._shut_down()
             current = replace(await self._state(), health_output=current.health_output)
         if current.has_exited and (error := state.exit_error(current, is_unhealthy=is_unhealthy)):
             await self._mark_exited()
@@ -401,12 +510,21 @@ class DockerController:
         return await self._wait(lambda s: s.has_exited or s.is_created)
 
     async def _wait(self, until: Callable[[ContainerState], bool]) -> ContainerState:
-        return await self._engine.wait(self._name, self._task.id, until)
+        return await self._observe(await self._engine.wait(self._name, self._task.id, until))
 
     async def _state(self) -> ContainerState:
-        return await self._engine.state(self._name)
+        return await self._observe(await self._engine.state(self._name))
+
+    async def _observe(self, current: ContainerState) -> ContainerState:
+        """Remember what is needed to find the container's processes without the engine."""
+        self._container_id, self._pid = current.id, current.pid
+        if current.pid:
+            self._progress = Progress.STARTED
+            await self._context.processes.observe(current)
+        return current
 
     async def _mark_exited(self) -> None:
         """Record that the container must not run again, and delete its secrets and configs."""
         self._context.on_exit(self._task.id)
+        self._context.disk.forget(self._task.id)
         await asyncio.to_thread(self._context.files.remove, self._task.id)

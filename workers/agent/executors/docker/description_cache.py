@@ -2,10 +2,9 @@
 
 If a node stopped reporting its GPUs and labels during an engine restart, it would lose the running
 tasks that require them. They are therefore cached, even across agent restarts. Plugins are dropped
-after a minute without a response, so that new tasks are scheduled elsewhere.
+after a minute without a response, so that older managers schedule new tasks elsewhere.
 """
 
-import contextlib
 import json
 from pathlib import Path
 from typing import Any, Final
@@ -14,7 +13,7 @@ from google.protobuf import json_format
 
 from swarmd import api
 from swarmd.clock import Clock
-from swarmd.state.state_dir import replace_file
+from swarmd.state.mirror import MirroredFile
 
 _PLUGIN_TTL_SECONDS: Final = 60.0
 
@@ -23,7 +22,7 @@ class DescriptionCache:
     """The last description of one engine. All engines share one file, keyed by address."""
 
     def __init__(self, path: Path, address: str, clock: Clock) -> None:
-        self._path = path
+        self._file = MirroredFile(path)
         self._address = address
         self._clock = clock
         self._description = self._read()
@@ -35,11 +34,10 @@ class DescriptionCache:
         if description != self._description:
             self._description = description
             entries = {
-                **_read_entries(self._path),
+                **_read_entries(self._file),
                 self._address: json_format.MessageToDict(description),
             }
-            with contextlib.suppress(OSError):  # a full disk is reported elsewhere
-                replace_file(self._path, json.dumps(entries).encode())
+            self._file.write(json.dumps(entries).encode())
 
     def load(self) -> api.NodeDescription | None:
         """Return the cached description, or None if the engine has never responded."""
@@ -54,17 +52,19 @@ class DescriptionCache:
         return stale
 
     def _read(self) -> api.NodeDescription | None:
-        entry = _read_entries(self._path).get(self._address)
+        entry = _read_entries(self._file).get(self._address)
+        if not isinstance(entry, dict):
+            return None
         try:
-            return None if entry is None else json_format.ParseDict(entry, api.NodeDescription())
+            return json_format.ParseDict(entry, api.NodeDescription())
         except (json_format.ParseError, TypeError):  # Written by a different version.
             return None
 
 
-def _read_entries(path: Path) -> dict[str, Any]:
+def _read_entries(file: MirroredFile) -> dict[str, Any]:
     """Read the cache file, treating a corrupt file as empty."""
     try:
-        entries = json.loads(path.read_text())
+        entries = json.loads(file.load())
     except (OSError, ValueError):
         return {}
     return entries if isinstance(entries, dict) else {}

@@ -5,6 +5,9 @@ crash the agent.
 
 An event wakes the task's waiters, which inspect the container again. All waiters wake after a
 reconnect, and a periodic poll detects changes that no event reported.
+
+An outage begins when a new connection fails. Open connections prove nothing, because a stopping
+engine still serves them and a hung one never closes them.
 """
 
 import asyncio
@@ -25,7 +28,7 @@ from docker.utils import kwargs_from_env
 from requests import HTTPError, Response
 
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock, time_limit, wait_event
 from swarmd.logs import fields, get_logger
 from workers.agent.executors.docker import lifetime, state, stream
 from workers.agent.executors.docker.container import TASK_ID_LABEL, TASK_LABEL
@@ -49,8 +52,9 @@ _CALL_TIMEOUT: Final = 60
 _PROBE_TIMEOUT: Final = 5.0
 _CONNECT_TIMEOUT: Final = 20.0
 _POLL_SECONDS: Final = 15.0
+_PING_SECONDS: Final = 3.0
 _MIN_RETRY_SECONDS: Final = 0.1
-_MAX_RETRY_SECONDS: Final = 5.0
+_MAX_RETRY_SECONDS: Final = 2.0
 _EVENTS: Final = ("start", "die", "destroy", "health_status", "oom", "pause", "unpause", "kill")
 _HEALTH: Final = re.compile(r"\((healthy|unhealthy|health: starting)\)")
 
@@ -65,6 +69,14 @@ class Engine:
         self._clock = clock
         self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
         self._pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="docker")
+        self.outage_start: float | None = None
+        """When the current outage began (monotonic), or None."""
+        self._ping_pool = ThreadPoolExecutor(1, thread_name_prefix="docker-ping")
+        self._ping_lock = asyncio.Lock()
+        self._needs_pings = asyncio.Event()
+        self._up = asyncio.Event()
+        self._down = asyncio.Event()
+        self._on_outage: list[Callable[[], None]] = []
         self._client: APIClient | None = None
         self._attempted = asyncio.Event()
         self._reason = "not connected yet"
@@ -78,6 +90,10 @@ class Engine:
         """Register a callback that runs after each successful connection."""
         self._on_connect.append(callback)
 
+    def on_outage(self, callback: Callable[[], None]) -> None:
+        """Register a callback that runs when an outage begins or its cause changes."""
+        self._on_outage.append(callback)
+
     def on_change(self, callback: Callable[[str], None]) -> None:
         """Register a callback that receives the ID of a task whose container may have changed."""
         self._on_change.append(callback)
@@ -89,12 +105,32 @@ class Engine:
                 try:
                     await self._run_connection()
                 except ExecutorError as error:
-                    self._handle_disconnect(error)
+                    self._handle_disconnect(str(error))
                 except PARSE_ERRORS as error:
-                    self._handle_disconnect(TemporaryError(describe_invalid_response(error)))
+                    self._handle_disconnect(describe_invalid_response(error))
                 await self._clock.sleep(self._backoff.next())
         finally:
             self._pool.shutdown(wait=False, cancel_futures=True)
+            self._ping_pool.shutdown(wait=False, cancel_futures=True)
+
+    @property
+    def error(self) -> str:
+        """The description of the current outage, or an empty string."""
+        return "" if self.outage_start is None else str(self._unreachable_error(self._reason))
+
+    async def is_reachable(self) -> bool:
+        """Test the engine now, unless it is known to be down. A failure begins an outage."""
+        async with self._ping_lock:
+            if self.outage_start is None:
+                try:
+                    await self._ping()
+                except ExecutorError as error:
+                    self._begin_outage(str(error))
+        return self.outage_start is None
+
+    async def wait_reachable(self) -> None:
+        """Wait until the engine is connected."""
+        await self._up.wait()
 
     async def wait_connected(self) -> None:
         """Wait for the first connection attempt. Raise TemporaryError if not connected."""
@@ -109,7 +145,7 @@ class Engine:
         """Run an SDK operation in a thread, converting its errors to ExecutorError."""
         await self.wait_connected()
         with self._annotate_errors():
-            return await self._in_thread(partial(operation, self._connection()))
+            return await self._until_outage(partial(operation, self._connection()))
 
     async def stream(
         self, method: str, path: str, params: Mapping[str, Any], headers: Mapping[str, str] | None
@@ -151,7 +187,7 @@ class Engine:
         A stopping engine still serves existing connections but accepts no new ones. This check
         opens a new connection, so it raises TemporaryError until the engine has restarted.
         """
-        engine_start = await self._in_thread(
+        engine_start = await self._until_outage(
             partial(_fetch_start_time, self.address, self.info, self.api_version)
         )
         return engine_start is not None and container.started < engine_start
@@ -174,6 +210,7 @@ class Engine:
         changed = asyncio.Event()
         watchers = self._watchers.setdefault(task_id, set())
         watchers.add(changed)
+        self._needs_pings.set()
         try:
             yield changed
         finally:
@@ -182,7 +219,7 @@ class Engine:
                 del self._watchers[task_id]
 
     def _connection(self) -> APIClient:
-        if self._client is None:
+        if self._client is None or self.outage_start is not None:
             raise self._unreachable_error(self._reason)
         return self._client
 
@@ -203,8 +240,30 @@ class Engine:
         except ENGINE_ERRORS as error:
             raise translate(error) from error
 
+    async def _until_outage(self, operation: Callable[[], _T]) -> _T:
+        """Run an operation in a thread, but stop waiting for it once an outage begins."""
+        result = asyncio.ensure_future(self._in_thread(operation))
+        outage = asyncio.ensure_future(self._down.wait())
+        try:
+            await asyncio.wait([result, outage], return_when=asyncio.FIRST_COMPLETED)
+            if not result.done():
+                raise EngineUnreachableError(self._reason)
+            return result.result()
+        finally:
+            outage.cancel()
+            if not result.cancel():
+                result.exception()  # Otherwise asyncio logs an error that nobody retrieved.
+
+    async def _ping(self) -> None:
+        """Send a request on a new connection, in a thread that slow calls cannot occupy."""
+        try:
+            await asyncio.get_running_loop().run_in_executor(self._ping_pool, _ping, self.address)
+        except ENGINE_ERRORS as error:
+            raise translate(error) from error
+
     async def _run_connection(self) -> None:
         """Connect and monitor containers. Raise TemporaryError when the connection is lost."""
+        await self._ping()
         client = await self._in_thread(partial(connect, self.address))
         try:
             self.info = await self._in_thread(client.info)
@@ -221,29 +280,63 @@ class Engine:
             group.create_task(self._follow_events(client))
             self._snapshot = await self._poll(client) or {}
             self._handle_connect(client)
+            group.create_task(self._detect_outage())
             while True:
                 await self._clock.sleep(_POLL_SECONDS)
+                self._needs_pings.set()
                 self._wake_changed(await self._poll(client))
+
+    async def _detect_outage(self) -> None:
+        """Raise when an outage begins. Without tasks to watch, test only after each poll."""
+        while True:
+            if not self._watchers and self.outage_start is None:
+                self._needs_pings.clear()
+                await self._needs_pings.wait()
+            await wait_event(self._down, self._clock, _PING_SECONDS)
+            if not await self.is_reachable():
+                raise TemporaryError(self._reason)
 
     def _handle_connect(self, client: APIClient) -> None:
         log.info(
             "connected to Docker Engine",
             extra=fields(engine=self.address, version=self.info.get("ServerVersion", "")),
         )
-        self._client = client
+        self._client, self.outage_start = client, None
+        self._down.clear()
+        self._up.set()
         self._attempted.set()
         self._backoff.reset()
         self._wake_all()
         for callback in self._on_connect:
             callback()
 
-    def _handle_disconnect(self, error: ExecutorError) -> None:
-        if self._client is not None or not self._attempted.is_set() or self._reason != str(error):
-            log.warning(
-                "Docker Engine is unreachable", extra=fields(engine=self.address, reason=error)
+    def _handle_disconnect(self, reason: str) -> None:
+        if self._up.is_set():  # A proxy may have closed an idle connection: try once more.
+            log.info(
+                "lost the connection to Docker Engine",
+                extra=fields(engine=self.address, reason=reason),
             )
-        self._reason = str(error)
+            self._up.clear()
+            self._reason = reason
+        else:
+            self._begin_outage(reason)
+
+    def _begin_outage(self, reason: str) -> None:
+        if self.outage_start is not None and reason == self._reason:
+            return
+        log.warning(
+            "Docker Engine is unreachable", extra=fields(engine=self.address, reason=reason)
+        )
+        self._reason = reason
+        if self.outage_start is None:
+            self.outage_start = self._clock.monotonic()
+        self._up.clear()
+        self._down.set()
+        self._needs_pings.set()
         self._attempted.set()
+        for callback in self._on_outage:
+            callback()
+        self._wake_all()
 
     async def _follow_events(self, client: APIClient) -> None:
         """Process events, starting slightly in the past to cover the time spent connecting."""
@@ -329,6 +422,12 @@ def connect(address: str, timeout: int = _CALL_TIMEOUT, version: str = "") -> AP
     client = make_client(version=version)
     client.trust_env = False
     return client
+
+
+def _ping(address: str) -> None:
+    """Wait for any response from the engine."""
+    with contextlib.closing(connect(address, version=DEFAULT_DOCKER_API_VERSION)) as client:
+        client.get(f"{client.base_url}/_ping", timeout=_PROBE_TIMEOUT, stream=True).close()
 
 
 def choose_api_version(versions: Mapping[str, Any]) -> str:

@@ -9,6 +9,7 @@ import requests
 import urllib3
 from docker.errors import APIError, DockerException, NotFound
 
+from swarmd.api import tasks
 from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
 
 ENGINE_ERRORS: Final = (DockerException, urllib3.exceptions.HTTPError, OSError)
@@ -27,6 +28,13 @@ class ConflictError(ExecutorError):
 
 class EngineUnreachableError(TemporaryError):
     """The connection failed or was closed before the engine responded."""
+
+
+class EngineLostError(ExecutorError):
+    """The task ended with its engine, which does not count as a failure of its own."""
+
+    def __init__(self, task_id: str) -> None:
+        super().__init__(tasks.engine_lost_message(task_id, "Docker Engine"))
 
 
 def translate(error: Exception) -> ExecutorError:

@@ -5,12 +5,13 @@ import ipaddress
 from collections.abc import Iterable
 from pathlib import Path
 from random import Random
-from typing import Any
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 from swarmd import api
 from swarmd.api.engines import EngineKind, engine_of
-from swarmd.clock import Clock
+from swarmd.api.node_problems import ProblemKind
+from swarmd.clock import Clock, time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError
 from swarmd.logs import fields, get_logger
@@ -22,15 +23,20 @@ from workers.agent.executors.docker.attachment import AttachmentController
 from workers.agent.executors.docker.cluster_socket import ClusterSockets, find_engine_api
 from workers.agent.executors.docker.controller import ControllerContext, DockerController
 from workers.agent.executors.docker.description_cache import DescriptionCache
+from workers.agent.executors.docker.disk_access import DiskAccess
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import PARSE_ERRORS, describe_invalid_response
 from workers.agent.executors.docker.files import TaskFiles
 from workers.agent.executors.docker.networks import BridgeNetworks
+from workers.agent.executors.docker.processes import ContainerProcesses
 from workers.agent.executors.docker.requirements import EngineFeatures
 from workers.agent.executors.docker.restart_guard import RestartGuard
 from workers.agent.executors.errors import ExecutorError, TemporaryError
+from workers.agent.problems import Problems
 
 log = get_logger(__name__)
+
+_DESCRIBE_SECONDS: Final = 2.0  # A slow engine must not delay the node's registration.
 
 
 class DockerExecutor:
@@ -43,11 +49,16 @@ class DockerExecutor:
         clock: Clock,
         rng: Random,
         config: NodeConfig | None = None,
+        *,
+        problems: Problems | None = None,
     ) -> None:
         """Initialize the executor. Raise CannotBootError if the address is invalid."""
         self.address = address
         self._is_local = _is_local(address)
-        self._owner = ownership.ensure_owner(state_dir, rng)
+        self._problems = problems or Problems()
+        # A host that once had Docker is not degraded without it, unless it has containers.
+        self._is_expected = config is None or bool(config.engine_addr)
+        self._owner = ownership.ensure_owner(state_dir, rng, self._problems)
         ownership.record_engine(state_dir, address)
         self._files = TaskFiles(self._owner)
         self._description_cache = DescriptionCache(state_dir.container_engines_seen, address, clock)
@@ -57,7 +68,10 @@ class DockerExecutor:
         self._connected = asyncio.Event()
         self._engine = Engine(address, clock, rng)
         self._engine.on_connect(self._connected.set)
-        self._restart_guard = RestartGuard(self._engine)
+        self._engine.on_connect(self._expect_engine)
+        self._engine.on_outage(self._report_outage)
+        abandoned = state_dir.container_owner.with_name("containers-abandoned")
+        self._restart_guard = RestartGuard(self._engine, abandoned)
         self._networks = BridgeNetworks(self._engine, self._owner)
         engine_api = find_engine_api(config) if config and self._is_local else None
         self._context = ControllerContext(
@@ -66,11 +80,15 @@ class DockerExecutor:
             sockets=ClusterSockets(self._files, address, engine_api),
             networks=self._networks,
             dns_clients=DnsClients(state_dir),
+            disk=DiskAccess(clock),
+            processes=ContainerProcesses(state_dir, address),
+            discarded={},
             owner=self._owner,
             clock=clock,
             node=lambda: self._node,
             features=self._features,
             on_exit=self._restart_guard.add,
+            on_abandon=self._restart_guard.abandon,
             on_reset=self._on_reset,
             on_remove=self._on_remove,
         )
@@ -80,15 +98,17 @@ class DockerExecutor:
             group.create_task(self._engine.run())
             group.create_task(self._sweep_on_connect())
             group.create_task(self._restart_guard.run())
+            group.create_task(self._context.disk.run())
 
     async def describe(self, description_: api.NodeDescription) -> None:
         """Add the current or cached description. Raise TemporaryError if neither is available."""
+        cached = self._description_cache.load()
         try:
-            await self._engine.wait_connected()
-            info = await self._engine.call(lambda client: client.info())
-            addition = description.from_info(info, await self._managed_plugins())
-        except ExecutorError:
-            if (cached := self._description_cache.load()) is None:
+            async with time_limit(None if cached is None else _DESCRIBE_SECONDS):
+                info = await self._engine.call(lambda client: client.info())
+                addition = description.from_info(info, await self._managed_plugins())
+        except (ExecutorError, TimeoutError):
+            if cached is None:
                 raise
             addition = cached
         except PARSE_ERRORS as error:
@@ -107,6 +127,7 @@ class DockerExecutor:
     def controller(
         self, task: api.Task, dependencies: Dependencies, directory: Path
     ) -> DockerController | AttachmentController:
+        self._expect_engine()
         if task.spec.HasField("attachment"):
             return AttachmentController(task, dependencies, directory, self._context)
         self._known.add(task.id)
@@ -117,7 +138,16 @@ class DockerExecutor:
         self._known.update(task_ids)
         self._may_sweep.set()
 
+    def _expect_engine(self) -> None:
+        self._is_expected = True
+        self._report_outage()
+
+    def _report_outage(self) -> None:
+        if self._is_expected:
+            self._problems.set(ProblemKind.CONTAINERS, self._engine.error, source=self.address)
+
     def _on_remove(self, task_id: str) -> None:
+        self._context.discarded.pop(task_id, None)
         self._known.discard(task_id)
         self._on_reset(task_id)
 

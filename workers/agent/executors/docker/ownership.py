@@ -1,44 +1,67 @@
 """Store the owner ID that labels this node's containers, and the engines it has used."""
 
+import contextlib
+import re
 from pathlib import Path
 from random import Random
+from typing import Final
 
 from swarmd import ids
-from swarmd.state.state_dir import StateDir, replace_file
+from swarmd.api.node_problems import ProblemKind
+from swarmd.state import mirror
+from swarmd.state.state_dir import PRIVATE_DIR, StateDir
+from workers.agent.problems import Problems
+
+_OWNER: Final = re.compile(f"[0-9a-z]{{{ids.LENGTH}}}")
 
 
-def ensure_owner(state_dir: StateDir, rng: Random) -> str:
-    """Return the state directory's permanent owner ID, creating it if needed, or raise OSError."""
-    if not (owner := read_owner(state_dir)):
-        owner = ids.new_id(rng)
-        _write(state_dir.container_owner, owner)
+def ensure_owner(state_dir: StateDir, rng: Random, problems: Problems) -> str:
+    """Return the state directory's permanent owner ID, creating or restoring it if needed."""
+    owner = read_owner(state_dir)
+    if not owner and engines(state_dir):
+        message = (
+            f"{state_dir.container_owner} was lost: remove this node's older containers manually"
+            " once their tasks have ended"
+        )
+        problems.set(ProblemKind.STATE, message, source="container owner")
+    owner = owner or ids.new_id(rng)
+    for path in _owner_files(state_dir):
+        _store(path, owner)
     return owner
 
 
 def read_owner(state_dir: StateDir) -> str:
     """Return the owner ID, or an empty string if Docker was never used."""
-    return _read(state_dir.container_owner)
+    return next(filter(_OWNER.fullmatch, map(_read, _owner_files(state_dir))), "")
 
 
 def record_engine(state_dir: StateDir, address: str) -> None:
-    """Record that this node may have containers in the engine, or raise OSError."""
-    addresses = engines(state_dir)
-    if address not in addresses:
-        _write(state_dir.container_engines, "\n".join([*addresses, address]))
+    """Record that this node may have containers in the engine."""
+    _store(state_dir.container_engines, "\n".join(dict.fromkeys([*engines(state_dir), address])))
 
 
 def engines(state_dir: StateDir) -> list[str]:
     """Return the addresses of all engines that this node has ever used."""
-    return _read(state_dir.container_engines).splitlines()
+    lines = _read(state_dir.container_engines).splitlines()
+    return [line for line in lines if line.startswith(("unix://", "tcp://")) and line.isprintable()]
+
+
+def _owner_files(state_dir: StateDir) -> tuple[Path, Path]:
+    """Return the owner's file and a copy. Without them, the containers cannot be recognized."""
+    return state_dir.container_owner, state_dir.container_owner.with_suffix(".copy")
 
 
 def _read(path: Path) -> str:
     try:
-        return path.read_text()
-    except FileNotFoundError:
+        return mirror.read(path).decode(errors="surrogateescape")
+    except OSError:
         return ""
 
 
-def _write(path: Path, text: str) -> None:
-    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    replace_file(path, text.encode())
+def _store(path: Path, text: str) -> None:
+    file, data = mirror.MirroredFile(path), text.encode(errors="surrogateescape")
+    with contextlib.suppress(OSError):
+        path.parent.mkdir(mode=PRIVATE_DIR, parents=True, exist_ok=True)
+        if file.load() == data:
+            return
+    file.write(data)

@@ -4,10 +4,13 @@ Such a container would otherwise run alongside the task's replacement.
 """
 
 import asyncio
+import contextlib
 from operator import methodcaller
+from pathlib import Path
 from typing import Final
 
 from swarmd.logs import fields, get_logger
+from swarmd.state.mirror import MirroredFile
 from workers.agent.executors.docker.container import TASK_ID_LABEL
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.errors import ExecutorError
@@ -20,12 +23,22 @@ _STOP_TIMEOUT: Final = 10  # seconds
 class RestartGuard:
     """A monitor for exited tasks whose containers still exist."""
 
-    def __init__(self, engine: Engine) -> None:
+    def __init__(self, engine: Engine, path: Path) -> None:
+        """Create the monitor. `path` lists the abandoned tasks, for the next agent."""
         self._engine = engine
         self._exited: set[str] = set()
         self._pending: set[str] = set()
         self._changed = asyncio.Event()
+        self._file = MirroredFile(path)
+        self._abandoned: set[str] = set()
+        with contextlib.suppress(OSError):
+            self._abandoned.update(
+                filter(str.isalnum, self._file.load().decode(errors="replace").split())
+            )
+        self._saved = set(self._abandoned)
+        self._exited |= self._abandoned
         engine.on_change(self._schedule_check)
+        engine.on_connect(self._check_all)
 
     def add(self, task_id: str) -> None:
         """Monitor a task. Check it immediately, because it may already be running again."""
@@ -33,14 +46,26 @@ class RestartGuard:
             self._exited.add(task_id)
             self._schedule_check(task_id)
 
+    def abandon(self, task_id: str) -> None:
+        """Monitor a task whose container may still be running, also after an agent restart."""
+        self._abandoned.add(task_id)
+        self.add(task_id)
+        self._changed.set()
+
     def discard(self, task_id: str) -> None:
         self._exited.discard(task_id)
+        if task_id in self._abandoned:
+            self._abandoned.remove(task_id)
+            self._changed.set()
 
     async def run(self) -> None:
         """Check changed containers until cancelled."""
         while True:
             await self._changed.wait()
             self._changed.clear()
+            if self._saved != self._abandoned:
+                self._saved = set(self._abandoned)
+                await asyncio.to_thread(self._file.write, "\n".join(sorted(self._saved)).encode())
             while self._pending:
                 try:
                     await self._stop_if_running(self._pending.pop())
@@ -60,6 +85,10 @@ class RestartGuard:
                 "stopping a container that was started again after its task ended", extra=extra
             )
             await self._engine.call(methodcaller("stop", container["Id"], _STOP_TIMEOUT))
+
+    def _check_all(self) -> None:
+        for task_id in self._exited:
+            self._schedule_check(task_id)
 
     def _schedule_check(self, task_id: str) -> None:
         if task_id in self._exited:

@@ -20,15 +20,16 @@ class RunMarker(enum.Enum):
 
     def write(self, directory: Path, state: ContainerState) -> None:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        replace_file(directory / self.value, _run_id(state))
+        replace_file(directory / self.value, run_id(state))
 
     def applies(self, directory: Path, state: ContainerState) -> bool:
         try:
-            return (directory / self.value).read_bytes() == _run_id(state)
+            return (directory / self.value).read_bytes() == run_id(state)
         except FileNotFoundError:
             return False
 
 
-def _run_id(state: ContainerState) -> bytes:
+def run_id(state: ContainerState) -> bytes:
+    """Return what identifies the container's latest run."""
     seconds, nanoseconds = state.started
     return f"{state.id} {seconds}.{nanoseconds:09}\n".encode()
