@@ -28,7 +28,9 @@ from swarmd.rpc.calls import REQUEST_TIMEOUT_SECONDS, Calls
 from swarmd.rpc.etcd_handover import send_connection
 from swarmd.rpc.limits import DescriptorLimit
 from swarmd.rpc.tls_session import TlsSession
+from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import Peer
+from swarmd.security.tls import local_context, remote_context, timeless_context
 
 log = get_logger(__name__)
 
@@ -55,23 +57,19 @@ class _Client:
 
 
 class Acceptor:
-    """The connections of one server, accepted from any number of listeners.
-
-    `remote_tls` and `local_tls` apply to new connections and can be replaced at any time.
-    """
+    """The connections of one server, accepted from any number of listeners."""
 
     def __init__(
         self,
         calls: Calls,
         accounts: Accounts,
         *,
-        remote_tls: ssl.SSLContext,
-        local_tls: ssl.SSLContext,
+        certificates: NodeCertificates,
         handover_socket: Path | None,
         clock: Clock,
         rng: Random,
     ) -> None:
-        self.remote_tls, self.local_tls = remote_tls, local_tls
+        self.set_certificates(certificates)
         self._handover_socket = handover_socket  # None if this manager does not run etcd
         self._calls = calls
         self._clock = clock
@@ -82,6 +80,11 @@ class Acceptor:
         self._fd_limit = DescriptorLimit.from_rlimit()
         self._accounts = accounts
         self._handshake_ended = asyncio.Event()
+
+    def set_certificates(self, certificates: NodeCertificates) -> None:
+        """Use these certificates and their root CA for new connections."""
+        self._certificates = certificates
+        self.remote_tls, self.local_tls = remote_context(certificates), local_context(certificates)
 
     async def run(self, listener: socket.socket, *, local: bool) -> None:
         """Accept connections from a listening socket until cancelled."""
@@ -226,7 +229,9 @@ class Acceptor:
                 errno.EMFILE,
                 f"too many connections for {self._fd_limit.descriptors} open files (ulimit -n)",
             )
-        session = TlsSession(self.local_tls if local else self.remote_tls, self, local=local)
+        session = TlsSession(
+            self._choose_local_tls() if local else self.remote_tls, self, local=local
+        )
         try:
             if not local:
                 client.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -234,6 +239,12 @@ class Acceptor:
         except BaseException:
             client.close()
             raise
+
+    def _choose_local_tls(self) -> ssl.SSLContext:
+        """Prefer the node's certificate, which a client can verify against the root CA."""
+        if self._certificates.validity_error(self._clock.now()):
+            return timeless_context(self._certificates)
+        return self.local_tls
 
     def _time_out(self, session: TlsSession) -> None:
         if session in self._handshakes:

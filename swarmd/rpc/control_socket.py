@@ -13,6 +13,7 @@ import socket
 import ssl
 import stat
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -37,16 +38,24 @@ async def dial_control(path: Path | str) -> AbstractAsyncContextManager[aio.Chan
 
         return control_tunnel(str(path), certificate)
     credentials = grpc.ssl_channel_credentials(certificate)
+    secure = partial(aio.secure_channel, grpc_target(path), credentials, options=OPTIONS)
+    if channel := await _connect(secure()):
+        return channel
+    if (await asyncio.to_thread(_probe_socket, str(path)))[0] != certificate:
+        return await dial_control(path)  # the manager renewed its certificate after the probe
+    # Releases before 0.4.0 present a certificate that a wrong clock makes invalid, but need no TLS.
+    # If this fails too, the first call reports the TLS error.
+    return await _connect(aio.insecure_channel(grpc_target(path), OPTIONS)) or secure()
+
+
+async def _connect(channel: aio.Channel) -> aio.Channel | None:
+    """Return the channel once it is connected, or close it and return None."""
     async with AsyncExitStack() as cleanup:
-        channel = aio.secure_channel(grpc_target(path), credentials, options=OPTIONS)
         cleanup.push_async_exit(channel)
-        if (
-            await _try_connect(channel)
-            or (await asyncio.to_thread(_probe_socket, str(path)))[0] == certificate
-        ):
+        if await _try_connect(channel):
             cleanup.pop_all()
-            return channel  # if the connection failed, the first call reports the error
-    return await dial_control(path)  # the manager renewed its certificate after the probe
+            return channel
+    return None
 
 
 async def _try_connect(channel: aio.Channel) -> bool:

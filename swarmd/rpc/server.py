@@ -23,7 +23,6 @@ from swarmd.rpc.handlers import Handlers
 from swarmd.rpc.open_calls import OpenCalls
 from swarmd.rpc.sockets import bind_control, bind_remote, get_port, remove_control
 from swarmd.security.certificates import NodeCertificates
-from swarmd.security.tls import local_context, remote_context
 
 
 class Server:
@@ -50,8 +49,7 @@ class Server:
 
     def set_certificates(self, certificates: NodeCertificates) -> None:
         """Use these certificates and their root CA for new connections."""
-        self._acceptor.remote_tls = remote_context(certificates)
-        self._acceptor.local_tls = local_context(certificates)
+        self._acceptor.set_certificates(certificates)
 
     async def run(self, grace_seconds: float = 0.5) -> None:
         """Serve until cancelled, then give running calls `grace_seconds` to finish."""
@@ -104,8 +102,7 @@ def make_server(
     acceptor = Acceptor(
         Calls(handlers.dispatch),
         accounts,
-        remote_tls=remote_context(certificates),
-        local_tls=local_context(certificates),
+        certificates=certificates,
         handover_socket=handover_socket,
         clock=clock,
         rng=rng,

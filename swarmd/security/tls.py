@@ -28,7 +28,12 @@ def remote_context(certificates: NodeCertificates) -> ssl.SSLContext:
 
 def local_context(certificates: NodeCertificates) -> ssl.SSLContext:
     """Build the control socket's context. File permissions replace client certificates."""
-    return _server_context(replace(certificates, certificate_pem=control_certificate(certificates)))
+    return _server_context(certificates)
+
+
+def timeless_context(certificates: NodeCertificates) -> ssl.SSLContext:
+    """Build the control socket's context for times at which the node's certificate is invalid."""
+    return local_context(replace(certificates, certificate_pem=control_certificate(certificates)))
 
 
 def client_context(certificates: NodeCertificates, roots_pem: bytes) -> ssl.SSLContext:

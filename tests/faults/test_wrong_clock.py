@@ -1,13 +1,16 @@
 """Real nodes under a clock that is wrong at creation, at boot, or for a while."""
 
+import contextlib
 import json
 import os
 import signal
 import time
 
+import grpc
 import pytest
 
 from swarmd import api
+from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state.state_dir import StateDir
 from tests.support.cluster import RealNode, wait
@@ -15,6 +18,15 @@ from tests.support.shifted_clock import ShiftedClock, skip_reason
 
 pytestmark = [pytest.mark.faults, pytest.mark.skipif(bool(skip_reason()), reason=skip_reason())]
 YEAR = 365 * 86400
+
+
+class ShiftedNode(RealNode):
+    """A node that the test calls without TLS, because the two have different clocks."""
+
+    @contextlib.contextmanager
+    def control(self):
+        with grpc.insecure_channel(f"unix:{self.socket}") as channel:
+            yield ControlStub(channel)
 
 
 def to_1970() -> int:
@@ -37,7 +49,7 @@ def crash_and_wait(node: RealNode, service: str) -> None:
 
 def test_one_server_works_at_any_time(tmp_path):
     clock = ShiftedClock(tmp_path)
-    with RealNode() as node:
+    with ShiftedNode() as node:
         node.environment |= clock.environment
         clock.shift(YEAR)
         node.run()
@@ -65,7 +77,7 @@ def test_one_server_works_at_any_time(tmp_path):
 def test_cluster_from_wrong_clocks_recovers_without_a_token(tmp_path):
     clock = ShiftedClock(tmp_path)
     clock.shift(YEAR)
-    with RealNode() as manager, RealNode() as worker:
+    with ShiftedNode() as manager, ShiftedNode() as worker:
         for node in (manager, worker):
             node.environment |= clock.environment
         manager.run()
