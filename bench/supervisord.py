@@ -19,23 +19,28 @@ import tempfile
 import time
 import xmlrpc.client
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 import click
+import psutil
 from rich.console import Console
 from rich.table import Table
 from supervisor.xmlrpc import SupervisorTransport
 
-from bench.daemon import TIMEOUT, daemon, wait
+from bench.daemon import TIMEOUT, Daemon, daemon, wait
 from swarmd import api
 from swarmd.api import restarts
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.rpc.channel import dial_control
 
 _PROGRAMS: Final = 200
+_IDLE_PROGRAMS: Final = 20
+_IDLE_COMMAND: Final = ("sleep", "100000")
+_SETTLE_SECONDS: Final = 70  # The fork server exits after a minute.
 _OUTPUT_MB: Final = 200
 _LINE: Final = "x" * 99
 _CONFIG: Final = """\
@@ -73,6 +78,8 @@ class Client:
 
     start: Callable[[Program], object]
     count_running: Callable[[Program], int]
+    pids: Callable[[], Sequence[int]]
+    """Returns the manager's own processes, without the programs."""
 
 
 ProcessManager = Callable[[Sequence[Program]], contextlib.AbstractContextManager[Client]]
@@ -81,8 +88,14 @@ ProcessManager = Callable[[Sequence[Program]], contextlib.AbstractContextManager
 @click.command()
 @click.option("--rounds", default=5, type=click.IntRange(1), help="Rounds to take the median of.")
 @click.option("--scale", default=1, type=click.IntRange(1), help="Size multiplier, such as 10.")
-def main(rounds: int, scale: int) -> None:
-    """Compare crash recovery, start-up time and output throughput with plain supervisord."""
+@click.option(
+    "--idle", type=click.IntRange(1), metavar="SECONDS", help="Measure only the idle cost."
+)
+def main(rounds: int, scale: int, idle: int | None) -> None:
+    """Compare crash recovery, start-up time, output and idle cost with plain supervisord."""
+    if idle:
+        _compare_idle(idle)
+        return
     # Raising supervisord's minfds instead would slow down each of its forks.
     _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
@@ -99,6 +112,63 @@ def main(rounds: int, scale: int) -> None:
             case, f"{swarmd:.3f} s", f"{plain:.3f} s", f"{swarmd / plain:.2f}", f"{target}"
         )
     Console().print(table)
+
+
+def _compare_idle(seconds: int) -> None:
+    """Run both managers side by side, and print the usage of all their threads."""
+    programs = [Program(f"idle{number}", _IDLE_COMMAND) for number in range(_IDLE_PROGRAMS)]
+    with _swarmd(programs) as swarmd, _supervisord(programs) as plain:
+        for client in (swarmd, plain):
+            for program in programs:
+                client.start(program)
+        time.sleep(_SETTLE_SECONDS)
+        assert all(
+            client.count_running(program) for client in (swarmd, plain) for program in programs
+        )
+        groups = [swarmd.pids(), plain.pids()]
+        before = {pid: _thread_usage(pid) for pids in groups for pid in pids}
+        time.sleep(seconds)
+        rates = {
+            pid: _usage_rates(usage, _thread_usage(pid), seconds) for pid, usage in before.items()
+        }
+        table = Table(
+            f"load {os.getloadavg()[0]:.1f}", "wake-ups/s", "CPU", box=None, pad_edge=False
+        )
+        totals = [
+            [sum(column) for column in zip(*(rates[pid] for pid in pids), strict=True)]
+            for pids in groups
+        ]
+        rows = [
+            (f"  {' '.join(psutil.Process(pid).cmdline()[1:4])[:40]}", rates[pid])
+            for pid in groups[0]
+        ]
+        for name, (wakeups, cpu) in (("swarmd", totals[0]), *rows, ("supervisord", totals[1])):
+            table.add_row(name, f"{wakeups:.1f}", f"{cpu:.3%}")
+    Console().print(table)
+    ratio = totals[0][1] / totals[1][1]
+    click.echo(f"CPU ratio {ratio:.1f}. Targets: 8 wake-ups a second, and a CPU ratio of 5.")
+
+
+def _thread_usage(pid: int) -> dict[str, tuple[int, float]]:
+    """Return the number of wake-ups and the CPU seconds of each thread."""
+    usage = {}
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        wakeups = (
+            (thread / "status").read_text().partition("\nvoluntary_ctxt_switches:")[2].split()[0]
+        )
+        nanoseconds = (thread / "schedstat").read_text().split()[0]
+        usage[thread.name] = int(wakeups), int(nanoseconds) / 1e9
+    return usage
+
+
+def _usage_rates(
+    before: Mapping[str, tuple[int, float]], after: Mapping[str, tuple[int, float]], seconds: float
+) -> list[float]:
+    return [
+        sum(usage[column] - before.get(thread, (0, 0))[column] for thread, usage in after.items())
+        / seconds
+        for column in range(2)
+    ]
 
 
 def _measure(manager: ProcessManager, scale: int) -> Iterator[tuple[str, float, float]]:
@@ -123,7 +193,7 @@ def _measure(manager: ProcessManager, scale: int) -> Iterator[tuple[str, float, 
             start(single)
             (pid,) = _read_pids(pids.fileno(), 1)
             time.sleep(restarts.HOST_STABLE_SECONDS + 0.5)
-            yield "Crash to running again", 0.25, timed(lambda: os.kill(pid, signal.SIGKILL))
+            yield "Crash to running again", 0.1, timed(lambda: os.kill(pid, signal.SIGKILL))
             yield f"Write {_OUTPUT_MB * scale:,} MB of output", 0.5, timed(lambda: start(writer))
             os.sync()  # Keep the writeback out of the next case.
             case, begin = f"Start {many.replicas:,} programs", time.monotonic()
@@ -165,9 +235,21 @@ def _swarmd(_programs: Sequence[Program]) -> Iterator[Client]:
             yield Client(
                 lambda program: runner.run(create(program)),
                 lambda program: runner.run(count_running(program)),
+                partial(_own_processes, node),
             )
         finally:
             runner.run(channel.close())
+
+
+def _own_processes(node: Daemon) -> list[int]:
+    """Return the parent, its subprocesses, and supervisord with its helpers."""
+    commands = {
+        process.pid: " ".join(process.info["cmdline"] or ())
+        for process in psutil.process_iter(["cmdline"])
+    }
+    roots = [psutil.Process(pid) for pid, command in commands.items() if str(node.home) in command]
+    family = {process.pid for root in roots for process in (root, *root.children(recursive=True))}
+    return sorted(pid for pid in family if commands.get(pid) != " ".join(_IDLE_COMMAND))
 
 
 @contextlib.contextmanager
@@ -187,17 +269,19 @@ def _supervisord(programs: Sequence[Program]) -> Iterator[Client]:
                 wait(config.with_suffix(".pid").exists)
                 transport = SupervisorTransport(serverurl=f"unix://{config.with_suffix('.sock')}")
                 with xmlrpc.client.ServerProxy("http://localhost", transport) as rpc:
-                    yield _supervisord_client(rpc.supervisor)
+                    yield _supervisord_client(rpc.supervisor, process.pid)
             finally:
                 process.terminate()
 
 
-def _supervisord_client(rpc: Any) -> Client:
+def _supervisord_client(rpc: Any, pid: int) -> Client:
     def count_running(program: Program) -> int:
         states = [(info["group"], info["statename"]) for info in rpc.getAllProcessInfo()]
         return states.count((program.name, "RUNNING"))
 
-    return Client(lambda program: rpc.startProcessGroup(program.name, False), count_running)
+    return Client(
+        lambda program: rpc.startProcessGroup(program.name, False), count_running, lambda: [pid]
+    )
 
 
 if __name__ == "__main__":
