@@ -52,6 +52,15 @@ async def time_limit(seconds: float | None) -> AsyncIterator[None]:
         raise
 
 
+async def sleep_aligned(clock: Clock, period: float) -> None:
+    """Sleep until the next multiple of the period, so that periodic work shares one wake-up.
+
+    All processes of a host have the same monotonic clock. Use multiples of two seconds.
+    """
+    remaining = period - clock.monotonic() % period
+    await clock.sleep(remaining if remaining > period / 100 else remaining + period)
+
+
 async def wait_readable(descriptor: int) -> None:
     """Wait until the descriptor is readable. Cancellation loses no data."""
     loop, readable = asyncio.get_running_loop(), asyncio.Event()

@@ -10,13 +10,13 @@ import time
 from pathlib import Path
 from typing import Final
 
-from swarmd.clock import Clock
+from swarmd.clock import Clock, sleep_aligned
 from swarmd.logs import fields, get_logger
 from swarmd.system.libc import LIBC
 
 log = get_logger(__name__)
 
-_POLL_SECONDS: Final = 5.0
+_POLL_SECONDS: Final = 10.0
 _MIN_GROWTH_BYTES: Final = 4 << 20
 _MIN_RELEASED_BYTES: Final = 1 << 20
 _MAX_CPU_LOAD: Final = 0.2  # fraction of one CPU
@@ -38,7 +38,7 @@ class MemoryTrimmer:
         trim = getattr(LIBC, "malloc_trim", None)  # musl lacks it, but also retains less memory
         baseline, cpu_time = _resident_bytes(), time.process_time()
         while trim is not None:
-            await self._clock.sleep(_POLL_SECONDS)
+            await sleep_aligned(self._clock, _POLL_SECONDS)
             resident, before, cpu_time = _resident_bytes(), cpu_time, time.process_time()
             baseline = min(baseline, resident)
             if should_trim(resident, baseline, (cpu_time - before) / _POLL_SECONDS):

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from swarmd import __version__, logs
-from swarmd.clock import SystemClock
+from swarmd.clock import SystemClock, sleep_aligned
 from swarmd.config import NodeConfig
 from swarmd.errors import (
     CannotBootError,
@@ -177,7 +177,7 @@ async def _send_heartbeats(pipes: _ParentPipes, period_seconds: float) -> None:
     """Send heartbeats from the event loop, so that they stop if the loop is blocked."""
     while True:
         pipes.report(Alive(__version__))
-        await asyncio.sleep(period_seconds)
+        await sleep_aligned(SystemClock(), period_seconds)
 
 
 async def _cancel_on_stop(pipes: _ParentPipes, worker: asyncio.Task[ExitStatus]) -> None:

@@ -17,15 +17,17 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import logs
-from swarmd.clock import Clock
+from swarmd.clock import Clock, wait_event
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.supervision.exits import has_exited
+from swarmd.system.path_events import watch_path
 
 log = logs.get_logger(__name__)
 OWNER_SECONDS: Final = 3.0  # time to wait for a parent that may be exiting
 ORPHAN_SECONDS: Final = 6.0  # longer than an orphaned subprocess may take to stop
 _POLL_SECONDS: Final = 0.05
 _CHECK_INTERVAL_SECONDS: Final = 1.0
+_RECHECK_SECONDS: Final = 60.0  # a change by another NFS client causes no event
 _LOG_AFTER_SECONDS: Final = 0.3  # status checks also take the lock briefly
 
 
@@ -71,8 +73,15 @@ async def hold_lock(path: Path, clock: Clock, unless: asyncio.Event) -> AsyncIte
 
 async def wait_lost(descriptor: int, path: Path, clock: Clock) -> None:
     """Wait until the path no longer refers to the locked file."""
-    while await asyncio.to_thread(_is_same_file, descriptor, path):  # a failing disk can block
-        await clock.sleep(_CHECK_INTERVAL_SECONDS)
+    loop, changed = asyncio.get_running_loop(), asyncio.Event()
+    with contextlib.ExitStack() as stack:
+        seconds = _CHECK_INTERVAL_SECONDS
+        with contextlib.suppress(OSError, RuntimeError):  # without events, polling remains
+            stack.enter_context(watch_path(path, lambda: loop.call_soon_threadsafe(changed.set)))
+            seconds = _RECHECK_SECONDS
+        while await asyncio.to_thread(_is_same_file, descriptor, path):  # a failing disk can block
+            await wait_event(changed, clock, seconds)
+            changed.clear()
 
 
 def _is_same_file(descriptor: int, path: Path) -> bool:

@@ -24,6 +24,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+from swarmd import logs
 from swarmd.errors import CannotBootError
 from swarmd.node.phases import NodePhase
 from swarmd.node.plan import OPTIONAL, NodeFacts, missing, obstacle
@@ -127,3 +128,4 @@ async def keep_report(
 
 
 NodeReport = ReportWriter  # the name in 0.1.0
+log = logs.get_logger(__name__)  # part of the released API

@@ -20,7 +20,7 @@ from random import Random
 from typing import Final
 
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, time_limit, wait_readable
+from swarmd.clock import Clock, sleep_aligned, time_limit, wait_readable
 from swarmd.errors import ResourceExhaustedError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.budgets import Account, Accounts, Budget
@@ -38,10 +38,11 @@ MAX_HANDSHAKES: Final = 256
 MAX_ANONYMOUS_CLIENTS: Final = 512  # a joining node is briefly anonymous
 HANDSHAKE_TIMEOUT_SECONDS: Final = 10.0
 _MAX_ACCEPT_BATCH: Final = 32
-_SWEEP_SECONDS: Final = 1.0
+_SWEEP_SECONDS: Final = 2.0
 # Idle time is counted in sweeps, so that a stalled event loop does not disconnect clients.
-_SWEEPS_TO_PING: Final = 30
-_SWEEPS_TO_CLOSE: Final = 50
+_SWEEPS_TO_PING: Final = 15
+_SWEEPS_TO_CLOSE: Final = 25
+_SWEEPS_TO_REJECT: Final = REQUEST_TIMEOUT_SECONDS / _SWEEP_SECONDS
 _EVICT_AFTER_SECONDS: Final = 1.0  # a normal handshake is much faster, even on a busy loop
 
 
@@ -115,7 +116,7 @@ class Acceptor:
             self._accounts.refresh()
             for session, client in list(self._clients.items()):
                 self._check(session, client, now)
-            await self._clock.sleep(_SWEEP_SECONDS)
+            await sleep_aligned(self._clock, _SWEEP_SECONDS)
 
     async def close(self, grace_seconds: float) -> None:
         """Close all connections after a grace period for their calls. Cancel `run` first."""
@@ -180,7 +181,7 @@ class Acceptor:
         client.incomplete = incomplete
         if client.peer.certificate_expiry < now:
             session.drop("the client's certificate has expired")
-        elif client.stalled_sweeps >= REQUEST_TIMEOUT_SECONDS:
+        elif client.stalled_sweeps >= _SWEEPS_TO_REJECT:
             session.reject(f"headers were still incomplete after {REQUEST_TIMEOUT_SECONDS} seconds")
         elif session.idle_sweeps == _SWEEPS_TO_PING:
             session.ping()

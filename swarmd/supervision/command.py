@@ -92,7 +92,7 @@ def worker_environment(
         **child_environment(inherited),
         STATUS_FD: str(status),
         LOCK_FD: str(lock),
-        ALIVE_SECONDS: str(limits.alive_period_seconds),
+        ALIVE_SECONDS: str(min(limits.alive_period_seconds, limits.alive_seconds / 3)),
         ORPHAN_SECONDS: str(limits.orphan_seconds),
         LISTENERS: " ".join(map(str, listeners)),
     }

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import logs
-from swarmd.clock import Clock
+from swarmd.clock import Clock, wait_event
 from swarmd.errors import ExitStatus
 from swarmd.ipc.messages import Down, Failed, Ready, Up
 from swarmd.supervision.child import MessageHandler, Spawn
@@ -14,6 +14,7 @@ from swarmd.supervision.restarts import Limits
 
 log = logs.get_logger(__name__)
 _STALL_SECONDS: Final = 1.0
+_SHORT_SLEEPS: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +48,7 @@ class ProcessMonitor:
         self._grace_seconds = grace_seconds
         self._clock = clock
         self._last_message_at = clock.monotonic()
+        self._has_message = asyncio.Event()
         self._has_reported = False
         self._ready_at: float | None = None
         self._failed = Failed("")
@@ -91,6 +93,7 @@ class ProcessMonitor:
 
     def _handle_message(self, message: Up) -> None:
         self._has_reported = True
+        self._has_message.set()
         self._last_message_at = self._clock.monotonic()
         if isinstance(message, Ready) and self._ready_at is None:
             self._ready_at = self._last_message_at
@@ -102,11 +105,13 @@ class ProcessMonitor:
         """Kill the child if its event loop is blocked or never starts."""
         while (remaining := self._timeout - (self._clock.monotonic() - self._last_message_at)) > 0:
             sleep_start = self._clock.monotonic()
-            # Short sleeps reveal a pause of the whole host, even one that ends near the deadline.
-            delay = min(remaining, _STALL_SECONDS)
-            await self._clock.sleep(delay)
+            # Short sleeps at the end reveal a pause of the whole host that ends near the deadline.
+            delay = max(min(remaining, _STALL_SECONDS), remaining - _SHORT_SLEEPS * _STALL_SECONDS)
+            self._has_message.clear()
+            await wait_event(self._has_message, self._clock, delay)
             # If this process itself was stopped or starved, heartbeats may be unread: read first.
-            if self._clock.monotonic() - sleep_start - delay > _STALL_SECONDS:
+            was_stalled = self._clock.monotonic() - sleep_start - delay > _STALL_SECONDS
+            if was_stalled or self._has_message.is_set():
                 self._last_message_at = self._clock.monotonic()
         self._failed = Failed(f"sent no heartbeat for {self._timeout:g} s")
         log.error(

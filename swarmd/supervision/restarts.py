@@ -19,8 +19,8 @@ class Limits:
     """
 
     start_seconds: float = 30.0  # until the first heartbeat, including imports
-    alive_seconds: float = 5.0  # between later heartbeats
-    alive_period_seconds: float = 0.5
+    alive_seconds: float = 7.0  # between later heartbeats
+    alive_period_seconds: float = 2.0  # at most a third of `alive_seconds`
     orphan_seconds: float = 4.0  # to stop after the parent has exited
     settled_seconds: float = 10.0  # the uptime after which an exit is not early
     failed_starts: int = 5

@@ -8,13 +8,14 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.api.node_problems import ProblemKind
-from swarmd.clock import Clock
+from swarmd.clock import Clock, sleep_aligned
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from swarmd.system.disks import write_error
 from workers.agent.problems import Problems
 
-CHECK_SECONDS: Final = 5.0
+CHECK_SECONDS: Final = 10.0
+_LOW_CHECK_SECONDS: Final = 2.0
 _LOW_FRACTION: Final = 0.1
 _LOW_BYTES: Final = 10 << 30
 _LOW_INODES: Final = 100_000
@@ -50,7 +51,9 @@ class DiskMonitor:
                 )
                 self._problems.set(ProblemKind.DISK_SPACE, "; ".join(warnings), source=_SOURCE)
                 self._problems.set(ProblemKind.STORAGE, error, source=_SOURCE)
-                await self._clock.sleep(CHECK_SECONDS)
+                await sleep_aligned(
+                    self._clock, _LOW_CHECK_SECONDS if error or self._low else CHECK_SECONDS
+                )
         finally:
             pool.shutdown(wait=False)
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from ipaddress import ip_address
 from typing import Final
 
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock, sleep_aligned, time_limit
 from swarmd.config import NodeConfig
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.sockets import default_route_host, join_host_port, source_host, split_host_port
@@ -20,6 +20,7 @@ log = get_logger(__name__)
 _WILDCARD_HOSTS: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - only compared
 _CONNECT_TIMEOUT_SECONDS: Final = 1.0
 _POLL_SECONDS: Final = 2.0
+_ALONE_POLL_SECONDS: Final = 10.0
 
 
 def listens_everywhere(config: NodeConfig) -> bool:
@@ -124,7 +125,8 @@ class AdvertiseAddress:
         """Refresh the address periodically until cancelled."""
         while True:
             await self.refresh()
-            await self._clock.sleep(_POLL_SECONDS)
+            is_alone = self._members().keys() <= {self._node_id}
+            await sleep_aligned(self._clock, _ALONE_POLL_SECONDS if is_alone else _POLL_SECONDS)
 
     def _detect(self, others: list[str]) -> None:
         host = choose_host(self._host, map(source_host, others), default_route_host())

@@ -5,7 +5,7 @@ from functools import partial
 from typing import Final
 
 from swarmd import api
-from swarmd.clock import Clock
+from swarmd.clock import Clock, sleep_aligned
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Store, WriteTx, by
@@ -17,6 +17,7 @@ log = get_logger(__name__)
 _REACHABLE: Final = api.RaftMemberStatus.Reachability.REACHABLE
 _UNREACHABLE: Final = api.RaftMemberStatus.Reachability.UNREACHABLE
 _POLL_SECONDS: Final = 1.0
+_ALONE_POLL_SECONDS: Final = 2.0
 
 
 class ManagerStatus:
@@ -58,15 +59,29 @@ class ManagerStatus:
         async with HealthProber(self._load_certificates) as prober:
             while True:
                 await self._refresh(prober)
-                await self._clock.sleep(_POLL_SECONDS)
+                if len(self._managers(self._store.view())) > 1:
+                    await self._clock.sleep(_POLL_SECONDS)
+                else:
+                    await sleep_aligned(self._clock, _ALONE_POLL_SECONDS)
 
     async def _refresh(self, prober: HealthProber | None) -> None:
         """Update the statuses. A failed write is retried on the next poll."""
         try:
             states = await self._probe(prober) if prober is not None else {}
-            await self._store.update(partial(self._write_statuses, states=states))
+            if prober is None or states or not self._is_recorded():
+                await self._store.update(partial(self._write_statuses, states=states))
         except SwarmError as error:
             log.warning("cannot update the status of the managers", extra=fields(reason=error))
+
+    def _is_recorded(self) -> bool:
+        """Return whether this manager's own status is up to date."""
+        status = self.status(self._node_id)
+        return (
+            status is not None
+            and bool(status.leader and status.raft_id)
+            and status.reachability == _REACHABLE
+            and self._address() in ("", status.addr)
+        )
 
     async def _probe(self, prober: HealthProber) -> Mapping[str, bool]:
         """Measure the lag of the other managers and return whether each one is reachable."""

@@ -17,6 +17,7 @@ from swarmd.node.lock import (
 )
 from tests.fakes.child import until
 from tests.fakes.clock import FakeClock
+from tests.support.disks import tmpfs_mounts
 
 UNUSED_PID = 2**22 + 1  # beyond the largest process id
 
@@ -129,5 +130,22 @@ async def test_replaced_lock_file_is_detected(tmp_path):
         await clock.wait_sleepers()
         path.rename(tmp_path / "aside")
         path.touch()
-        clock.advance(seconds=1)
         await waiting
+
+
+@pytest.mark.parametrize("change", ["remove", "move ancestor", "mount"])
+async def test_lost_directory_is_detected_without_polling(change):
+    with tmpfs_mounts() as mount:
+        root, clock = mount("size=1m"), FakeClock()
+        path = root / "var" / "state" / "lock"
+        path.parent.mkdir(parents=True)
+        async with hold_lock(path, clock, asyncio.Event()) as lock:
+            waiting = asyncio.create_task(wait_lost(lock, path, clock))
+            await clock.wait_sleepers()
+            command = {
+                "remove": ("rm", "-r", path.parent),
+                "move ancestor": ("mv", root / "var", root / "old"),
+                "mount": ("mount", "-t", "tmpfs", "tmpfs", path.parent),
+            }[change]
+            assert 0 == await (await asyncio.create_subprocess_exec(*command)).wait()
+            await waiting

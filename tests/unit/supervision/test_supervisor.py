@@ -73,18 +73,24 @@ class Harness:
         child = await self.spawn.wait_child(number)
         if ready:
             child.emit(Ready())
+            await self._settle()
         return child
 
     async def advance(self, seconds):
         """Advance the clock, stopping at each sleeper's deadline."""
+        await self._settle()
         end = self.clock.monotonic() + seconds
         while (remaining := end - self.clock.monotonic()) > 1e-9:
             await self.clock.wait_sleepers()
             self.clock.advance(
                 seconds=min(remaining, max(0, self.clock.next_deadline - self.clock.monotonic()))
             )
-            for _ in range(5):
-                await asyncio.sleep(0)
+            await self._settle()
+
+    async def _settle(self):
+        """Let the supervisor react to what has happened, before any more time passes."""
+        for _ in range(10):
+            await asyncio.sleep(0)
 
     async def skip_backoff(self):
         await self.wait_phase(Phase.BACKOFF)

@@ -157,6 +157,8 @@ class RoutingMesh(TrafficRouter):
             await self._clock.sleep(_RESYNC_INTERVAL)
             self._needs_resync = True
             self.refresh()
+            while not (self._is_installed or self._discovery.services or self.unavailable_reason):
+                await self._applied.wait()
 
     async def _maintain(self) -> None:
         """Keep the rules installed whenever this node is attached to the ingress network."""

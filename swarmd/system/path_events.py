@@ -1,0 +1,57 @@
+"""Notice when a path may have come to refer to another file, without polling."""
+
+import contextlib
+import os
+import select
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Final
+
+from swarmd.system.libc import LIBC, check
+
+# See inotify(7). Removing an open file only changes its link count, which is an attribute.
+_IN_ATTRIB: Final = 0x4
+_IN_DELETE_SELF: Final = 0x400
+_IN_MOVE_SELF: Final = 0x800
+_IN_DONT_FOLLOW: Final = 0x2000000
+_BUFFER_BYTES: Final = 4096
+
+
+@contextlib.contextmanager
+def watch_path(path: Path, on_event: Callable[[], object]) -> Iterator[None]:
+    """Call `on_event` in a thread after any mount, and if a component is moved or removed.
+
+    Raise OSError if the kernel cannot provide the events, or RuntimeError without a free thread.
+    """
+    with contextlib.ExitStack() as stack:
+
+        def closing(descriptor: int) -> int:
+            stack.callback(os.close, descriptor)
+            return descriptor
+
+        inotify = closing(check(LIBC.inotify_init1(os.O_CLOEXEC)))
+        for component in {path, *path.absolute().parents, *path.resolve().parents}:
+            mask = _IN_DELETE_SELF | _IN_MOVE_SELF | _IN_DONT_FOLLOW
+            mask |= _IN_ATTRIB if component == path else 0
+            check(LIBC.inotify_add_watch(inotify, os.fsencode(component), mask))
+        stop_reader, stop_writer = map(closing, os.pipe())
+        # An event loop cannot wait for mounts, because their file is always readable.
+        poll = select.poll()
+        poll.register(closing(os.open("/proc/self/mountinfo", os.O_RDONLY)), select.POLLPRI)
+        poll.register(inotify, select.POLLIN)
+        poll.register(stop_reader, select.POLLIN)
+
+        def forward() -> None:
+            while stop_reader not in (ready := dict(poll.poll())):
+                if inotify in ready:
+                    os.read(inotify, _BUFFER_BYTES)
+                on_event()
+
+        thread = threading.Thread(target=forward, name="path-events", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            os.write(stop_writer, b"\0")
+            thread.join()
