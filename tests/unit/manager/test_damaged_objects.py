@@ -30,6 +30,7 @@ from workers.manager.monitoring.job_successes import JobSuccesses
 from workers.manager.monitoring.metrics import ServiceCounters, StoreCollector
 
 pytestmark = pytest.mark.usefixtures("provokes_faults")
+BAD_RESTART = dict.fromkeys((labels.RESTART_ATTEMPT, labels.RESTART_FAILURES), "x")
 NUMERIC_LABELS = [
     labels.RESTART_ATTEMPT,
     labels.RESTART_DELAY,
@@ -103,6 +104,19 @@ async def test_bad_task_is_reported_once_until_it_is_removed(cluster, caplog):
     await cluster.delete(bad)
     await cluster.wait(5)
     assert ([], []) == (await cluster.warnings(), cluster.tasks(bad))
+
+
+async def test_bad_waiting_task_delays_no_other_restart_or_alert(cluster):
+    restart = {"condition": "ANY", "delay": {"seconds": 20}}
+    bad, web = [await cluster.deploy_healthy(name, restart=restart) for name in ("bad", "web")]
+    for crashed in (bad, web):
+        await cluster.crash(crashed)
+    for task in cluster.tasks(bad):
+        await cluster.change(task, lambda t: t.annotations.labels.update(BAD_RESTART))
+    await cluster.start_leader()
+    await cluster.disconnect("other")
+    await cluster.wait(10)
+    assert (["good"], ["node.down"]) == (cluster.nodes_of(web), cluster.alerts)
 
 
 async def test_skipped_work_is_tried_again(cluster, monkeypatch):

@@ -34,10 +34,11 @@ def targets(tx: ReadTx) -> dict[str, str]:
     return {name: value for name, value in values.items() if value}
 
 
-def enabled_at(tx: ReadTx) -> float:
+def enabled_at(tx: ReadTx, now: float) -> float:
     """Return the time since which one of the current targets has been configured."""
     settings = filter(None, (tx.settings.get(f"alert_{name}") for name in SENDERS))
-    return min((times.seconds(setting.meta.created_at) for setting in settings), default=0.0)
+    since = min((times.seconds(setting.meta.created_at) for setting in settings), default=0.0)
+    return since if since <= now else 0.0  # a clock that was set back must not silence alerts
 
 
 def queued(tx: ReadTx, target: str) -> list[AlertDelivery]:

@@ -20,6 +20,7 @@ from swarmd.store import Committed, Deleted, Event, ReadTx, Select, Store, Updat
 from workers.manager import cluster_settings
 from workers.manager.alerts import delivery, detection, grouping
 from workers.manager.alerts.detection import Observation
+from workers.manager.guard import Guard, SkippedError
 
 log = get_logger(__name__)
 
@@ -36,6 +37,7 @@ class AlertMonitor:
         self._store = store
         self._clock = clock
         self._rng = rng
+        self._guard = Guard("AlertMonitor", store)
         self._news: dict[str, list[Observation]] = defaultdict(list)
         self._services_to_check: set[str] = set()
         self._changed = asyncio.Event()
@@ -55,7 +57,7 @@ class AlertMonitor:
                 continue
             # Not a task group, which would wrap an overflow of the watcher in an exception group.
             loops = (
-                asyncio.create_task(self._store.follow(self._follow_cluster, *_SELECTS)),
+                asyncio.create_task(self._guard.follow(self._follow_cluster, *_SELECTS)),
                 asyncio.create_task(self._write_loop()),
                 asyncio.create_task(self._wait_for_no_target(watcher)),
             )
@@ -75,19 +77,22 @@ class AlertMonitor:
         self._scan()
         async for events in watcher:
             for event in events:
-                self._handle(event)
+                with self._guard:
+                    self._handle(event)
             self._changed.set()
 
     def _scan(self) -> None:
         """Observe everything, to catch up with the time in which no leader was watching."""
         tx = self._store.view()
-        since = delivery.enabled_at(tx)
+        since = delivery.enabled_at(tx, self._clock.now())
         for node in tx.nodes.find():
-            self._observe(detection.observe_node(node))
+            with self._guard:
+                self._observe(detection.observe_node(node))
         for service in tx.services.find():
             self._services_to_check.add(service.id)
             if times.seconds(service.meta.updated_at) > since:
-                self._observe(detection.observe_status(service))
+                with self._guard:
+                    self._observe(detection.observe_status(service))
         self._observe([detection.observe_rescheduling(tx, self._clock.now())])
         self._changed.set()
 
@@ -137,10 +142,14 @@ class AlertMonitor:
             tx = self._store.view()
             if (service := tx.services.get(service_id)) is not None:
                 stable = min(restarts.STABLE_SECONDS, cluster_settings.read(tx).alert_interval)
-                now, since = self._clock.now(), delivery.enabled_at(tx)
-                self._observe(
-                    detection.observe_tasks(tx, service, now, stable_seconds=stable, since=since)
-                )
+                now = self._clock.now()
+                since = delivery.enabled_at(tx, now)
+                with self._guard:
+                    self._observe(
+                        detection.observe_tasks(
+                            tx, service, now, stable_seconds=stable, since=since
+                        )
+                    )
 
     async def _write(self) -> SwarmError | None:
         """Store the news and queue the alerts that are due. Return the first error."""
@@ -154,7 +163,7 @@ class AlertMonitor:
                 news.setdefault(topic.id, []).extend(detection.observe_removal(topic))
             elif grouping.is_due(topic, now, interval):
                 news.setdefault(topic.id, [])
-        results = await self._store.batch(
+        results = await self._guard.batch(
             [
                 partial(_update_topic, topic_id, observations, now, ids.new_id(self._rng))
                 for topic_id, observations in news.items()
@@ -163,7 +172,8 @@ class AlertMonitor:
         for topic_id in [topic_id for topic_id, later in self._news.items() if not later]:
             del self._news[topic_id]
         await delivery.trim(self._store)
-        return next((result for result in results if isinstance(result, SwarmError)), None)
+        errors = (result for result in results if isinstance(result, SwarmError))
+        return next((error for error in errors if not isinstance(error, SkippedError)), None)
 
 
 def _update_topic(

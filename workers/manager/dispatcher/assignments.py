@@ -7,6 +7,7 @@ it is published to the node, and removed when it is being unpublished.
 """
 
 from collections.abc import Iterable, Iterator
+from contextlib import nullcontext
 from typing import Final
 
 from swarmd import api
@@ -15,6 +16,7 @@ from swarmd.api.nodes import is_foreign
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, by
 from workers.manager.dispatcher.messages import prepare_task
+from workers.manager.guard import Guard
 
 _Key = tuple[api.ResourceType.ValueType, str]
 # Enum members looked up once: hot paths compare them for each task.
@@ -35,8 +37,9 @@ log = get_logger(__name__)
 class AssignmentSet:
     """The assignments that have been sent to one node."""
 
-    def __init__(self, node_id: str) -> None:
+    def __init__(self, node_id: str, guard: Guard | None = None) -> None:
         self._node_id = node_id
+        self._guard = guard or nullcontext()
         self._tasks: dict[str, api.Task] = {}
         self._volumes: dict[str, api.AssignmentChange] = {}  # as last sent to the agent
         self._users: dict[_Key, set[str]] = {}
@@ -50,12 +53,13 @@ class AssignmentSet:
         """Return the changes to send for these task and volume IDs, dependencies first."""
         for object_id in ids:
             task = tx.tasks.get(object_id)
-            if task is not None and self._is_assigned_here(task):
-                self._put(tx, task)
-            elif object_id in self._tasks:
-                self._remove(object_id)
-            elif task is None:
-                self._update_volume(tx, object_id)
+            with self._guard:
+                if task is not None and self._is_assigned_here(task):
+                    self._put(tx, task)
+                elif object_id in self._tasks:
+                    self._remove(object_id)
+                elif task is None:
+                    self._update_volume(tx, object_id)
         changes, self._changes = self._changes, {}
         return sorted(changes.values(), key=_sort_key)
 

@@ -61,6 +61,7 @@ from workers.manager.dispatcher.serving_clock import (
 )
 from workers.manager.dispatcher.sessions import Feed, Feeds, NodeNotFoundError, Sessions
 from workers.manager.dispatcher.status_updates import NodeReport, StatusUpdates
+from workers.manager.guard import Guard
 
 _BATCH_CHANGES: Final = 100
 _BATCH_SECONDS: Final = 0.1
@@ -205,7 +206,7 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
             return
         node_id = get_caller(context).node_id
         self._record_heartbeat(node_id, request.session_id)
-        assignments = AssignmentSet(node_id)
+        assignments = AssignmentSet(node_id, Guard("Dispatcher", self._store))
         sent_at = self._clock.monotonic()
         with self._task_feeds.open(node_id) as feed:
             async with self._limit:

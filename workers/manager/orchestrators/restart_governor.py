@@ -66,7 +66,8 @@ class RestartGovernor(TimedLoop):
                 (task.service_id, None) for task in tx.tasks.find(by.task_state(state))
             )
         for service_id in self._dirty:
-            self._rebuild_streak(tx, service_id)
+            with self.guard:
+                self._rebuild_streak(tx, service_id)
         self._open = {breaker.id for breaker in tx.breakers.find() if breakers.is_open(breaker)}
         self._dirty.update(dict.fromkeys(self._open))
 
@@ -108,7 +109,8 @@ class RestartGovernor(TimedLoop):
         changes: list[Change] = []
         for service_id in dict.fromkeys([*dirty, *due]):
             self._wake_at.pop(service_id, None)
-            changes += self._evaluate(tx, service_id, now)
+            with self.guard:
+                changes += self._evaluate(tx, service_id, now)
         if changes:
             await self.commit(changes)
 

@@ -214,7 +214,8 @@ class DelayedStarts(TimedLoop):
         while self._delayed and self._delayed[0][0] <= now:
             self._to_check.add(heapq.heappop(self._delayed)[1])
         checked, self._to_check = self._to_check, set()
-        due = [task_id for task_id in checked if self._is_due(task_id, now)]
+        is_due = partial(self._is_due, now=now)
+        due = [task_id for task_id in checked if self.guard.test(is_due, task_id)]
         prepared, self._prepared = self._prepared, []
         changes: list[Change] = [partial(_stop_replaced, task_id=task_id) for task_id in prepared]
         changes += [partial(start_unless_held, task_id=task_id, now=now) for task_id in due]

@@ -15,6 +15,7 @@ leaves nothing behind, and after it the files can be recreated.
 """
 
 import asyncio
+import contextlib
 from collections.abc import Iterable
 from pathlib import Path
 from random import Random
@@ -203,7 +204,8 @@ async def _verify_state(
     if not certificates.is_valid(clock.now()):
         log.warning("this node's certificate has expired or is not valid yet: issuing a new one")
         if cluster.root_ca.ca_key:  # otherwise an external CA signs it after startup
-            await _issue_certificate(cluster, identity, state_dir, clock)
+            with contextlib.suppress(CannotBootError):  # the renewer retries and logs the reason
+                await _issue_certificate(cluster, identity, state_dir, clock)
     if store.view().nodes.get(identity.node_id) is None:
         await store.update(lambda tx: tx.nodes.create(manager_node(identity.node_id)))
     return identity

@@ -290,3 +290,15 @@ async def test_autolock_option_is_ignored_for_existing_cluster(start, store):
     await start(NodeConfig(hostname="host1", autolock=True))
     assert not cluster_of(store).spec.encryption_config.auto_lock_managers
     assert [] == list(cluster_of(store).unlock_keys)
+
+
+async def test_invalid_certificate_that_cannot_be_replaced_does_not_stop_the_boot(
+    start, clock, monkeypatch
+):
+    def fail(*_):
+        raise OSError(28, "No space left on device")
+
+    first = await start()
+    clock.advance(seconds=NINETY_DAYS + 1)
+    monkeypatch.setattr(NodeCertificates, "save", fail)
+    assert first == await start()
