@@ -180,6 +180,7 @@ def test_pinned_task_survives_a_partition_and_movable_task_is_replaced(cluster: 
         for name in IMAGES:
             cluster.crash(name)
             cluster.wait_runs(name, 2)
+        wait(lambda: movable.id not in cluster.manager.running(), "the end of the node-loss delay")
     cluster.wait_converged(3)
     for task in pinned:
         cluster.wait_reported(task, 1)
