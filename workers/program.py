@@ -7,7 +7,6 @@
 """
 
 import asyncio
-import errno
 import logging
 import os
 import select
@@ -16,7 +15,6 @@ import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final, NoReturn
 
@@ -48,15 +46,14 @@ from swarmd.ipc.pipe import LineReader, LineWriter
 from swarmd.rpc.wakeups import batch_grpc_events
 from swarmd.security import unlock_key
 from swarmd.state.state_dir import StateDir
+from swarmd.system.disks import DISK_ERRORS
 from swarmd.system.process import configure_process
+from swarmd.system.shortages import ThreadPool, is_shortage
 from workers.memory_trim import MemoryTrimmer
 
 Main = Callable[[ParentLink], Awaitable[None]]
 log = logs.get_logger(__name__)
 _THREADS: Final = 16  # A stalled disk blocks about one for each component that writes.
-_HOST_ERRORS: Final = frozenset(
-    {errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO, errno.EMFILE, errno.ENFILE, errno.EAGAIN}
-)
 
 
 def run_worker(name: str, main: Main) -> NoReturn:
@@ -79,7 +76,7 @@ def run_worker(name: str, main: Main) -> NoReturn:
 
 async def _run(name: str, main: Main) -> ExitStatus:
     batch_grpc_events(asyncio.get_running_loop())
-    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(_THREADS))
+    asyncio.get_running_loop().set_default_executor(ThreadPool(_THREADS))
     pipes = _ParentPipes(name)
     async with asyncio.TaskGroup() as group:
         heartbeats = group.create_task(
@@ -232,7 +229,7 @@ def _is_transient(error: BaseException | None) -> bool:
     seen: set[int] = set()
     while error is not None and id(error) not in seen:
         seen.add(id(error))
-        if isinstance(error, OSError) and error.errno in _HOST_ERRORS:
+        if is_shortage(error) or (isinstance(error, OSError) and error.errno in DISK_ERRORS):
             return True
         if isinstance(error, ResourceExhaustedError | CorruptStateError):
             return True

@@ -1,11 +1,10 @@
 """Keep one subprocess running until it is stopped."""
 
 import asyncio
-import errno
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
 from random import Random
-from typing import Any, Final
+from typing import Any
 
 from swarmd import __version__, logs
 from swarmd.clock import Clock, wait_event
@@ -15,9 +14,9 @@ from swarmd.supervision.child import Spawn
 from swarmd.supervision.monitor import ExitInfo, ProcessMonitor
 from swarmd.supervision.phases import TRANSITIONS, Event, Phase, next_phase
 from swarmd.supervision.restarts import Limits, RestartTracker
+from swarmd.system.shortages import is_shortage
 
 log = logs.get_logger(__name__)
-_SHORTAGES: Final = (errno.EAGAIN, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
 
 class WorkerRefusedError(CannotBootError):
@@ -170,7 +169,7 @@ class Supervisor:
                 clock=self._clock,
             )
         except OSError as error:
-            return ExitInfo("not started", str(error), transient=error.errno in _SHORTAGES)
+            return ExitInfo("not started", str(error), transient=is_shortage(error))
         self._monitor = monitor
         try:
             self._update_state(pid=monitor.pid)

@@ -12,17 +12,19 @@ from collections.abc import Iterable
 from typing import Final
 
 _PROBE_BYTES: Final = 64 << 10
-_DISK_ERRORS: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO})
+DISK_ERRORS: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO})
 
 
 def write_error(directories: Iterable[str | os.PathLike[str]]) -> str:
     """Describe the first directory whose disk is full, read-only or failing. This can block."""
     for directory in directories:
         try:
-            with tempfile.TemporaryFile(dir=directory) as probe:
+            with tempfile.TemporaryFile(buffering=0, dir=directory) as probe:
                 os.posix_fallocate(probe.fileno(), 0, _PROBE_BYTES)
+                probe.write(b"\0")
+                os.fdatasync(probe.fileno())
         except OSError as error:
-            if error.errno in _DISK_ERRORS:
+            if error.errno in DISK_ERRORS:
                 return f"cannot write to {directory}: {error.strerror}"
     return ""
 

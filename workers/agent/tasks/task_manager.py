@@ -16,6 +16,7 @@ from swarmd.api import equality, memory_restarts, options, reloads, restarts, ta
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
+from swarmd.system.shortages import is_shortage
 from workers.agent.executors import Controller, PublishesPorts, Reloadable
 from workers.agent.executors.errors import (
     AlreadyStartedError,
@@ -309,6 +310,9 @@ class TaskManager:
                 await self._back_off(error)  # The cancellation came from inside the executor.
             except Exception as error:  # noqa: BLE001 - fail the task, not the agent
                 self._raise_if_interrupted()
+                if is_shortage(error) or (step.call is Call.WAIT and isinstance(error, OSError)):
+                    await self._back_off(error)  # The host's fault must not end a task.
+                    continue
                 if isinstance(error, RestartRequestedError) and self.should_run:
                     log.info("task restarted by an operator", extra=self._fields())
                     self.restart(is_attempt=False)

@@ -1,6 +1,7 @@
 """Tests for the task state machine, with a fake engine and clock."""
 
 import asyncio
+import errno
 import random
 
 import pytest
@@ -161,14 +162,22 @@ async def test_start_error_fails_the_task(host, task) -> None:
     assert "exec format error" == (await host.statuses.wait_state(task, State.FAILED)).err
 
 
-async def test_temporary_error_is_retried(host, task) -> None:
-    host.engine.behaviour = TaskBehaviour(start_fails=TemporaryError("the engine is restarting"))
+@pytest.mark.parametrize(
+    "error",
+    [
+        TemporaryError("the engine is restarting"),
+        OSError(errno.EMFILE, "Too many open files"),
+        RuntimeError("can't start new thread"),
+    ],
+)
+async def test_temporary_error_is_retried(host, task, error) -> None:
+    host.engine.behaviour = TaskBehaviour(start_fails=error)
     host.assign(task)
     for _ in range(5):
         await settle()
         assert State.STARTING == host.statuses.states(task)[-1]
         host.clock.advance(seconds=host.clock.next_deadline - host.clock.monotonic())
-    assert "the engine is restarting" == host.statuses.recorded[task.id][-1].err
+    assert str(error) == host.statuses.recorded[task.id][-1].err
     host.engine.behaviour = TaskBehaviour()
     host.clock.advance(seconds=30)
     assert "" == (await host.statuses.wait_state(task, State.RUNNING)).err
