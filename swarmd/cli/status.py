@@ -45,6 +45,7 @@ _NO_QUORUM: Final = "no quorum: more than half of the managers must be running a
 _CPU_SECONDS: Final = 0.1
 _WATCH_SECONDS: Final = 1.0
 _DISK_SECONDS: Final = 5.0
+_EXIT_SECONDS: Final = 1.0
 _FIRST_VERSION: Final = "0.1.0"  # its plugin has no getPlugin
 _KILLED: Final = "it was killed, or its host went down; `swarmd start` recovers it and its tasks"
 
@@ -89,14 +90,15 @@ def gather(state_dir: StateDir) -> dict[str, Any]:
     report = NodeReport.read(state_dir)
     facts = report.facts
     processes = [_parent_process(report), *facts.get("processes", [])] if report.alive else []
-    supervisords = list(sv.supervisords(state_dir))
+    stall = sv.stall_error(state_dir)
+    supervisords = [] if stall else list(sv.supervisords(state_dir))
     tasks = [
         LocalTask.from_process_info(info)
         for supervisord in supervisords
         for info in supervisord.tasks()
     ]
     usage = _measure([process["pid"] for process in processes], [task.pid for task in tasks])
-    state, reason = _state(report, state_dir)
+    state, reason = ("degraded", stall) if stall else _state(report, state_dir)
     quorum: dict[str, str] = next(
         (process["facts"] for process in processes if process["name"] == "etcd"), {}
     )
@@ -179,6 +181,8 @@ def _check_disk(state_dir: StateDir) -> str:
         return probe.communicate(timeout=_DISK_SECONDS)[0].decode(errors="replace")
     except subprocess.TimeoutExpired:
         probe.kill()
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            probe.communicate(timeout=_EXIT_SECONDS)
         return f"the disk of {state_dir.root} did not complete a write in {_DISK_SECONDS:g} s"
 
 
