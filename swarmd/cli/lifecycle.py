@@ -115,10 +115,7 @@ def wait_ready(
                 break
             progress.show(str(report.facts.get("reason") or "") if report.alive else "")
             if failure := start_failure(supervisord, state_dir):
-                supervisord.stop_program()
-                if not count_tasks(state_dir):
-                    stop_supervisords(state_dir, time.monotonic() + _EXIT_SECONDS)
-                raise click.ClickException(f"swarmd did not start: {failure.reason}")
+                _fail_start(supervisord, state_dir, failure)
             time.sleep(_POLL_SECONDS)
     for warning in report.warnings:
         warn(warning)
@@ -140,6 +137,17 @@ def wait_ready(
         reason = report.facts.get("reason") or "no reason given"
         message = f"swarmd is not ready after {timeout:g} s: {reason}; see `swarmd logs`"
         raise click.ClickException(message)
+
+
+def _fail_start(supervisord: sv.Supervisord, state_dir: StateDir, failure: StartFailure) -> None:
+    """Report a failed start. Undo it, unless the node may have tasks and a retry may succeed."""
+    message = f"swarmd did not start: {failure.reason}"
+    if state_dir.tasks_db.exists() and not (failure.cannot_boot or failure.stopped_by_user):
+        raise click.ClickException(f"{message}. supervisord retries until you run `swarmd stop`")
+    supervisord.stop_program()
+    if not count_tasks(state_dir):
+        stop_supervisords(state_dir, time.monotonic() + _EXIT_SECONDS)
+    raise click.ClickException(message)
 
 
 def start_failure(supervisord: sv.Supervisord, state_dir: StateDir) -> StartFailure | None:
