@@ -15,7 +15,7 @@ from typing import Final
 
 from swarmd.api import tasks
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock, sleep_aligned, time_limit
 from swarmd.logs import fields, get_logger
 from swarmd.system import libc
 from workers.agent.executors.errors import GoneError, TemporaryError
@@ -31,7 +31,7 @@ from workers.agent.executors.supervisor.rpc import SupervisorClient, Unreachable
 
 log = get_logger(__name__)
 
-_POLL_SECONDS: Final = 5.0
+_POLL_SECONDS: Final = 10.0
 _CONNECT_TIMEOUT: Final = 20.0
 _MIN_RETRY_SECONDS: Final = 0.1
 _MAX_RETRY_SECONDS: Final = 5.0
@@ -202,7 +202,7 @@ class Link:
 
     async def _poll_periodically(self) -> None:
         while True:
-            await self._clock.sleep(_POLL_SECONDS)
+            await sleep_aligned(self._clock, _POLL_SECONDS)
             self._changed.set()
 
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import host_tasks
-from swarmd.clock import Clock
+from swarmd.clock import Clock, sleep_aligned
 from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.dynamic_ports import DynamicPorts
@@ -23,7 +23,7 @@ from workers.agent.networks.dns_scope import dns_client_for
 from workers.agent.networks.isolation import processes
 
 log = get_logger(__name__)
-_POLL_SECONDS: Final = 5.0
+_POLL_SECONDS: Final = 4.0
 
 
 class TaskNetwork:
@@ -121,7 +121,7 @@ async def maintain_resolvers(link: Link, dirs: TaskDirs, clock: Clock) -> None:
                 for status in await link.running():
                     await remount(dirs, status.id, status.pid)
                 applied = current
-        await clock.sleep(_POLL_SECONDS)
+        await sleep_aligned(clock, _POLL_SECONDS)
 
 
 async def remount(dirs: TaskDirs, task_id: str, pid: int) -> None:
