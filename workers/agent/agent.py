@@ -51,6 +51,7 @@ _ANNOUNCE_SECONDS: Final = 2.0
 _MIN_REJECTED_RETRY_SECONDS: Final = 1.0
 _MAX_REJECTED_RETRY_SECONDS: Final = 60.0
 _FIRST_DESCRIBE_SECONDS: Final = 0.5
+_SAVE_RETRY_SECONDS: Final = 10.0
 _DESCRIBE_SECONDS: Final = 20.0
 _EXPIRY_MARGIN_SECONDS: Final = 3 * _DESCRIBE_SECONDS  # Reconnect before the manager disconnects.
 _SESSION_EXPIRED: Final = "node not registered"  # The response to a node that was marked down.
@@ -315,6 +316,8 @@ class Agent:
                 log.warning(
                     "cannot save the list of managers", extra=fields(file=self._peers, reason=error)
                 )
+                await self._clock.sleep(_SAVE_RETRY_SECONDS)
+                self._new_peers.set()
 
     async def _configure_engines(self) -> None:
         while True:

@@ -1,20 +1,51 @@
 """Persist the managers' addresses in state.json, in SwarmKit's format.
 
 [{"node_id": "…", "addr": "10.0.0.5:4242"}, …]
+
+A worker cannot find its cluster without this list, so worker/managers.json holds a copy.
 """
 
+import contextlib
 import json
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from swarmd.errors import CorruptStateError
+from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import update_file
 from workers.agent.session.remotes import Remote
 
+log = get_logger(__name__)
+_COPY: Final = "worker/managers.json"
+
 
 def load(path: Path) -> list[Remote]:
-    """Return the saved managers, if any. Raise CorruptStateError if the file is unreadable."""
+    """Return the saved managers, if any. Raise CorruptStateError if neither file is readable."""
+    try:
+        return _read(path) or _read_copy(path)
+    except CorruptStateError as error:
+        if not (remotes := _read_copy(path)):
+            raise
+        log.warning("using the copy of the list of managers", extra=fields(reason=error))
+        return remotes
+
+
+def save(path: Path, remotes: Iterable[Remote]) -> None:
+    """Replace the files atomically, or raise OSError."""
+    data = json.dumps([_format_entry(remote) for remote in sorted(remotes)]).encode()
+    update_file(path, data)
+    with contextlib.suppress(FileNotFoundError):
+        update_file(path.parent / _COPY, data)
+
+
+def _read_copy(path: Path) -> list[Remote]:
+    with contextlib.suppress(CorruptStateError):
+        return _read(path.parent / _COPY)
+    return []
+
+
+def _read(path: Path) -> list[Remote]:
     try:
         text = path.read_bytes()
     except FileNotFoundError:
@@ -29,12 +60,6 @@ def load(path: Path) -> list[Remote]:
             f"{path} is not a list of managers: if this node finds none, start it with --join-addr"
         )
         raise CorruptStateError(msg) from error
-
-
-def save(path: Path, remotes: Iterable[Remote]) -> None:
-    """Replace the file atomically, or raise OSError."""
-    entries = [_format_entry(remote) for remote in sorted(remotes)]
-    update_file(path, json.dumps(entries).encode())
 
 
 def _parse_entry(entry: dict[str, Any]) -> Remote:

@@ -89,3 +89,14 @@ def test_corrupt_file_is_rejected(tmp_path, text) -> None:
     path.write_bytes(text.encode(errors="surrogateescape"))
     with pytest.raises(CorruptStateError, match=r"state\.json"):
         peers_file.load(path)
+
+
+@pytest.mark.parametrize("text", [None, "", "\udcff"])
+def test_copy_replaces_a_missing_or_damaged_file(tmp_path, text) -> None:
+    path, remotes = tmp_path / "state.json", [Remote("m1", "10.0.0.1:4242")]
+    (tmp_path / "worker").mkdir()
+    peers_file.save(path, remotes)
+    path.unlink()
+    if text is not None:
+        path.write_bytes(text.encode(errors="surrogateescape"))
+    assert remotes == peers_file.load(path)
