@@ -41,7 +41,6 @@ from swarmd.security import join_tokens
 from swarmd.security.certificates import BadCertificateError, parse_chain, parse_identity
 from swarmd.security.identity import MANAGER, WORKER, Identity
 from swarmd.security.root_ca import digest
-from swarmd.state import mirror
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.quorum_file import QuorumFile
 from swarmd.state.state_dir import StateDir
@@ -282,8 +281,6 @@ def _leave(state_dir: StateDir, member: Identity | None, deadline: float, *, for
     stop_tasks(state_dir, deadline)
     stop_supervisords(state_dir, deadline)
     remove_networks(state_dir, deadline)
-    for path in (state_dir.node_report, state_dir.tasks_db.with_name("*")):
-        mirror.discard(path)
     for path in state_dir.cluster_state_paths():
         if path.is_dir():
             shutil.rmtree(path)

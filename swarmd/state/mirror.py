@@ -1,34 +1,32 @@
 """Files that processes share through the state directory, and that work while its disk fails.
 
-If the disk does not accept new content promptly, it goes to a mirror in shared memory, and the
+If the disk does not accept new content promptly, it goes to a mirror on the node's tmpfs, and the
 write is retried in the background. Readers prefer the mirror, which exists only until the disk has
 caught up. A mirror survives a restart of swarmd, but not of the host.
 """
 
 import contextlib
-import os
 import threading
 import time
-import zlib
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from swarmd.logs import fields, get_logger
-from swarmd.state.state_dir import replace_file
+from swarmd.state.state_dir import StateDir, replace_file
 
 log = get_logger(__name__)
 
-_MEMORY: Final = Path("/dev/shm")  # noqa: S108 - readers check the owner
 _STALL_SECONDS: Final = 1.0
 _RETRY_SECONDS: Final = 1.0
 
 
 def mirror_path(path: Path) -> Path:
-    """Return the path of a file's mirror. Raise OSError if the file's directory is missing."""
-    directory = path.parent.stat()
-    digest = zlib.crc32(os.fsencode(path.parent.resolve()))
-    return _MEMORY / f"swarmd-{digest:08x}-{directory.st_dev}-{directory.st_ino}-{path.name}"
+    """Return the mirror of a file in `run` or `worker`. Raise OSError if there is no tmpfs."""
+    state_dir = StateDir(path.parent.parent)
+    if (volatile := state_dir.volatile) == state_dir:
+        raise FileNotFoundError(f"{state_dir.root} has no directory on a tmpfs")
+    return volatile.root / path.parent.name / path.name
 
 
 def read(path: Path) -> bytes:
@@ -37,21 +35,9 @@ def read(path: Path) -> bytes:
     return path.read_bytes() if data is None else data
 
 
-def discard(path: Path) -> None:
-    """Remove the mirrors of the files that match `path`, whose name may be a pattern."""
-    with contextlib.suppress(OSError):
-        for mirror in _MEMORY.glob(mirror_path(path).name):
-            mirror.unlink()
-
-
 def _read_mirror(path: Path) -> bytes | None:
-    """Read a mirror. Any user can create that path, so it must belong to the node's user."""
     with contextlib.suppress(OSError):
-        flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
-        with open(mirror_path(path), "rb", opener=lambda name, _: os.open(name, flags)) as file:
-            info = os.fstat(file.fileno())
-            if info.st_uid in (0, path.parent.stat().st_uid) and info.st_nlink <= 1:
-                return file.read()
+        return mirror_path(path).read_bytes()
     return None
 
 

@@ -123,8 +123,6 @@ class RealNode:
         self.kill_all()
         for directory in (self.state_dir, self.state_dir / "supervisor"):
             StateDir(directory).remove_volatile()
-        for directory in ("run", "worker"):
-            mirror.discard(self.state_dir / directory / "*")
         shutil.rmtree(self.root, ignore_errors=True)
 
     # Commands.

@@ -41,8 +41,9 @@ def watch_file(path: Path, on_change: Callable[[], None]) -> Iterator[None]:
     try:
         if LIBC.inotify_add_watch(watch, os.fsencode(path.parent), _IN_MOVED_TO) < 0:
             raise _last_error(path)
-        # Without shared memory there are no mirrors, so a failure does not matter.
-        LIBC.inotify_add_watch(watch, os.fsencode(mirror.mirror_path(path).parent), _IN_MOVED_TO)
+        with contextlib.suppress(OSError):  # Without a tmpfs, there are no mirrors.
+            mirrors = mirror.mirror_path(path).parent
+            LIBC.inotify_add_watch(watch, os.fsencode(mirrors), _IN_MOVED_TO)
         loop.add_reader(watch, read_events)
         yield
     finally:

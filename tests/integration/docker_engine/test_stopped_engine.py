@@ -11,7 +11,6 @@ import pytest
 
 from swarmd import api
 from swarmd.api.node_problems import ProblemKind
-from swarmd.state import mirror
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
 from tests.support.disks import fill, tmpfs_mounts
@@ -135,6 +134,7 @@ async def test_container_restarts_without_a_writable_state_directory(dockerd, fa
     with tmpfs_mounts() as mount:
         state_dir = StateDir(mount("size=1m"))
         state_dir.make()
+        state_dir.make_volatile()
         if fault == "full":
             fill(state_dir.root)
         else:
@@ -151,4 +151,4 @@ async def test_container_restarts_without_a_writable_state_directory(dockerd, fa
                 await controller.start()
             assert is_alive((await controller.container_status()).pid)
             await controller.remove()
-        mirror.discard(state_dir.tasks_db.with_name("*"))
+        state_dir.remove_volatile()

@@ -1,6 +1,5 @@
 """Mirrored files stay current while their disk fails, and reach it when it recovers."""
 
-import os
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -9,7 +8,7 @@ import pytest
 
 from swarmd.state import mirror
 from swarmd.state.mirror import MirroredFile
-from swarmd.state.state_dir import replace_file
+from swarmd.state.state_dir import StateDir, replace_file
 from tests.support.cluster import wait
 from tests.support.disks import fill, tmpfs_mounts
 
@@ -17,10 +16,12 @@ from tests.support.disks import fill, tmpfs_mounts
 @pytest.fixture
 def path() -> Iterator[Path]:
     with tmpfs_mounts() as mount:
-        file = mount("size=1m") / "file"
-        MirroredFile(file).write(b"old")
-        yield file
-        mirror.discard(file)
+        state_dir = StateDir(mount("size=1m"))
+        state_dir.make()
+        state_dir.make_volatile()
+        MirroredFile(state_dir.discovery).write(b"old")
+        yield state_dir.discovery
+        state_dir.remove_volatile()
 
 
 def wait_saved(path: Path, data: bytes) -> None:
@@ -68,10 +69,3 @@ def test_earlier_writer_does_not_overwrite_a_later_one(path):
     for thread in set(threading.enumerate()) - threads:
         thread.join()
     wait_saved(path, b"second")
-
-
-def test_mirror_of_another_user_is_ignored(path):
-    planted = mirror.mirror_path(path)
-    planted.write_bytes(b"forged")
-    os.chown(planted, 12345, 12345)
-    assert b"old" == mirror.read(path)

@@ -5,10 +5,9 @@ the task's address. The task completes, which releases the address, once the con
 or disconnected. A stopped container keeps its address, so the engine can restart it on its own.
 """
 
+import asyncio
 import contextlib
-import shutil
 from collections.abc import AsyncIterator
-from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -83,8 +82,7 @@ class AttachmentController:
 
     async def remove(self) -> None:
         await self.close()
-        self._context.disk.forget(self._directory.name)
-        await self._context.disk.call(partial(shutil.rmtree, self._directory, ignore_errors=True))
+        await asyncio.wrap_future(self._context.dirs.remove(self._directory.name))
         await self._context.networks.prune()
 
     async def close(self) -> None:

@@ -1,11 +1,9 @@
 """The controller that runs a task as a Docker container."""
 
 import asyncio
-import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
-from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -15,6 +13,7 @@ from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClient, DnsClients
+from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import Dependencies
 from workers.agent.executors.docker import (
     container,
@@ -28,7 +27,6 @@ from workers.agent.executors.docker import (
     state,
 )
 from workers.agent.executors.docker.cluster_socket import ClusterSockets, wait_relay_exit
-from workers.agent.executors.docker.disk_access import DiskAccess
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import ConflictError, EngineLostError
 from workers.agent.executors.docker.files import TaskFiles
@@ -66,10 +64,8 @@ class ControllerContext:
     sockets: ClusterSockets
     networks: BridgeNetworks
     dns_clients: DnsClients
-    disk: DiskAccess
+    dirs: TaskDirs
     processes: ContainerProcesses
-    discarded: dict[str, bytes]
-    """By task ID, the run that was reset. Its marker may not have reached the disk."""
     owner: str
     clock: Clock
     node: Callable[[], api.Node]
@@ -86,9 +82,9 @@ class ControllerContext:
     async def register_dns_client(
         self, directory: Path, client: DnsClient, addresses: Sequence[str]
     ) -> None:
-        """Register a task's addresses. Until that succeeds, DNS identifies it through discovery."""
-        register = partial(self.dns_clients.register, directory, client, addresses)
-        await self.disk.write(directory.name, "DNS record", register)
+        """Register a task's addresses. If that fails, DNS identifies it through discovery."""
+        with suppress(OSError):
+            await asyncio.to_thread(self.dns_clients.register, directory, client, addresses)
 
 
 class DockerController:
@@ -168,21 +164,19 @@ class DockerController:
         except GoneError:
             log.debug("no container to reset", extra=fields(task=self._name))
         else:
-            self._context.discarded[self._task.id] = run_id(current)
-            marker = RunMarker.DISCARDED
-            await self._context.disk.write(
-                self._task.id, marker.value, partial(marker.write, self._directory, current)
-            )
+            marker = (self._task.id, RunMarker.DISCARDED.value, run_id(current))
+            with suppress(OSError):
+                await asyncio.to_thread(self._context.dirs.write, *marker)
         self._context.on_reset(self._task.id)
 
     async def remove(self) -> None:
         """Remove the container, its anonymous volumes and its files."""
         await self._remove_container()
         await self._mark_exited()
-        await self._context.disk.call(partial(shutil.rmtree, self._directory, ignore_errors=True))
         self._context.on_remove(self._task.id)
         if self._task.networks:
             await self._context.networks.prune()
+        await asyncio.wrap_future(self._context.dirs.remove(self._task.id))
 
     async def close(self) -> None:
         """Do nothing; the controller holds no resources."""
@@ -370,13 +364,8 @@ class DockerController:
             log.debug("nothing to remove", extra=fields(task=self._name))
 
     async def _is_marked(self, marker: RunMarker, current: ContainerState) -> bool:
-        if not current.has_exited:
-            return False
-        discarded = self._context.discarded.get(self._task.id)
-        if marker is RunMarker.DISCARDED and discarded == run_id(current):
-            return True
-        return bool(
-            await self._context.disk.call(partial(marker.applies, self._directory, current))
+        return current.has_exited and await asyncio.to_thread(
+            marker.applies, self._context.dirs, self._task.id, current
         )
 
     async def _create(self, spec: api.ContainerSpec) -> None:
@@ -526,5 +515,4 @@ class DockerController:
     async def _mark_exited(self) -> None:
         """Record that the container must not run again, and delete its secrets and configs."""
         self._context.on_exit(self._task.id)
-        self._context.disk.forget(self._task.id)
         await asyncio.to_thread(self._context.files.remove, self._task.id)

@@ -17,13 +17,13 @@ from swarmd.errors import CannotBootError
 from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.state_dir import StateDir
+from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import Dependencies
 from workers.agent.executors.docker import container, description, ownership, requirements
 from workers.agent.executors.docker.attachment import AttachmentController
 from workers.agent.executors.docker.cluster_socket import ClusterSockets, find_engine_api
 from workers.agent.executors.docker.controller import ControllerContext, DockerController
 from workers.agent.executors.docker.description_cache import DescriptionCache
-from workers.agent.executors.docker.disk_access import DiskAccess
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import PARSE_ERRORS, describe_invalid_response
 from workers.agent.executors.docker.files import TaskFiles
@@ -80,9 +80,8 @@ class DockerExecutor:
             sockets=ClusterSockets(self._files, address, engine_api),
             networks=self._networks,
             dns_clients=DnsClients(state_dir),
-            disk=DiskAccess(clock),
+            dirs=TaskDirs(state_dir),
             processes=ContainerProcesses(state_dir, address),
-            discarded={},
             owner=self._owner,
             clock=clock,
             node=lambda: self._node,
@@ -98,7 +97,6 @@ class DockerExecutor:
             group.create_task(self._engine.run())
             group.create_task(self._sweep_on_connect())
             group.create_task(self._restart_guard.run())
-            group.create_task(self._context.disk.run())
 
     async def describe(self, description_: api.NodeDescription) -> None:
         """Add the current or cached description. Raise TemporaryError if neither is available."""
@@ -147,7 +145,6 @@ class DockerExecutor:
             self._problems.set(ProblemKind.CONTAINERS, self._engine.error, source=self.address)
 
     def _on_remove(self, task_id: str) -> None:
-        self._context.discarded.pop(task_id, None)
         self._known.discard(task_id)
         self._on_reset(task_id)
 

@@ -7,6 +7,7 @@ import enum
 from pathlib import Path
 
 from swarmd.state.state_dir import replace_file
+from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors.docker.state import ContainerState
 
 
@@ -19,13 +20,14 @@ class RunMarker(enum.Enum):
     """The node was shut down without its agent: the exit status is not the task's own."""
 
     def write(self, directory: Path, state: ContainerState) -> None:
+        """Write a marker that survives a reboot."""
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         replace_file(directory / self.value, run_id(state))
 
-    def applies(self, directory: Path, state: ContainerState) -> bool:
+    def applies(self, dirs: TaskDirs, task_id: str, state: ContainerState) -> bool:
         try:
-            return (directory / self.value).read_bytes() == run_id(state)
-        except FileNotFoundError:
+            return dirs.find(task_id, self.value).read_bytes() == run_id(state)
+        except OSError:
             return False
 
 
