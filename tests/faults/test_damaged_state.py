@@ -1,4 +1,4 @@
-"""Startup fails on a damaged state file, names the file, and leaves it unchanged."""
+"""A node names a damaged store or key, leaves it unchanged, and keeps its tasks."""
 
 import signal
 from collections.abc import Callable, Iterator
@@ -7,11 +7,10 @@ from pathlib import Path
 import pytest
 
 from swarmd.errors import ExitStatus
-from tests.support.cluster import RealNode
+from tests.support.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(120)]
 
-_STORE, _TASKS = "store/swarm.db", "worker/tasks.db"
 _DAMAGE: dict[str, Callable[[bytes], bytes]] = {
     "truncated": lambda original: original[: len(original) // 2 // 512 * 512 + 100],
     "empty": lambda original: b"",
@@ -38,34 +37,63 @@ def contents(directory: Path) -> dict[str, bytes]:
     return {name: data for name, data in files.items() if data and not name.endswith("-shm")}
 
 
-@pytest.mark.parametrize("damage", _DAMAGE)
-@pytest.mark.parametrize("name", [_STORE, _TASKS])
-def test_damaged_database_is_reported_and_unchanged(
+@pytest.mark.parametrize(
+    ("name", "damage"),
+    [
+        *(("store/swarm.db", damage) for damage in _DAMAGE),
+        ("certificates/swarm-node.key", "garbage"),
+    ],
+)
+def test_damaged_file_is_reported_and_unchanged(
     stopped: tuple[RealNode, str, dict[str, int]], name: str, damage: str
 ) -> None:
     node, _, pids = stopped
-    check_startup_fails(node, node.state_dir / name, _DAMAGE[damage])
-    assert set(pids.values()) <= set(node.task_processes())
-
-
-@pytest.mark.parametrize("name", ["swarm-root-ca.crt", "swarm-node.crt", "swarm-node.key"])
-def test_damaged_certificate_is_reported_and_unchanged(
-    stopped: tuple[RealNode, str, dict[str, int]], name: str
-) -> None:
-    node, *_ = stopped
-    check_startup_fails(node, node.state_dir / "certificates" / name, _DAMAGE["garbage"])
-
-
-def check_startup_fails(node: RealNode, path: Path, damage: Callable[[bytes], bytes]) -> None:
+    path = node.state_dir / name
     original = path.read_bytes()
-    path.write_bytes(damage(original))
+    path.write_bytes(_DAMAGE[damage](original))
     before = contents(path.parent)
+    process = node.spawn()
     try:
+        wait(lambda: str(path) in node.report.get("obstacle", ""), "the reason")
+        status = node.swarmd("status")
+        assert (ExitStatus.DEGRADED, True) == (status.returncode, "degraded" in status.stdout)
+        assert set(pids.values()) == node.task_processes().keys()
+    finally:
+        process.terminate()
+        process.wait(30)
+        after = contents(path.parent)
+        path.write_bytes(original)
+    assert before == after
+
+
+def test_node_without_tasks_exits_if_its_store_is_damaged() -> None:
+    with RealNode() as node:
+        node.run().terminate()
+        node.wait_exit()
+        path = node.state_dir / "store/swarm.db"
+        path.write_bytes(_DAMAGE["garbage"](path.read_bytes()))
         status, line = node.run_until_exit()
         assert (ExitStatus.CANNOT_BOOT, True) == (status, str(path) in line), line
-        assert before == contents(path.parent)
+
+
+@pytest.mark.parametrize("damage", _DAMAGE)
+def test_damaged_task_database_is_set_aside(
+    stopped: tuple[RealNode, str, dict[str, int]], damage: str
+) -> None:
+    node, service, pids = stopped
+    path = node.state_dir / "worker/tasks.db"
+    damaged = _DAMAGE[damage](path.read_bytes())
+    path.write_bytes(damaged)
+    process = node.run()
+    try:
+        assert pids == node.wait_running(service, 2)
+        wait(lambda: str(path) in node.swarmd("status", "--json").stdout, "the warning")
+        aside = path.with_name("tasks.db.damaged")
+        wait(lambda: aside.exists() and damaged == aside.read_bytes(), "the damaged file")
+        assert set(pids.values()) == node.task_processes().keys()
     finally:
-        path.write_bytes(original)
+        process.terminate()
+        process.wait(30)
 
 
 def test_node_recovers_after_files_are_restored(

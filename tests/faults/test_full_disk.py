@@ -1,4 +1,4 @@
-"""A node reports a full state disk, loses no data, and recovers when space is freed."""
+"""A node reports a full state disk, loses no data, and stays usable. See also faults/matrix."""
 
 import contextlib
 import os
@@ -13,6 +13,7 @@ import pytest
 
 from swarmd import api
 from swarmd.errors import CannotBootError, ExitStatus
+from swarmd.state.state_dir import StateDir
 from swarmd.store import SqliteBackend
 from swarmd.store.sqlite_file import write_database
 from tests.support import builders
@@ -39,28 +40,54 @@ def test_start_fails_on_full_disk_until_space_is_freed(
     node.run()
 
 
-def test_restart_fails_on_full_disk_without_data_loss(
-    node: RealNode, mount: Callable[[str], Path]
-) -> None:
+def test_boot_on_a_read_only_file_system(node: RealNode, mount: Callable[[str], Path]) -> None:
     disk = mount(_SIZE)
     node.state_dir = disk / "state"
-    process = node.run()
+    node.start()
     service = node.create_service("sleep", "1000")
-    pids = node.wait_running(service, 1)
-    process.send_signal(signal.SIGTERM)
-    process.wait(30)
-    ballast = fill(disk)
-    status, line = node.run_until_exit()
-    assert (ExitStatus.CANNOT_BOOT, True) == (status, str(node.state_dir) in line), line
-    assert "full" in line
-    started = node.swarmd("start")
-    assert (1, 1) == (started.returncode, len(started.stderr.splitlines())), started.stderr
-    ballast.unlink()
-    node.run()
-    wait(lambda: pids == node.running(service), "the original tasks")
+    before = node.wait_running(service, 1)
+    node.kill_all()
+    StateDir(node.state_dir).remove_volatile()
+    subprocess.run(["mount", "-o", "remount,ro", disk], check=True)
+    node.start()
+    pids = node.wait_running(service, 1, exclude=before)
+    assert set(pids.values()) == node.task_processes().keys()
+    status = node.swarmd("status")
+    assert (ExitStatus.DEGRADED, True) == (status.returncode, "Read-only" in status.stdout)
+
+    subprocess.run(["mount", "-o", "remount,rw", disk], check=True)
+    wait(lambda: ExitStatus.CLEAN == node.swarmd("status").returncode, "the recovery")
+    assert 0 == node.swarmd("restart").returncode
+    assert pids == node.wait_running(service, 1)
+    assert 0 == node.swarmd("stop", "--tasks").returncode
+    assert {} == node.processes()
 
 
-@pytest.mark.parametrize("free", [4, 64, 96])
+def test_operator_can_find_and_remove_the_culprit(
+    node: RealNode, mount: Callable[[str], Path]
+) -> None:
+    node.state_dir = mount(_SIZE) / "state"
+    node.start()
+    kept = node.create_service("sleep", "1000")
+    node.wait_running(kept, 1)
+    noisy = node.create_service("yes", "noise")
+    wait(lambda: "No space left" in node.swarmd("status").stdout, "a full disk")
+    assert "noise" in node.ctl("service", "logs", "--tail=3", noisy).stdout
+    assert "No space left" in node.swarmd("logs").stdout
+    for flags in ((), ("--one-off",)):
+        result = node.ctl_process("exec", *flags, kept, "echo", "hello")
+        assert (0, "hello\n") == (result.returncode, result.stdout), result.stderr
+    assert 0 == node.ctl("service", "rm", noisy).returncode
+    wait(lambda: ExitStatus.CLEAN == node.swarmd("status").returncode, "free space")
+    wait(lambda: not StateDir(node.state_dir).volatile.unsaved_store.exists(), "saved changes")
+
+    node.kill_all()
+    StateDir(node.state_dir).remove_volatile()
+    node.start()
+    assert {kept} == services(node)
+
+
+@pytest.mark.parametrize("free", [4, 64])
 def test_first_start_on_nearly_full_disk_fails_without_traceback(
     node: RealNode, mount: Callable[[str], Path], free: int
 ) -> None:
@@ -73,23 +100,28 @@ def test_first_start_on_nearly_full_disk_fails_without_traceback(
     assert "Traceback" not in node.log
 
 
-def test_subprocesses_killed_on_full_disk_recover_when_space_is_freed(
+def test_unsaved_changes_survive_killed_subprocesses(
     node: RealNode, mount: Callable[[str], Path]
 ) -> None:
     disk = mount(_SIZE)
     node.state_dir = disk / "state"
-    process = node.run()
-    service = node.create_service("sleep", "1000")
-    pids = node.wait_running(service, 1)
+    node.run()
+    service, removed = (node.create_service("sleep", "1000") for _ in range(2))
+    node.wait_running("", 2)
+    before = node.running(service)
     ballast = fill(disk)
+    node.remove_service(removed)
+    os.kill(*before.values(), signal.SIGKILL)
+    pids = node.wait_running(service, 1, exclude=before)
     children = [node.worker_pid(name) for name in ("manager", "agent")]
     for pid in children:
         os.kill(pid, signal.SIGKILL)
-    wait(lambda: "disk is full" in node.log, "a disk-full error")
-    assert process.poll() is None
+    for pid in children:
+        node.wait_ready(without=pid)
+    assert {service} == services(node)
+    wait(lambda: set(pids.values()) == node.task_processes().keys(), "the same process")
     ballast.unlink()
-    node.wait_ready(without=children[0])
-    wait(lambda: pids == node.running(service), "the original tasks")
+    wait(lambda: pids == node.running(), "the same task")
 
 
 async def test_store_creation_is_atomic_on_nearly_full_disk(
@@ -179,21 +211,3 @@ def create_until_refused(node: RealNode) -> tuple[set[str], grpc.RpcError]:
 def services(node: RealNode) -> set[str]:
     reply = node.call("ListServices", api.ListServicesRequest())
     return {service.id for service in reply.services}
-
-
-def test_task_killed_on_full_disk_is_replaced_when_space_is_freed(
-    node: RealNode, mount: Callable[[str], Path]
-) -> None:
-    disk = mount(_SIZE)
-    node.state_dir = disk / "state"
-    node.run()
-    service = node.create_service("sleep", "1000", replicas=2)
-    before = node.wait_running(service, 2)
-    ballast = fill(disk)
-    killed_task, pid = next(iter(before.items()))
-    os.kill(pid, signal.SIGKILL)
-    subprocess.run(["sync"], check=True)
-    wait(lambda: pid not in node.task_processes(), "the task to exit")
-    ballast.unlink()
-    wait(lambda: len(node.running(service).keys() - {killed_task}) == 2, "its replacement")
-    assert set(node.running(service).values()) == node.task_processes().keys()

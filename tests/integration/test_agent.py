@@ -353,12 +353,6 @@ async def test_shutdown_leaves_tasks_running(dispatcher, node) -> None:
     assert 0 == node.engine.count("shutdown")
 
 
-async def test_damaged_database_fails_startup(node) -> None:
-    node.state_dir.tasks_db.write_bytes(b"garbage" * 100)
-    with pytest.raises(CannotBootError, match=str(node.state_dir.tasks_db)):
-        await run_agent(node.link, Engines([node.engine]), SystemClock(), random.Random(0))
-
-
 async def test_missing_certificate_fails_startup(node) -> None:
     node.state_dir.node_certificate.unlink()
     with pytest.raises(CorruptStateError, match=r"swarm-node\.crt"):
