@@ -51,6 +51,7 @@ logging.getLogger("asyncio").addFilter(_is_from_current_loop)
 _TESTS = Path(__file__).parent
 # Directories whose files share a cluster or simulation results, and so run in one process.
 _SHARED_DIRECTORIES = ("faults/quorum", "simulation")
+_MATRIX = "faults/matrix/test_matrix.py"  # Its tests are too many for one process.
 # The longest groups start first, so that none of them runs alone at the end.
 _START_FIRST = (
     "faults/quorum",
@@ -71,6 +72,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--require-programs",
         action="store_true",
         help="fail a test instead of skipping it if a program is missing or does not start",
+    )
+    parser.addoption(
+        "--whole-matrix",
+        action="store_true",
+        help="run every cell of tests/faults/matrix instead of a sample",
     )
 
 
@@ -99,7 +105,8 @@ class GroupScheduling(LoadFileScheduling):
     """Runs all tests of a group in the same process."""
 
     def _split_scope(self, nodeid: str) -> str:
-        return _group_of(nodeid.partition("::")[0].removeprefix(f"{_TESTS.name}/"))
+        file = nodeid.partition("::")[0].removeprefix(f"{_TESTS.name}/")
+        return nodeid if file == _MATRIX else _group_of(file)
 
 
 @pytest.hookimpl(optionalhook=True)

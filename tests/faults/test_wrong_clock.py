@@ -1,32 +1,20 @@
 """Real nodes under a clock that is wrong at creation, at boot, or for a while."""
 
-import contextlib
 import json
 import os
 import signal
 import time
 
-import grpc
 import pytest
 
 from swarmd import api
-from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state.state_dir import StateDir
 from tests.support.cluster import RealNode, wait
-from tests.support.shifted_clock import ShiftedClock, skip_reason
+from tests.support.shifted_clock import ShiftedClock, ShiftedNode, skip_reason
 
 pytestmark = [pytest.mark.faults, pytest.mark.skipif(bool(skip_reason()), reason=skip_reason())]
 YEAR = 365 * 86400
-
-
-class ShiftedNode(RealNode):
-    """A node that the test calls without TLS, because the two have different clocks."""
-
-    @contextlib.contextmanager
-    def control(self):
-        with grpc.insecure_channel(f"unix:{self.socket}") as channel:
-            yield ControlStub(channel)
 
 
 def to_1970() -> int:

@@ -9,9 +9,15 @@ clocks, or etcd, which bypasses the C library. libfaketime is not used because i
 time.sleep.
 """
 
+import contextlib
 import shutil
 import subprocess
 from pathlib import Path
+
+import grpc
+
+from swarmd.api.protos.control_pb2_grpc import ControlStub
+from tests.support.cluster import RealNode
 
 _SOURCE = Path(__file__).with_name("shifted_clock.c")
 
@@ -19,6 +25,15 @@ _SOURCE = Path(__file__).with_name("shifted_clock.c")
 def skip_reason() -> str:
     """Return why the library cannot be built on this host, or an empty string if it can."""
     return "" if shutil.which("cc") else "not installed: gcc"
+
+
+class ShiftedNode(RealNode):
+    """A node that the test calls without TLS, because the two have different clocks."""
+
+    @contextlib.contextmanager
+    def control(self):
+        with grpc.insecure_channel(f"unix:{self.socket}") as channel:
+            yield ControlStub(channel)
 
 
 class ShiftedClock:
