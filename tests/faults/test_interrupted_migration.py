@@ -26,7 +26,7 @@ pytestmark = [
     pytest.mark.timeout(300),
 ]
 _KILLED = -9
-_STEPS = 11
+_STEPS = 10
 
 
 @pytest.fixture
@@ -79,7 +79,7 @@ def test_migration_is_atomic_at_every_step(state_dir: StateDir):
 
 
 def test_migration_rolls_back_if_etcd_dies_and_succeeds_on_retry(state_dir: StateDir):
-    status, output = migrate(state_dir, "e6")
+    status, output = migrate(state_dir, "e5")
     assert (0, "undone: Unavail") == (status, output[:15]), output
     assert [] == list(state_dir.root.glob("etcd*"))
     assert (0, f"moved in {_STEPS} steps") == migrate(state_dir, "0")

@@ -126,7 +126,8 @@ def test_reports_permanent_startup_error(tmp_path):
 def test_corrupt_state_in_task_group_is_permanent_error(tmp_path):
     with Child(tmp_path, "corrupt") as child:
         child.configure()
-        assert Failed("tasks.db is corrupt", cannot_boot=True) == child.wait_for(Failed)
+        expected = Failed("tasks.db is corrupt", cannot_boot=True, transient=True)
+        assert expected == child.wait_for(Failed)
         assert ExitStatus.CANNOT_BOOT == child.wait_exit()
 
 

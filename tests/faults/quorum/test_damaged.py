@@ -1,43 +1,52 @@
-"""A manager in a quorum rejects damaged state files."""
+"""A manager in a quorum names a damaged file, keeps its tasks, and recovers once it is restored."""
 
 import os
 import signal
+from pathlib import Path
 
 import pytest
 
 from swarmd.security import data_key
-from swarmd.state.state_dir import StateDir
 from tests.support.cluster import RealNode, wait
-from tests.support.quorum import Managers
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
+
+
+def truncate(path: Path) -> None:
+    path.write_bytes(path.read_bytes()[:40])
+
+
+def replace_data_key(path: Path) -> None:
+    data_key.replace_keys(path, [b"x" * 32])
 
 
 def stop(node: RealNode) -> None:
     assert node.pid, "the node is not running"
     os.kill(node.pid, signal.SIGTERM)
-    wait(lambda: not node.report, "stopped")
+    wait(lambda: not node.report and not node.is_locked(), "stopped")
 
 
-def test_damaged_or_mismatched_files_are_reported(
-    three: Managers,
-):
-    node = three.followers[0]
+@pytest.mark.parametrize(
+    ("name", "damage", "expected"),
+    [
+        ("etcd/quorum.json", truncate, "not a valid list of managers"),
+        ("certificates/swarm-node.key", replace_data_key, "encrypted with another data key"),
+    ],
+)
+def test_damaged_file_is_reported_until_it_is_restored(three, name, damage, expected):
+    three.wait_tasks()
+    node = next(node for node in (*three.followers, three.leader) if node.task_processes())
+    pids = node.task_processes().keys()
     stop(node)
-    members, key = node.state_dir / "etcd/quorum.json", StateDir(node.state_dir).node_key
-    for path, corrupt, expected in (
-        (
-            members,
-            lambda: members.write_bytes(members.read_bytes()[:40]),
-            "not a valid list of managers",
-        ),
-        (key, lambda: data_key.replace_keys(key, [b"x" * 32]), "encrypted with another data key"),
-    ):
-        original = path.read_bytes()
-        corrupt()
-        status, message = node.run_until_exit(120)
-        assert 78 == status, message
-        assert str(path) in message
-        assert expected in message
+    path = node.state_dir / name
+    original = path.read_bytes()
+    try:
+        damage(path)
+        process = node.spawn()
+        wait(lambda: expected in node.report.get("obstacle", ""), "the reason")
+        assert str(path) in node.report["obstacle"]
+        assert pids == node.task_processes().keys()
+    finally:
         path.write_bytes(original)
     three.wait_healthy()
+    assert process.pid == node.pid

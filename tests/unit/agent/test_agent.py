@@ -90,7 +90,9 @@ async def test_retries_are_quick_at_first_then_back_off(clock, remotes, tmp_path
     delays = await measure_delays(
         Managers(clock, UnavailableError("gone")), remotes, 120, tmp_path / "s"
     )
-    assert all(0.1 <= delay <= 0.2 for delay in delays[:15])
+    assert 0.05 <= delays[0] <= 0.1
+    assert all(0.1 <= delay <= 0.2 for delay in delays[1:21])
+    assert all(0.5 <= delay <= 1 for delay in delays[21:101])
     assert all(4 <= delay <= 8.0001 for delay in delays[-5:])
 
 

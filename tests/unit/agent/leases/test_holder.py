@@ -8,6 +8,7 @@ import pytest
 from swarmd import api
 from swarmd.api.protos.node_loss_pb2 import RenewLeasesResponse
 from swarmd.clock import SystemClock
+from swarmd.state.state_dir import StateDir
 from tests.support import builders
 from workers.agent.leases import lease_file
 from workers.agent.leases.guard_client import GuardClient
@@ -29,12 +30,15 @@ async def test_deadline_in_a_mixed_cluster(tmp_path, label, old_terms, granted, 
     task = builders.task(state=api.TaskState.RUNNING if old_terms else api.TaskState.READY)
     task.service_annotations.labels["swarmd.node-loss"] = "at-most-one"
     task.service_annotations.labels["swarmd.node-loss.lease"] = label
-    guard = GuardClient(tmp_path, lambda _: "unix:///none")
+    state_dir = StateDir(tmp_path)
+    state_dir.volatile.leases.mkdir(parents=True)
+    guard = GuardClient(state_dir, lambda _: "unix:///none")
     guard.ensure_running = lambda: asyncio.sleep(0)
     holder = LeaseHolder(guard, lambda _: None, SystemClock())
     if old_terms:
         terms = lease_file.Terms(task.id, old_terms, 10, "unix:///none", "")
-        lease_file.write(lease_file.path_of(tmp_path, task.id), terms, guard.now() + 20)
+        path = lease_file.path_of(state_dir.volatile.leases, task.id)
+        lease_file.write(path, terms, guard.now() + 20)
         holder.adopt(task)
     acquired = asyncio.create_task(holder.acquire(task))
     await asyncio.sleep(0)

@@ -111,7 +111,6 @@ def test_key_can_be_added_to_external_root():
         (signing_config(RootCA(NEXT.certificate_pem, OTHER.key_pem)), "does not belong"),
         (signing_config(RootCA(NEXT.certificate_pem + OTHER.certificate_pem, b"x")), "multiple"),
         (signing_config(NEXT, key=False), "reachable external CA corresponding to the desired"),
-        (signing_config(RootCA.create(START - 19.5 * 365 * 24 * 3600)), "expires too soon"),
         (signing_config(RootCA.create(START + 7200)), "not valid yet"),
         (signing_config(RootCA(reissue(OLD), OLD.key_pem)), "identical key"),
         (
@@ -123,6 +122,13 @@ def test_key_can_be_added_to_external_root():
 def test_invalid_config_is_rejected(config: api.CAConfig, message: str):
     with pytest.raises(InvalidArgumentError, match=message):
         desired_root(cluster(), config, [], START)
+
+
+def test_root_in_its_last_year_is_rejected():
+    (root,) = parse_chain(NEXT.certificate_pem)
+    now = root.not_valid_after_utc.timestamp() - 364 * 24 * 3600
+    with pytest.raises(InvalidArgumentError, match="expires too soon"):
+        desired_root(cluster(), signing_config(NEXT), [], now)
 
 
 def test_leaf_certificate_is_rejected_as_root():
