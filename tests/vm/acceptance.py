@@ -1,4 +1,4 @@
-"""Take Redis and a web server through crashes, upgrades, reboots and a power cut under systemd.
+"""Take Redis and a web server through crashes, upgrades, reboots, a full disk and a power cut.
 
 The tests share one guest and run in order. The file name keeps them out of the default test run.
 """
@@ -14,8 +14,8 @@ from tests.support.paths import ROOT
 from tests.vm import image
 from tests.vm.guest import Guest
 
-PREVIOUS_COMMIT = "1ac778c"
-PREVIOUS_VERSION = "0.2.0"
+PREVIOUS_COMMIT = "824e1bbc"
+PREVIOUS_VERSION = "0.3.0"
 WEB_REQUEST = "busybox wget -qO- http://127.0.0.1:8000/"
 DIAGNOSTICS = "journalctl -n 40 -u swarmd; tail -n 60 /var/lib/swarmd/log/swarmd.log; swarmctl ps"
 
@@ -145,6 +145,36 @@ def test_power_cut(guest, workload):
     guest.power_on()
     workload.assert_intact()
     guest.check("swarmd store check")
+
+
+def test_boot_with_a_full_disk(guest, workload):
+    """Redis cannot append to its log on a full disk, so only the web server is crashed."""
+    workload.record_change("before-full-disk")
+    fill = "fallocate -l $(df -B1 --output=avail / | tail -1) /ballast; cat /dev/zero >>/ballast"
+    guest.check(f"""
+        cat >/etc/systemd/system/fill.service <<'END'
+[Unit]
+Before=swarmd.service swarmd-resume.service
+[Service]
+Type=oneshot
+ExecStart=-/bin/sh /fill.sh
+[Install]
+WantedBy=multi-user.target
+END
+        echo '{fill}' >/fill.sh
+        systemctl enable fill
+    """)
+    guest.reboot()
+    guest.wait(f"systemctl is-active swarmd && redis-cli -e ping && {WEB_REQUEST}")
+    guest.wait("swarmd status | grep -E 'degraded.*(No space left|disk is full)'")
+    crashed = workload.pids()["web"]
+    guest.check(f"kill -KILL {crashed}")
+    workload.assert_intact()
+    assert workload.pids()["web"] != crashed
+    guest.check("rm /ballast; systemctl disable fill")
+    guest.wait("swarmd status")
+    workload.record_change("after-full-disk")
+    workload.assert_intact()
 
 
 def test_start_options_survive_a_boot(guest):
