@@ -11,6 +11,7 @@ import pytest
 
 from swarmd.cli.doctor import host, network
 from swarmd.config import NodeConfig
+from swarmd.state import peers_file
 from tests.support import disks, networks
 from tests.support.cluster import RealNode
 from tests.support.ports import free_port
@@ -66,6 +67,14 @@ def test_unreachable_manager_is_an_error_only_if_no_other_is_reachable(node, tmp
     down = f"127.0.0.1:{free_port()}"
     assert severities(down) == ["error"]
     assert severities(node.remote, down) == ["ok", "warning"]
+
+
+def test_managers_are_checked_if_their_list_is_damaged(node, tmp_path):
+    (tmp_path / "worker").mkdir()
+    peers_file.save(tmp_path / "state.json", [peers_file.Remote("m", node.remote)])
+    (tmp_path / "state.json").write_text("{")
+    (finding,) = network.check_managers(NodeConfig(state_dir=tmp_path))
+    assert finding.severity == "ok"
 
 
 @pytest.mark.skipif(os.getuid() != 0, reason="overlay networks require root")

@@ -21,6 +21,7 @@ from swarmd.rpc.server import make_server
 from swarmd.security.certificates import NodeCertificates, new_request
 from swarmd.security.identity import MANAGER, WORKER, Identity
 from swarmd.security.root_ca import RootCA
+from swarmd.state.peers_file import Remote
 from swarmd.state.state_dir import StateDir
 from swarmd.store import MemoryBackend, Store
 from tests.support import builders
@@ -28,7 +29,7 @@ from tests.support.cluster import wait
 from workers.agent.certificates.enrollment import enroll
 from workers.agent.certificates.renewal import Renewal
 from workers.agent.session.dialer import Dialer
-from workers.agent.session.remotes import Remote, Remotes
+from workers.agent.session.remotes import Remotes
 from workers.manager.ca.server import CAServer
 from workers.manager.ca.signer import Signer
 from workers.manager.quorum.addresses import AddressBook

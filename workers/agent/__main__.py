@@ -32,6 +32,8 @@ from swarmd.rpc import task_stats
 from swarmd.rpc.channel import check_clock
 from swarmd.security import identity
 from swarmd.security.certificates import NodeCertificates
+from swarmd.state import peers_file
+from swarmd.state.peers_file import Remote
 from swarmd.state.state_dir import StateDir, remove_file
 from swarmd.system.etcd_program import etcd_unavailable_reason
 from workers.agent.agent import Agent
@@ -45,13 +47,13 @@ from workers.agent.executors.choose import Engines, choose_engines
 from workers.agent.offline import run_offline
 from workers.agent.problems import Problems
 from workers.agent.runtime import Runtime
-from workers.agent.session import peers_file, witness
+from workers.agent.session import witness
 from workers.agent.session.address_monitor import watch_address
 from workers.agent.session.description import Describer
 from workers.agent.session.dialer import Dialer
 from workers.agent.session.manager_contact import STARTUP_GRACE_SECONDS
 from workers.agent.session.problem_publisher import ProblemPublisher
-from workers.agent.session.remotes import Remote, Remotes
+from workers.agent.session.remotes import Remotes
 from workers.agent.session.vitals import VitalsSampler
 from workers.agent.task_logs.retained import RetainedLogs
 from workers.agent.tasks.task_db import TaskDb

@@ -32,10 +32,11 @@ from swarmd.errors import (
 )
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import check_clock
-from workers.agent.session import peers_file
+from swarmd.state import peers_file
+from swarmd.state.peers_file import Remote
 from workers.agent.session.address_monitor import AddressChangedError
 from workers.agent.session.log_publisher import LogPublisher
-from workers.agent.session.remotes import BAD, GOOD, Remote, Remotes
+from workers.agent.session.remotes import BAD, GOOD, Remotes
 from workers.agent.session.reporter import Reporter
 from workers.agent.session.session import MetadataSource, Session, first_error
 from workers.agent.task_logs.retained import RetainedLogs

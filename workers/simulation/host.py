@@ -7,11 +7,12 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, node_loss, options, tasks
+from swarmd.state.peers_file import Remote
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.agent import Agent
 from workers.agent.executors.choose import Engines
-from workers.agent.session.remotes import Remote, Remotes
+from workers.agent.session.remotes import Remotes
 from workers.agent.session.reporter import Reporter
 from workers.agent.tasks.node_shutdown import shut_down
 from workers.agent.tasks.task_set import TaskSet

@@ -1,7 +1,6 @@
 """Checks of the node's listening ports, its firewall and its connection to the managers."""
 
 import asyncio
-import json
 import os
 import socket
 from collections.abc import Iterator
@@ -17,6 +16,7 @@ from swarmd.errors import CannotBootError, SwarmError, UnauthenticatedError, Una
 from swarmd.rpc import sockets
 from swarmd.rpc.channel import check_clock
 from swarmd.security.certificates import parse_chain, parse_identity
+from swarmd.state import peers_file
 from swarmd.state.state_dir import StateDir
 
 _DNS_PORT: Final = 25353
@@ -167,11 +167,6 @@ async def _probe(address: str, cluster_id: str) -> Finding:
 
 def _manager_addresses(config: NodeConfig, exclude: str = "") -> list[str]:
     """Return the addresses of the known managers, except the one whose node ID is `exclude`."""
-    path = StateDir(config.state_dir).remotes
-    try:
-        managers = json.loads(path.read_bytes()) or []
-        return [entry["addr"] for entry in managers if entry.get("node_id") != exclude]
-    except (FileNotFoundError, NotADirectoryError):
-        return [config.join_addr] if config.join_addr else []
-    except (ValueError, TypeError, KeyError, AttributeError) as cause:
-        raise SwarmError(f"{path} is not a valid list of managers: {cause}") from cause
+    if managers := peers_file.load(StateDir(config.state_dir).remotes):
+        return [manager.addr for manager in managers if not exclude or manager.node_id != exclude]
+    return [config.join_addr] if config.join_addr else []

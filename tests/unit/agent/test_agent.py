@@ -17,10 +17,11 @@ from swarmd.errors import (
     UnavailableError,
 )
 from swarmd.rpc.errors import from_status
+from swarmd.state.peers_file import Remote
 from tests.fakes.clock import FakeClock
 from workers.agent.agent import Agent
 from workers.agent.session.manager_contact import ManagerContact
-from workers.agent.session.remotes import Remote, Remotes
+from workers.agent.session.remotes import Remotes
 from workers.agent.session.reporter import Reporter
 from workers.manager.dispatcher.sessions import NodeNotRegisteredError
 

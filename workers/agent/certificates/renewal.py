@@ -22,6 +22,7 @@ from swarmd.logs import fields, get_logger
 from swarmd.security.certificates import BadCertificateError, NodeCertificates, new_request
 from swarmd.security.identity import WORKER
 from swarmd.security.root_ca import BACKDATE_SECONDS
+from swarmd.state.peers_file import Remote
 from workers.agent.certificates.enrollment import (
     INCOMPATIBLE_MANAGERS,
     Request,
@@ -31,7 +32,7 @@ from workers.agent.certificates.enrollment import (
     wait_issued,
 )
 from workers.agent.session.dialer import Dialer
-from workers.agent.session.remotes import BAD, Remote, Remotes
+from workers.agent.session.remotes import BAD, Remotes
 
 log = get_logger(__name__)
 

@@ -7,25 +7,17 @@ are chosen in proportion to their weight, so a failing one is rarely tried while
 import asyncio
 import math
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from random import Random
 from typing import Final
 
 from swarmd.errors import UnavailableError
+from swarmd.state.peers_file import Remote
 
 GOOD: Final = 10
 BAD: Final = -10
 _SMOOTHING: Final = 0.5
 _MAX_WEIGHT: Final = 256
 _BIAS: Final = 0.001  # Keeps failed managers selectable, because one may be the first to recover.
-
-
-@dataclass(frozen=True, slots=True, order=True)
-class Remote:
-    """A manager's node ID (empty if unknown) and its host:port address."""
-
-    node_id: str
-    addr: str
 
 
 class Remotes:

@@ -1,7 +1,6 @@
 """The client side of joining the quorum and checking membership."""
 
 import asyncio
-import json
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import Final
@@ -50,19 +49,6 @@ class DemotedError(MembershipLostError):
 
 class NotMemberError(MembershipLostError):
     """This manager was removed from etcd. It can rejoin after discarding its data."""
-
-
-def other_managers(state_dir: StateDir, own_id: str) -> list[str]:
-    """Return the addresses of the other managers that the local agent has saved."""
-    try:
-        remotes = json.loads(state_dir.remotes.read_bytes()) or []
-    except FileNotFoundError:
-        return []
-    except ValueError as error:
-        raise CannotBootError(
-            f"{state_dir.remotes} is corrupt ({error}): move it elsewhere"
-        ) from error
-    return [remote["addr"] for remote in remotes if remote.get("node_id", "") != own_id]
 
 
 async def join_quorum(

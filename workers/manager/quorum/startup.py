@@ -17,6 +17,7 @@ from swarmd.logs import fields, get_logger
 from swarmd.security import data_key
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
+from swarmd.state import peers_file
 from swarmd.state.quorum_file import MOVING, sweep
 from swarmd.state.state_dir import StateDir
 from swarmd.store.etcd import EtcdBackend, EtcdClient, EtcdLease
@@ -28,7 +29,6 @@ from workers.manager.quorum.joining import (
     DemotedError,
     NotMemberError,
     join_quorum,
-    other_managers,
 )
 from workers.manager.quorum.leaving import become_worker, discard_membership
 from workers.manager.quorum.waiting import StandbyServer
@@ -174,7 +174,8 @@ def _join_addresses(state_dir: StateDir, config: NodeConfig) -> list[str]:
 def _known_managers(state_dir: StateDir, config: NodeConfig) -> list[str]:
     own_id = NodeCertificates.load(state_dir).identity.node_id
     configured = [config.join_addr] if config.join_addr else []
-    return list(dict.fromkeys(configured + other_managers(state_dir, own_id)))
+    saved = [peer.addr for peer in peers_file.load(state_dir.remotes) if peer.node_id != own_id]
+    return list(dict.fromkeys(configured + saved))
 
 
 def _archive_sqlite(store: Path) -> None:

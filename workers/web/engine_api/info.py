@@ -13,8 +13,8 @@ from swarmd.config import NodeConfig
 from swarmd.docker_json.swarm import swarm_to_json
 from swarmd.docker_json.tables import JsonObject
 from swarmd.rpc.sockets import source_host
+from swarmd.state import peers_file
 from swarmd.state.state_dir import StateDir
-from workers.agent.session import peers_file
 from workers.web.engine_api.swarm import get_tls_info
 from workers.web.http.messages import Response, json_response
 from workers.web.http.routes import Call, Route

@@ -8,16 +8,24 @@ A worker cannot find its cluster without this list, so worker/managers.json hold
 import contextlib
 import json
 from collections.abc import Iterable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 from swarmd.errors import CorruptStateError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import update_file
-from workers.agent.session.remotes import Remote
 
 log = get_logger(__name__)
 _COPY: Final = "worker/managers.json"
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Remote:
+    """A manager's node ID (empty if unknown) and its host:port address."""
+
+    node_id: str
+    addr: str
 
 
 def load(path: Path) -> list[Remote]:
@@ -48,7 +56,7 @@ def _read_copy(path: Path) -> list[Remote]:
 def _read(path: Path) -> list[Remote]:
     try:
         text = path.read_bytes()
-    except FileNotFoundError:
+    except (FileNotFoundError, NotADirectoryError):
         return []
     except OSError as error:
         msg = f"{path} cannot be read: {error.strerror}"
