@@ -146,3 +146,7 @@ class CannotBootError(SwarmError):
     """The process exits with `ExitStatus.CANNOT_BOOT` and is not restarted."""
 
     status = Status.FAILED_PRECONDITION
+
+
+class NeedsRepairError(CannotBootError):
+    """The process cannot start until its host is repaired. A node with tasks waits for that."""

@@ -25,6 +25,7 @@ from swarmd.errors import (
     CannotBootError,
     CorruptStateError,
     ExitStatus,
+    NeedsRepairError,
     ResourceExhaustedError,
     SwarmError,
 )
@@ -231,7 +232,7 @@ def _is_transient(error: BaseException | None) -> bool:
         seen.add(id(error))
         if is_shortage(error) or (isinstance(error, OSError) and error.errno in DISK_ERRORS):
             return True
-        if isinstance(error, ResourceExhaustedError | CorruptStateError):
+        if isinstance(error, ResourceExhaustedError | CorruptStateError | NeedsRepairError):
             return True
         if hasattr(error, "sqlite_errorname"):
             return True

@@ -321,6 +321,7 @@ class Node:
             clock=dependencies.clock,
             rng=dependencies.random,
             may_wait=lambda: self.ready.is_set() or self._facts.has_tasks is not False,
+            may_give_up=lambda: name == plan.AGENT_WORKER or not self._facts.has_tasks,
             activation=listeners.wait_client if listeners else activation,
             prepare=partial(dependencies.template.prepare, command.module),
         )

@@ -2,7 +2,8 @@
 
 A failed start is an exit before Ready, and an early exit is one within `settled_seconds` after
 Ready. A subprocess that was ready restarts immediately the first time, and with backoff after that.
-Too many consecutive failures stop the node, leaving recovery to its process manager.
+Too many consecutive failures stop the node, leaving recovery to its process manager, unless the
+agent has tasks to supervise meanwhile.
 """
 
 from dataclasses import dataclass

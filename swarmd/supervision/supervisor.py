@@ -68,12 +68,14 @@ class Supervisor:
         clock: Clock,
         rng: Random,
         may_wait: Callable[[], bool],
+        may_give_up: Callable[[], bool],
         activation: Callable[[], Awaitable[None]] | None = None,
         prepare: Callable[[], Awaitable[None]] = noop,
     ) -> None:
         """Create a supervisor.
 
         `may_wait` returns whether to keep retrying after a transient error such as a full disk.
+        `may_give_up` returns whether repeated crashes should stop the node.
         `prepare` is awaited before each spawn, so that the spawn itself is fast. `activation` makes
         the subprocess optional: it is awaited before each start, and failures are never fatal.
         """
@@ -88,6 +90,7 @@ class Supervisor:
         self._monitor: ProcessMonitor | None = None
         self._config_messages: tuple[Down, ...] = ()
         self._may_wait = may_wait
+        self._may_give_up = may_give_up
         self._activation = activation
         self._prepare = prepare
         self._version_differs = False
@@ -208,8 +211,12 @@ class Supervisor:
         if exit_info.transient and self._may_wait():
             return self._restarts.after_transient_error()
         if exit_info.ready_seconds is None:
-            return self._restarts.after_failed_start()
-        return self._restarts.after_exit(exit_info.ready_seconds)
+            delay = self._restarts.after_failed_start()
+        else:
+            delay = self._restarts.after_exit(exit_info.ready_seconds)
+        if delay is None and not (self._may_give_up() or self._version_differs):
+            return self._restarts.after_transient_error()
+        return delay
 
     async def _back_off(self, seconds: float) -> None:
         """Wait for the restart delay or a stop request."""

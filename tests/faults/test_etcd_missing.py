@@ -192,6 +192,22 @@ def test_store_option_migrates_to_etcd_but_not_back(first: NodeWithoutEtcd):
     assert {sqlite_service, etcd_service} <= first.services()
 
 
+def test_tasks_start_without_etcd(other: NodeWithoutEtcd):
+    other.install_etcd()
+    other.run_with("--store=etcd")
+    service = other.create_service(shutil.which("sleep"), "1000")
+    other.wait_running(service, 1)
+    wait((other.state_dir / "worker/alone").exists, "the node to know that it is alone")
+    other.kill_all()
+    other.remove_etcd()
+    other.spawn()
+    wait(lambda: _MISSING_ERROR in other.report.get("obstacle", ""), "the reason")
+    wait(other.task_processes, "the task")
+    other.install_etcd()
+    other.wait_ready()
+    wait(lambda: {*other.running(service).values()} == {*other.task_processes()}, "a true listing")
+
+
 def test_new_cluster_can_start_on_etcd(other: NodeWithoutEtcd):
     assert _MISSING_ERROR in other.startup_error("--store=etcd")
     assert not other.state_dir.joinpath("store/swarm.db").exists()

@@ -9,7 +9,7 @@ from random import Random, SystemRandom
 from typing import Final
 
 from swarmd.clock import Clock, SystemClock
-from swarmd.errors import SwarmError
+from swarmd.errors import CannotBootError, NeedsRepairError, SwarmError
 from swarmd.ipc.messages import Ready, Status
 from swarmd.ipc.parent_link import ParentLink
 from swarmd.logs import fields, get_logger
@@ -43,7 +43,10 @@ async def main(link: ParentLink) -> None:
     directory = Path(f"/proc/self/fd/{os.open(state_dir.etcd, os.O_PATH | os.O_DIRECTORY)}")
     force = link.config.force_new_cluster
     quorum, startup_facts = await asyncio.to_thread(prepare_quorum, state_dir, force=force)
-    etcd = await asyncio.to_thread(find_etcd)
+    try:
+        etcd = await asyncio.to_thread(find_etcd)
+    except CannotBootError as error:
+        raise NeedsRepairError(str(error)) from error
 
     def command() -> list[str]:
         current = QuorumFile.load(directory / state_dir.quorum.name) or quorum

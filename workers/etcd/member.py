@@ -16,7 +16,7 @@ import psutil
 
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, time_limit
-from swarmd.errors import CannotBootError, SwarmError
+from swarmd.errors import NeedsRepairError, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.store.etcd import EtcdClient
@@ -80,7 +80,7 @@ class Member:
         while True:
             try:
                 await self.run()
-            except CannotBootError:
+            except NeedsRepairError:
                 raise
             except SwarmError as error:
                 retry = removed_backoff if isinstance(error, RemovedError) else backoff
@@ -93,7 +93,7 @@ class Member:
     async def run(self) -> None:
         """Run etcd until cancelled.
 
-        Raises SwarmError if etcd exits, or CannotBootError if its data is unusable.
+        Raises SwarmError if etcd exits, or NeedsRepairError if its data is unusable.
         """
         for socket_name in (CLIENT_SOCKET, f"{self._name}:0"):
             (self._directory / socket_name).unlink(missing_ok=True)  # etcd creates them again
@@ -159,9 +159,9 @@ class Member:
 
     def _exit_error(self, status: int) -> SwarmError:
         if self._corruption:
-            return CannotBootError(format_corruption_error(self._display_path, self._corruption))
+            return NeedsRepairError(format_corruption_error(self._display_path, self._corruption))
         if _TOO_MANY_LEARNERS in self._last_message:
-            return CannotBootError(_PROMOTIONS_LOST)
+            return NeedsRepairError(_PROMOTIONS_LOST)
         if status == 0:  # removal is the only cause of an unrequested clean exit
             return RemovedError("this manager was removed from the quorum")
         if status < 0:  # the last message is unrelated to the signal

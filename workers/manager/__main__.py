@@ -41,9 +41,9 @@ async def main(link: ParentLink) -> None:
     """Open the store and run the manager until cancelled."""
     clock, rng = SystemClock(), SystemRandom()
     await wait_unlocked(link, clock, rng)
-    if link.config.store == "etcd":
-        await asyncio.to_thread(find_etcd)  # fail now instead of during the store migration
     book = AddressBook(StateDir(link.config.state_dir))
+    if link.config.store == "etcd" and book.file is None:
+        await asyncio.to_thread(find_etcd)  # fail now instead of during the store migration
     client = await open_quorum(link.config, book, link.report, clock, rng)
     if client is None:
         resources = _open_standalone(link, book, clock, rng)

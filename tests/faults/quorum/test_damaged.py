@@ -1,6 +1,7 @@
 """A manager in a quorum names a damaged file, keeps its tasks, and recovers once it is restored."""
 
 import os
+import re
 import signal
 from pathlib import Path
 
@@ -16,6 +17,10 @@ def truncate(path: Path) -> None:
     path.write_bytes(path.read_bytes()[:40])
 
 
+def overwrite(path: Path) -> None:
+    path.write_bytes(b"\xa5" * path.stat().st_size)
+
+
 def replace_data_key(path: Path) -> None:
     data_key.replace_keys(path, [b"x" * 32])
 
@@ -29,8 +34,13 @@ def stop(node: RealNode) -> None:
 @pytest.mark.parametrize(
     ("name", "damage", "expected"),
     [
-        ("etcd/quorum.json", truncate, "not a valid list of managers"),
-        ("certificates/swarm-node.key", replace_data_key, "encrypted with another data key"),
+        ("etcd/quorum.json", truncate, "quorum.json is not a valid list of managers"),
+        ("etcd/data/member/snap/db", overwrite, "etcd cannot use .*/etcd/data "),
+        (
+            "certificates/swarm-node.key",
+            replace_data_key,
+            "(?=.*swarm-node.key).*encrypted with another data key",
+        ),
     ],
 )
 def test_damaged_file_is_reported_until_it_is_restored(three, name, damage, expected):
@@ -43,8 +53,7 @@ def test_damaged_file_is_reported_until_it_is_restored(three, name, damage, expe
     try:
         damage(path)
         process = node.spawn()
-        wait(lambda: expected in node.report.get("obstacle", ""), "the reason")
-        assert str(path) in node.report["obstacle"]
+        wait(lambda: re.search(expected, node.report.get("obstacle", "")), "the reason")
         assert pids == node.task_processes().keys()
     finally:
         path.write_bytes(original)

@@ -1,8 +1,8 @@
 """A three-manager cluster tolerates full disks and recovers when space is freed."""
 
+import contextlib
 import time
-from collections.abc import Sequence
-from pathlib import Path
+from collections.abc import Iterator, Sequence
 
 import grpc
 import pytest
@@ -27,12 +27,11 @@ def test_full_disk_on_follower_leader_and_majority(managers: Managers) -> None:
 
 def check_writes_continue(managers: Managers, full: Sequence[RealNode]) -> None:
     others = [node for node in managers.nodes if node not in full]
-    ballast = [fill(node.state_dir.parent) for node in full]
-    with managers.load(clients=2, nodes=others) as load:
+    with full_disks(full), managers.load(clients=2, nodes=others) as load:
         config_ids = [create_large_config(others[0]) for _ in range(8)]
         load.wait_written(30)
     load.check()
-    free_space(managers, ballast)
+    managers.wait_healthy()
     remove(managers, config_ids)
 
 
@@ -45,17 +44,18 @@ def check_writes_fail(managers: Managers, full: Sequence[RealNode]) -> None:
     """Fill two of three disks, and check that writes fail but no acknowledged write is lost.
 
     The WAL is preallocated, so etcd may acknowledge a write shortly before it runs out of space.
+    Members that keep restarting can also keep the leader in place, and a write then times out.
     """
     other = next(node for node in managers.nodes if node not in full)
-    ballast = [fill(node.state_dir.parent) for node in full]
     config_ids: list[str | None] = []
 
     def write_fails() -> bool:
-        config_ids.append(create_large_config(other))
+        config_ids.append(create_large_config(other, grpc.StatusCode.DEADLINE_EXCEEDED))
         return config_ids[-1] is None
 
-    wait(write_fails, "a failed write")
-    free_space(managers, ballast)
+    with full_disks(full):
+        wait(write_fails, "a failed write")
+    managers.wait_healthy()
     # Together, the configs can exceed the size limit of a list response.
     for config_id in filter(None, config_ids):
         reply = managers.leader.call("GetConfig", api.GetConfigRequest(config_id=config_id))
@@ -63,20 +63,22 @@ def check_writes_fail(managers: Managers, full: Sequence[RealNode]) -> None:
     remove(managers, config_ids)
 
 
-def create_large_config(node: RealNode) -> str | None:
-    """Return the new config's ID, or None if the call failed with UNAVAILABLE."""
+def create_large_config(node: RealNode, *failures: grpc.StatusCode) -> str | None:
+    """Return the new config's ID, or None if the call failed with UNAVAILABLE or in `failures`."""
     annotations = api.Annotations(name=f"big-{time.time_ns()}")
     spec = api.ConfigSpec(annotations=annotations, data=bytes(_CONFIG_BYTES))
     try:
         reply = node.call("CreateConfig", api.CreateConfigRequest(spec=spec))
     except grpc.RpcError as error:
-        if error.code() is not grpc.StatusCode.UNAVAILABLE:  # type: ignore[attr-defined]
+        if error.code() not in {grpc.StatusCode.UNAVAILABLE, *failures}:  # type: ignore[attr-defined]
             raise
         return None
     return str(reply.config.id)
 
 
-def free_space(managers: Managers, ballast: Sequence[Path]) -> None:
-    for path in ballast:
-        path.unlink()
-    managers.wait_healthy()
+@contextlib.contextmanager
+def full_disks(nodes: Sequence[RealNode]) -> Iterator[None]:
+    with contextlib.ExitStack() as stack:
+        for node in nodes:
+            stack.callback(fill(node.state_dir.parent).unlink)
+        yield

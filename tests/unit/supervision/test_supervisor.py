@@ -40,6 +40,7 @@ class Harness:
         self.messages = []
         self._phase_changed = asyncio.Event()
         self.node_was_ready = True
+        self.may_give_up = True
         self.supervisor = Supervisor(
             "agent",
             self.spawn,
@@ -52,6 +53,7 @@ class Harness:
             clock=self.clock,
             rng=random.Random(7),
             may_wait=lambda: self.node_was_ready,
+            may_give_up=lambda: self.may_give_up,
         )
         self.task = asyncio.create_task(self.supervisor.run())
 
@@ -185,6 +187,17 @@ async def test_consecutive_failed_starts_are_fatal(harness):
     with pytest.raises(WorkerFatalError, match=r"agent cannot be kept running.*I/O error"):
         await harness.task
     assert Phase.FATAL is harness.state.phase
+
+
+@pytest.mark.parametrize("ready", [False, True])
+async def test_crashes_are_retried_while_the_node_has_tasks(harness, ready):
+    harness.may_give_up = False
+    for number in range(1, 10):
+        (await harness.child(number, ready=ready)).exit(1)
+        if number > 1 or not ready:
+            await harness.skip_backoff()
+    await harness.child(10)
+    assert Phase.RUNNING is harness.state.phase
 
 
 async def test_spawn_error_is_a_failed_start():
