@@ -47,4 +47,6 @@ def describe_error(error: Exception) -> str:
     name = getattr(error, "sqlite_errorname", "")
     if name in NO_SPACE or getattr(error, "errno", 0) in (errno.ENOSPC, errno.EDQUOT):
         return "the disk is full: free some space"
+    if name == "SQLITE_READONLY":
+        return "Read-only file system or file: check the disk and the file's permissions"
     return f"{getattr(error, 'strerror', None) or error}: check the disk"
