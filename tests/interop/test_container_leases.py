@@ -6,6 +6,7 @@ import fcntl
 import pytest
 
 from swarmd.api import tasks
+from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
 from tests.support.cluster import wait
 from tests.support.docker_engine import busybox_tar, container_task, docker_daemon
@@ -41,7 +42,9 @@ def task(client):
 @pytest.fixture
 def guard(daemon, task, tmp_path):
     """Provide a function that guards the task with a lease of the given number of seconds."""
-    client = GuardClient(tmp_path, lambda _: daemon.address)
+    state_dir = StateDir(tmp_path)
+    state_dir.make()
+    client = GuardClient(state_dir, lambda _: daemon.address)
 
     def add_lease(seconds):
         client.add(task, client.now() + seconds)
@@ -50,7 +53,7 @@ def guard(daemon, task, tmp_path):
     yield add_lease
     # Until the lease is released, the guard waits for an engine that may be gone.
     client.remove(task.id)
-    with (tmp_path / LOCK_NAME).open() as lock:
+    with (state_dir.leases / LOCK_NAME).open() as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # blocks until the guard has finished
 
 
