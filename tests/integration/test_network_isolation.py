@@ -82,8 +82,9 @@ class Cluster:
         """Connect from the cgroup of a service's task."""
         task = self.task(name)
         node = next(node for node in self.nodes if node.id == task.node_id)
-        (cgroup,) = cgroup_mount().glob(f"**/{task.id}")
-        return connects(node.host, address, port, cgroup)
+        (base,) = (path for path in node.cgroups() if path.is_relative_to(cgroup_mount()))
+        assert (base / task.id).is_dir()
+        return connects(node.host, address, port, base / task.id)
 
 
 @pytest.fixture(scope="module")
