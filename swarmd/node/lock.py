@@ -4,7 +4,8 @@ Subprocesses inherit the lock. If the parent crashes, they keep it until they ex
 never runs alongside them.
 
 If the directory is removed, moved or hidden by a mount, the lock no longer protects its path and
-acknowledged writes would be lost. The node detects this and stops.
+acknowledged writes would be lost. The node detects this and stops. If only the lock file is gone,
+its process manager can safely restart it.
 """
 
 import asyncio
@@ -19,6 +20,7 @@ from typing import Final
 from swarmd import logs
 from swarmd.clock import Clock, wait_event
 from swarmd.errors import CannotBootError, SwarmError
+from swarmd.state.state_dir import StateDir
 from swarmd.supervision.exits import has_exited
 from swarmd.system.path_events import watch_path
 
@@ -28,6 +30,7 @@ ORPHAN_SECONDS: Final = 6.0  # longer than an orphaned subprocess may take to st
 _POLL_SECONDS: Final = 0.05
 _CHECK_INTERVAL_SECONDS: Final = 1.0
 _RECHECK_SECONDS: Final = 60.0  # a change by another NFS client causes no event
+_REMOVAL_SECONDS: Final = 0.5  # for `rm -r` to delete the rest of the directory
 _LOG_AFTER_SECONDS: Final = 0.3  # status checks also take the lock briefly
 
 
@@ -69,6 +72,14 @@ async def hold_lock(path: Path, clock: Clock, unless: asyncio.Event) -> AsyncIte
             yield None
     finally:
         os.close(descriptor)
+
+
+async def explain_loss(state_dir: StateDir, clock: Clock) -> SwarmError:
+    """Return the error for a lost lock. While the key exists, a restart creates no new node."""
+    await clock.sleep(_REMOVAL_SECONDS)
+    if await asyncio.to_thread(os.path.lexists, state_dir.node_key):
+        return SwarmError(f"{state_dir.lock} was removed: start swarmd again to recreate it")
+    return StateDirLostError(state_dir.root)
 
 
 async def wait_lost(descriptor: int, path: Path, clock: Clock) -> None:

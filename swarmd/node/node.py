@@ -49,7 +49,7 @@ from swarmd.node.errors import (
 )
 from swarmd.node.foreign import refuse_raft_log
 from swarmd.node.listeners import Listeners
-from swarmd.node.lock import StateDirLostError, hold_lock, wait_lost
+from swarmd.node.lock import explain_loss, hold_lock, wait_lost
 from swarmd.node.option_warnings import option_warnings
 from swarmd.node.phases import NodeEvent, NodePhase, next_phase
 from swarmd.node.report import describe, keep_report
@@ -229,7 +229,8 @@ class Node:
 
     async def _watch_state_dir(self, lock: int) -> None:
         await wait_lost(lock, self._state_dir.lock, self._dependencies.clock)
-        self._error = self._error or StateDirLostError(self._state_dir.root)
+        error = await explain_loss(self._state_dir, self._dependencies.clock)
+        self._error = self._error or error
         self._changed.set()
 
     async def _link_supervisord(self) -> None:
