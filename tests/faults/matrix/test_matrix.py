@@ -29,6 +29,8 @@ SAMPLE = [
     ("server", "engine", "health"),
     ("server", "garbage:store/swarm.db", "boot"),
     ("server", "garbage:worker/tasks.db", "agent"),
+    ("server", "garbage:certificates/swarm-root-ca.crt", "agent"),
+    ("server", "garbage:swarmd.lock", "crash"),
     ("server", "empty:certificates/swarm-node.crt", "boot"),
     ("worker", "missing:certificates/swarm-node.key", "boot"),
     ("worker", "garbage:state.json", "boot"),

@@ -29,6 +29,7 @@ from swarmd.security.certificates import (
 from swarmd.security.root_ca import BACKDATE_SECONDS, issue_node_certificates
 from swarmd.state.state_dir import StateDir
 from swarmd.store import Select, Store, Watcher, get_cluster
+from workers.manager.ca.damaged_files import restore_files
 from workers.manager.ca.requests import request_renewal
 from workers.manager.ca.rotation import is_signed_by_next_root
 from workers.manager.ca.signer import Signer, expiry_seconds
@@ -92,6 +93,7 @@ class CertificateRenewer:
             self._wakeup.clear()
             try:
                 await self._reconcile()
+                await asyncio.to_thread(restore_files, self._certificates, self._state_dir)
                 backoff.reset()
             except (SwarmError, OSError) as error:
                 delay = backoff.next()

@@ -21,8 +21,6 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from cryptography import x509
-
 from swarmd import api
 from swarmd.api import defaults, times
 from swarmd.api.nodes import manager_node
@@ -38,6 +36,7 @@ from swarmd.security.key_file import corrupt_file_error
 from swarmd.security.root_ca import RootCA, issue_node_certificates
 from swarmd.state.state_dir import StateDir
 from swarmd.store import Store, WriteTx, by, get_cluster
+from workers.manager.ca.damaged_files import set_aside_if_damaged
 from workers.manager.key_manager import initial_keys, latest_lamport_time
 
 log = get_logger(__name__)
@@ -232,15 +231,8 @@ def _set_aside_damaged(store: Store, files: Iterable[Path]) -> bool:
     managers = store.view().nodes.find(by.role(api.NodeRole.MANAGER))
     if len(managers) != 1 or not (cluster and cluster.root_ca.ca_key):
         return False
-    has_renamed = False
-    for path in files:
-        try:
-            x509.load_pem_x509_certificates(path.read_bytes())
-        except ValueError:
-            aside = path.replace(path.with_name(f"{path.name}.damaged"))
-            log.warning("set a damaged certificate aside", extra=fields(file=aside))
-            has_renamed = True
-    return has_renamed
+    renamed = [path for path in files if set_aside_if_damaged(path)]
+    return bool(renamed)
 
 
 def _find_sole_manager(store: Store, state_dir: StateDir) -> str:
