@@ -262,7 +262,7 @@ def launch(state_dir: StateDir) -> Supervisord:
     result = subprocess.run(  # noqa: S603 - a fixed program
         command,
         cwd="/",
-        env=without_options(),
+        env=without_options() | supervisord_files.temporary_variables(),
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,

@@ -137,6 +137,7 @@ def _spawn(executable: Path, configuration: Path, state_dir: StateDir) -> int:
             Path("/proc/self/oom_score_adj").write_text("0")
     command = [str(executable), "--nodaemon", "--configuration", str(configuration)]
     environment = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}
+    environment |= supervisord_files.temporary_variables()
     in_background = ["/bin/sh", "-c", '"$@" >&2 & echo $!', "sh", *command]
     return int(subprocess.check_output(in_background, env=environment))  # noqa: S603
 

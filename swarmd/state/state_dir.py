@@ -286,7 +286,9 @@ def usual_supervisord_socket(directory: Path) -> Path:
     import hashlib  # noqa: PLC0415 - avoids loading OpenSSL in the parent process
 
     digest = hashlib.sha256(os.fsencode(directory)).hexdigest()[:12]
-    default = Path(tempfile.gettempdir()) / f"swarmd-{os.getuid()}-{digest}"
+    # The result of tempfile.gettempdir() changes when a disk is full.
+    temporary = Path(os.environ.get("TMPDIR") or "/tmp")  # noqa: S108 - the owner is checked
+    default = temporary.absolute() / f"swarmd-{os.getuid()}-{digest}"
     owned = (
         candidate
         for candidate in (default, *default.parent.glob(f"{default.name}.*"))

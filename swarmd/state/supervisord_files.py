@@ -1,7 +1,8 @@
 """Start a supervisord although its disk refuses new files.
 
 supervisord cannot start without creating its socket and opening its log. On a read-only disk, it
-therefore runs with a copy of its configuration that keeps these on a tmpfs.
+therefore runs with a copy of its configuration that keeps these on a tmpfs. It also needs a
+temporary directory with free space.
 """
 
 import configparser
@@ -9,6 +10,7 @@ import contextlib
 import io
 import os
 import socket
+import tempfile
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +19,16 @@ from swarmd.system.escaping import supervisor_value
 
 _CONF: Final = "supervisord.conf"
 _SOCKET: Final = "supervisord.sock"
+
+
+def temporary_variables() -> dict[str, str]:
+    """Return the environment variables that give supervisord a usable temporary directory."""
+    try:
+        with tempfile.TemporaryFile(buffering=0, dir="/tmp") as probe:
+            probe.write(b"\0")
+    except OSError:
+        return {"TMP": "/dev/shm"}  # noqa: S108 - needs a tmpfs
+    return {}
 
 
 def relocated_conf(directory: Path) -> Path | None:

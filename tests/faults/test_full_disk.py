@@ -63,6 +63,27 @@ def test_boot_on_a_read_only_file_system(node: RealNode, mount: Callable[[str], 
     assert {} == node.processes()
 
 
+@pytest.mark.parametrize("command", ["start", "run"])
+def test_boot_without_a_temporary_directory(mount: Callable[[str], Path], command: str) -> None:
+    """On most servers, /tmp is on the disk that is full."""
+    disk = mount(_SIZE)
+    with RealNode(state_dir=disk / "state") as node:
+        node.socket, node.environment["SWARM_SOCKET"] = disk / "s.sock", str(disk / "s.sock")
+        node.run()
+        service = node.create_service("sleep", "1000")
+        before = node.wait_running(service, 1)
+        node.kill_all()
+
+        argv = node.argv
+        script = "for d in /tmp /var/tmp; do mount --rbind $d $d; done"
+        script += '; for d in /tmp /var/tmp /; do mount -o remount,bind,ro $d; done; exec "$@"'
+        node.argv = lambda *args: ["unshare", "--mount", "sh", "-ec", script, "-", *argv(*args)]
+        node.environment.pop("TMPDIR", None)
+        getattr(node, command)()
+        pids = node.wait_running(service, 1, exclude=before)
+        assert set(pids.values()) == node.task_processes().keys()
+
+
 def test_operator_can_find_and_remove_the_culprit(
     node: RealNode, mount: Callable[[str], Path]
 ) -> None:

@@ -77,6 +77,7 @@ async def start(directory: Path) -> None:
 
 async def execute(*options: str) -> tuple[int, str]:
     """Run supervisord until it daemonizes or fails, and return its exit status and output."""
+    temporary = await asyncio.to_thread(supervisord_files.temporary_variables)
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "supervisor.supervisord", *options),
         stdin=asyncio.subprocess.DEVNULL,
@@ -84,7 +85,7 @@ async def execute(*options: str) -> tuple[int, str]:
         stderr=asyncio.subprocess.STDOUT,
         start_new_session=True,
         cwd="/",
-        env=environment(),
+        env=environment() | temporary,
     )
     try:
         output, _ = await process.communicate()
