@@ -1,9 +1,11 @@
+import pytest
 from supervisor.options import ServerOptions
 
 from swarmd.state import supervisord_files
 from swarmd.state.state_dir import StateDir, supervisord_socket
 
 
+@pytest.mark.usefixtures("lingering_user")
 def test_relocated_configuration_keeps_its_programs_until_the_disk_works(tmp_path):
     (tmp_path / "more.conf").write_text("[program:included]\ncommand=true\n")
     conf = tmp_path / "supervisord.conf"

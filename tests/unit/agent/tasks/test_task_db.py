@@ -119,6 +119,7 @@ async def test_concurrent_writes_share_a_transaction(path, monkeypatch) -> None:
         assert [1000] == batches
 
 
+@pytest.mark.usefixtures("lingering_user")
 async def test_unsaved_writes_reach_the_next_agent_and_then_the_disk(path, monkeypatch) -> None:
     state_dir, problems = StateDir(path.parent.parent), Problems()
     await fill(path, 2)
