@@ -11,7 +11,7 @@ from grpc import aio
 from swarmd.api.protos import csi_pb2 as csi
 from swarmd.api.protos.csi_pb2_grpc import ControllerStub, IdentityStub, NodeStub
 from swarmd.errors import Status, SwarmError, UnavailableError
-from swarmd.rpc.errors import from_rpc_error
+from swarmd.rpc.errors import from_rpc_error, unavailable_if_closed
 from swarmd.system.escaping import grpc_target
 
 RPC_TIMEOUT_SECONDS: Final = 15.0
@@ -49,6 +49,7 @@ class Driver:
     def __init__(self, name: str, socket: Path) -> None:
         self.name = name
         self._socket = socket
+        self._unavailable = f"CSI plugin {name} is unavailable at {socket}"
         self._channel: aio.Channel | None = None
         self._capabilities: ControllerCapabilities | None = None
         self._supports_staging: bool | None = None
@@ -111,7 +112,8 @@ class Driver:
             self._channel = aio.insecure_channel(grpc_target(self._socket), options=_OPTIONS)
         channel = self._channel
         try:
-            return await getattr(stub(channel), method)(request, timeout=timeout_seconds)
+            with unavailable_if_closed(f"{self._unavailable}: the connection was closed"):
+                return await getattr(stub(channel), method)(request, timeout=timeout_seconds)
         except aio.AioRpcError as error:
             if error.code() is grpc.StatusCode.UNAVAILABLE and channel is self._channel:
                 await self.close()  # reconnect on the next call, bypassing gRPC's backoff
@@ -126,7 +128,7 @@ class Driver:
             return DriverError(message, Status.DEADLINE_EXCEEDED)
         failure = from_rpc_error(error)
         if failure.status is Status.UNAVAILABLE:
-            return UnavailableError(f"{plugin} is unavailable at {self._socket}: {failure}")
+            return UnavailableError(f"{self._unavailable}: {failure}")
         return DriverError(f"{plugin} refused {method}: {failure}", failure.status)
 
 

@@ -1,6 +1,9 @@
 """Conversion between SwarmError and gRPC status codes."""
 
+import asyncio
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from grpc import aio
@@ -83,6 +86,21 @@ def from_rpc_error(error: aio.AioRpcError) -> SwarmError:
     if status is Status.UNKNOWN and message.endswith(_OUT_OF_SEQUENCE):
         return OutOfSequenceError()
     return from_status(status, message)
+
+
+@contextmanager
+def unavailable_if_closed(message: str) -> Iterator[None]:
+    """Raise UnavailableError if another task closes the channel during a call.
+
+    grpcio raises CancelledError in the tasks that wait for a response, which ends them silently.
+    """
+    try:
+        yield
+    except asyncio.CancelledError:
+        task = asyncio.current_task()
+        if task is not None and task.cancelling():
+            raise
+        raise UnavailableError(message) from None
 
 
 def from_status(code: int, message: str) -> SwarmError:

@@ -4,7 +4,6 @@ As in SwarmKit, the caller's identity is sent in metadata, which is trusted only
 manager. Streams are forwarded one message at a time, with backpressure in both directions.
 """
 
-import asyncio
 from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
 from contextlib import aclosing, contextmanager
 from typing import Any, Final, Protocol
@@ -13,11 +12,12 @@ from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message_factory import GetMessageClass
 from grpc import aio
 
-from swarmd.errors import SwarmError, UnavailableError
-from swarmd.rpc.errors import from_rpc_error
+from swarmd.errors import SwarmError
+from swarmd.rpc.errors import from_rpc_error, unavailable_if_closed
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT, RECEIVE_LIMIT_KEY
 from swarmd.security.identity import Caller, Identity, Peer
 
+_LEADER_CHANGED: Final = "the leader changed: check whether the change was made, then try again"
 _FORWARDED: Final = "forwarded_cert"
 _NODE_ID: Final = "forwarded_cert_cn"
 _ROLE: Final = "forwarded_cert_ou"
@@ -152,22 +152,12 @@ async def forward_call(
 
 @contextmanager
 def translate_leader_errors() -> Iterator[None]:
-    """Convert failures of a call to the leader into SwarmError.
-
-    The channel is closed when the leader changes. grpcio then raises CancelledError in tasks that
-    are waiting for a response, which would otherwise end them silently.
-    """
+    """Convert failures of a call to the leader into SwarmError. A new leader closes the channel."""
     try:
-        yield
+        with unavailable_if_closed(_LEADER_CHANGED):
+            yield
     except aio.AioRpcError as error:
         raise from_rpc_error(error) from error
-    except asyncio.CancelledError:
-        task = asyncio.current_task()
-        if task is not None and task.cancelling():
-            raise
-        raise UnavailableError(
-            "the leader changed: check whether the change was made, then try again"
-        ) from None
 
 
 def _forwardable_metadata(metadata: Iterable[Any] | None) -> Iterator[tuple[str, Any]]:

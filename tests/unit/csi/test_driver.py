@@ -1,5 +1,6 @@
 """Tests for the CSI plugin client and message conversions."""
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -37,6 +38,32 @@ async def test_capabilities_are_refreshed_after_plugin_restart(tmp_path: Path) -
         await driver.call_node("NodeGetInfo", csi.NodeGetInfoRequest())
     async with CsiDriver(tmp_path, tmp_path / "s", stages=True):
         assert await driver.supports_staging()
+    await driver.close()
+
+
+async def test_call_fails_if_another_one_closes_the_connection(tmp_path: Path) -> None:
+    """The caller must get an error to retry, because a cancellation would end its task."""
+    driver = Driver("d", tmp_path / "s")
+    async with CsiDriver(tmp_path, tmp_path / "s") as plugin:
+        plugin.set_faults(NodeGetInfo={"hangs": 60}, Probe={"fails": "UNAVAILABLE"})
+        waiting = asyncio.create_task(driver.call_node("NodeGetInfo", csi.NodeGetInfoRequest()))
+        with pytest.raises(UnavailableError):
+            await driver.supports_staging()
+        await asyncio.wait([waiting])
+        assert not waiting.cancelled()
+        with pytest.raises(UnavailableError, match="CSI plugin d is unavailable at"):
+            await waiting
+
+
+async def test_call_can_be_cancelled(tmp_path: Path) -> None:
+    driver = Driver("d", tmp_path / "s")
+    async with CsiDriver(tmp_path, tmp_path / "s") as plugin:
+        plugin.set_faults(NodeGetInfo={"hangs": 60})
+        waiting = asyncio.create_task(driver.call_node("NodeGetInfo", csi.NodeGetInfoRequest()))
+        await driver.supports_staging()
+        waiting.cancel()
+        await asyncio.wait([waiting])
+        assert waiting.cancelled()
     await driver.close()
 
 
