@@ -37,6 +37,15 @@ def node(plugin: CsiPlugin) -> Iterator[RealNode]:
         yield real_node
 
 
+@pytest.fixture(autouse=True)
+def _repair_plugin(plugin: CsiPlugin) -> Iterator[None]:
+    """Keep a failed test from failing the following ones."""
+    yield
+    plugin.configure()
+    if not plugin.is_running:
+        plugin.start()
+
+
 @pytest.fixture
 def name(tmp_path: Path) -> str:
     """Provide a unique volume name."""

@@ -36,6 +36,10 @@ class CsiPlugin:
         """The `swarmd run` option that registers this plugin."""
         return f"--csi-plugin=dirs={self.socket}"
 
+    @property
+    def is_running(self) -> bool:
+        return self._process is not None
+
     def start(self) -> None:
         self.root.mkdir(parents=True, exist_ok=True)
         self.socket.unlink(missing_ok=True)
