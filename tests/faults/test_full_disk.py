@@ -94,7 +94,8 @@ def test_operator_can_find_and_remove_the_culprit(
     noisy = node.create_service("yes", "noise")
     wait(lambda: "No space left" in node.swarmd("status").stdout, "a full disk")
     assert "noise" in node.ctl("service", "logs", "--tail=3", noisy).stdout
-    assert "No space left" in node.swarmd("logs").stdout
+    # `swarmd status` tests the disk itself, so it can notice before the node does.
+    wait(lambda: "No space left" in node.swarmd("logs").stdout, "the node's warning")
     for flags in ((), ("--one-off",)):
         result = node.ctl_process("exec", *flags, kept, "echo", "hello")
         assert (0, "hello\n") == (result.returncode, result.stdout), result.stderr
