@@ -2,9 +2,9 @@
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import asynccontextmanager
-from typing import Final, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 
 class Clock(Protocol):
@@ -50,6 +50,29 @@ async def time_limit(seconds: float | None) -> AsyncIterator[None]:
         if limit.expired() and task.cancelling() <= cancels:
             raise TimeoutError from error
         raise
+
+
+async def run_in_task(
+    coroutine: Coroutine[Any, Any, None],
+    before_cancel: Callable[[], Awaitable[None]] | None = None,
+) -> None:
+    """Run a coroutine in a separate task so that it cannot swallow the caller's cancellation.
+
+    A TaskGroup that fails while it is being cancelled raises only the failure. Use this function in
+    every loop that handles such a failure and continues, or the loop may never end.
+    """
+    task = asyncio.get_running_loop().create_task(coroutine)
+    try:
+        await asyncio.wait([task])
+    except asyncio.CancelledError:
+        try:
+            if before_cancel is not None:
+                await before_cancel()
+        finally:
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)  # The outcome no longer matters.
+        raise
+    task.result()
 
 
 async def sleep_aligned(clock: Clock, period: float) -> None:

@@ -14,10 +14,10 @@ from swarmd import api
 from swarmd.api import times, vitals
 from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherStub
 from swarmd.backoff import Backoff
+from swarmd.clock import run_in_task
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import dial_manager
 from swarmd.security.certificates import NodeCertificates
-from workers.agent.agent import run_in_task
 
 log = get_logger(__name__)
 

@@ -20,7 +20,7 @@ from grpc import aio
 from swarmd import api
 from swarmd.api import equality, shutdown
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock, run_in_task, wait_event
 from swarmd.errors import (
     NoHttp2Error,
     NotFoundError,
@@ -201,7 +201,7 @@ class Agent:
         async with self._watch_address(remote.addr), self._dial(remote.addr) as channel:
             while True:
                 try:
-                    await self._run_session(channel, remote)
+                    await run_in_task(self._run_session(channel, remote))
                 except DescriptionChangedError:
                     log.info("this node's description changed: registering again")
 
@@ -327,28 +327,6 @@ class Agent:
             # Keep the network addresses that tasks need in order to resume without a manager.
             if not self._shutdown_metadata:
                 await self._configure(self._node)
-
-
-async def run_in_task(
-    coroutine: Coroutine[None, None, None],
-    before_cancel: Callable[[], Awaitable[None]] | None = None,
-) -> None:
-    """Run a coroutine in a separate task so that it cannot swallow the caller's cancellation.
-
-    A TaskGroup that fails while it is being cancelled raises only the failure.
-    """
-    task = asyncio.get_running_loop().create_task(coroutine)
-    try:
-        await asyncio.wait([task])
-    except asyncio.CancelledError:
-        try:
-            if before_cancel is not None:
-                await before_cancel()
-        finally:
-            task.cancel()
-            await asyncio.gather(task, return_exceptions=True)  # The outcome no longer matters.
-        raise
-    task.result()
 
 
 async def _diagnose_clock_skew(error: SwarmError, remote: Remote) -> SwarmError:

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
+from swarmd.clock import run_in_task
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Store
@@ -38,7 +39,7 @@ class Leadership:
                 log.info("this manager is the leader", extra=fields(components=len(components)))
                 lost = self._store.lease.lost
                 try:
-                    await self._lead(components, lost)
+                    await run_in_task(self._lead(components, lost))
                 except* SwarmError as failed:
                     if not lost.is_set() and not self._store.retired:
                         raise

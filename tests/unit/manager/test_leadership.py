@@ -41,3 +41,28 @@ async def test_failure_during_store_migration_waits_for_the_restart(caplog):
         with pytest.raises(asyncio.CancelledError):
             await running
     assert 1 == caplog.messages.count("this manager is the leader")
+
+
+class FailsWhenCancelled:
+    """A component whose write is rejected at the moment of its cancellation."""
+
+    def __init__(self):
+        self.started = asyncio.Event()
+
+    async def run(self):
+        self.started.set()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            raise NotLeaderError
+
+
+async def test_failed_write_does_not_hide_the_request_to_restart():
+    component = FailsWhenCancelled()
+    async with Store(MemoryBackend(), FakeClock()) as store:
+        running = asyncio.create_task(Leadership(store, lambda: [component]).run())
+        await component.started.wait()
+        store.retire()
+        running.cancel()
+        await asyncio.wait([running], timeout=10)
+        assert running.cancelled()

@@ -17,7 +17,7 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.logbroker_pb2_grpc import LogBrokerStub
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.clock import Clock, run_in_task
 from swarmd.errors import SwarmError, UnavailableError, UnimplementedError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.errors import from_rpc_error
@@ -76,12 +76,11 @@ class LogPublisher:
         """Serve subscriptions until cancelled, or return if the manager does not support them."""
         while True:
             try:
-                await self._listen()
+                await run_in_task(self._listen())
             except UnimplementedError:
                 log.warning("manager does not support log subscriptions")
                 return
             except SwarmError as error:
-                _raise_if_cancelled()
                 delay = self._backoff.next()
                 log.info("cannot subscribe to log requests: retrying", extra=fields(reason=error))
                 await self._clock.sleep(delay)
@@ -267,13 +266,6 @@ def _error_message(task: api.Task, error: Exception, now: float) -> api.LogMessa
         stream=api.LogStream.LOG_STREAM_STDERR,
         data=message.encode(),
     )
-
-
-def _raise_if_cancelled() -> None:
-    """Re-raise a cancellation that a failing TaskGroup replaced with its own error."""
-    task = asyncio.current_task()
-    if task is not None and task.cancelling():
-        raise asyncio.CancelledError
 
 
 def _translate_error(error: Exception) -> Exception:

@@ -28,7 +28,7 @@ from docker.utils import kwargs_from_env
 from requests import HTTPError, Response
 
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, time_limit, wait_event
+from swarmd.clock import Clock, run_in_task, time_limit, wait_event
 from swarmd.logs import fields, get_logger
 from workers.agent.executors.docker import lifetime, state, stream
 from workers.agent.executors.docker.container import TASK_ID_LABEL, TASK_LABEL
@@ -103,7 +103,7 @@ class Engine:
         try:
             while True:
                 try:
-                    await self._run_connection()
+                    await run_in_task(self._run_connection())
                 except ExecutorError as error:
                     self._handle_disconnect(str(error))
                 except PARSE_ERRORS as error:

@@ -5,7 +5,7 @@ import contextlib
 from collections.abc import Callable, Collection
 from typing import Final
 
-from swarmd.clock import Clock, time_limit, wait_event
+from swarmd.clock import Clock, run_in_task, time_limit, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from workers.agent.networks.discovery import Discovery
@@ -67,7 +67,7 @@ class Balancer:
         try:
             while True:
                 try:
-                    await self._maintain()
+                    await run_in_task(self._maintain())
                 except* (SwarmError, OSError) as errors:
                     self._report(first_error(errors))
                 await self._clock.sleep(_RESYNC_INTERVAL)

@@ -12,7 +12,7 @@ from swarmd import api
 from swarmd.api import endpoints, networks
 from swarmd.api.engines import EngineKind, engine_of
 from swarmd.api.tasks import is_wanted_job
-from swarmd.clock import Clock, time_limit, wait_event
+from swarmd.clock import Clock, run_in_task, time_limit, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from workers.agent.networks.discovery import Discovery
@@ -98,7 +98,7 @@ class RoutingMesh(TrafficRouter):
             group.create_task(self._resync_periodically())
             while True:
                 try:
-                    await self._maintain()
+                    await run_in_task(self._maintain())
                 except Exception as error:
                     is_expected = isinstance(error, SwarmError | OSError)
                     if str(error) != self._error:
@@ -199,7 +199,7 @@ class RoutingMesh(TrafficRouter):
 
     async def _run_attached(self, attachment: Attachment, table: ManagedTable) -> None:
         try:
-            await self._reconcile_loop(attachment, table)
+            await run_in_task(self._reconcile_loop(attachment, table))
         except BaseExceptionGroup as failures:
             if attachment == await self._find_attachment():
                 raise first_error(failures) from None
