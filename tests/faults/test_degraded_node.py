@@ -8,7 +8,7 @@ import pytest
 from swarmd import api
 from swarmd.errors import ExitStatus
 from tests.support.cluster import RealNode, wait
-from tests.support.disks import fill
+from tests.support.disks import fill, says_full
 from tests.support.ports import free_port
 from tests.support.webhook import webhook
 
@@ -41,7 +41,7 @@ def test_full_worker_is_reported_and_gets_no_new_tasks(mount) -> None:
             line for line in manager.ctl("node", "ls").stdout.splitlines() if " full " in line
         )
         assert "Degraded" in row
-        assert "No space left on device" in row
+        assert says_full(row), row
         with urlopen(f"http://{metrics}/metrics", timeout=60) as reply:
             text = reply.read().decode()
         assert "swarm_nodes_degraded 1.0" in text

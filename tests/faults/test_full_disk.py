@@ -18,7 +18,7 @@ from swarmd.store import SqliteBackend
 from swarmd.store.sqlite_file import write_database
 from tests.support import builders
 from tests.support.cluster import RealNode, wait
-from tests.support.disks import fill
+from tests.support.disks import fill, says_full
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(180)]
 
@@ -92,10 +92,10 @@ def test_operator_can_find_and_remove_the_culprit(
     kept = node.create_service("sleep", "1000")
     node.wait_running(kept, 1)
     noisy = node.create_service("yes", "noise")
-    wait(lambda: "No space left" in node.swarmd("status").stdout, "a full disk")
+    wait(lambda: says_full(node.swarmd("status").stdout), "a full disk")
     assert "noise" in node.ctl("service", "logs", "--tail=3", noisy).stdout
     # `swarmd status` tests the disk itself, so it can notice before the node does.
-    wait(lambda: "No space left" in node.swarmd("logs").stdout, "the node's warning")
+    wait(lambda: says_full(node.swarmd("logs").stdout), "the node's warning")
     for flags in ((), ("--one-off",)):
         result = node.ctl_process("exec", *flags, kept, "echo", "hello")
         assert (0, "hello\n") == (result.returncode, result.stdout), result.stderr
@@ -118,7 +118,7 @@ def test_first_start_on_nearly_full_disk_fails_without_traceback(
     fill(disk, free << 10)
     status, line = node.run_until_exit()
     assert (ExitStatus.CANNOT_BOOT, True) == (status, str(node.state_dir) in line), line
-    assert any(phrase in line for phrase in ("full", "No space left")), line
+    assert says_full(line), line
     assert "Traceback" not in node.log
 
 
@@ -204,8 +204,8 @@ def test_full_disk_blocks_only_writes(node: RealNode, mount: Callable[[str], Pat
     assert "the disk is full" in error.details()
     result = node.ctl("service", "create", "--name", "late", "--image", "host", "--command", "true")
     assert (1, 1) == (result.returncode, len(result.stderr.splitlines())), result.stderr
-    status = node.swarmd("status")
-    assert (ExitStatus.DEGRADED, True) == (status.returncode, "No space left" in status.stdout)
+    wait(lambda: says_full(node.swarmd("status").stdout), "the cause")
+    assert ExitStatus.DEGRADED == node.swarmd("status").returncode
     assert acknowledged <= services(node)  # reads still work
     assert children == [node.worker_pid(name) for name in ("manager", "agent")]
     ballast.unlink()

@@ -36,13 +36,18 @@ def tmpfs_mounts() -> Iterator[Callable[[str], Path]]:
         yield tmpfs
 
 
+def says_full(text: str) -> bool:
+    """Return whether a message reports a full disk. The wording depends on which write failed."""
+    return "No space left on device" in text or "the disk is full" in text
+
+
 def fill(disk: Path, keep_free: int = 0) -> Path:
-    """Create a file that leaves only `keep_free` bytes free, allowing for concurrent writers."""
+    """Create or extend a file until `keep_free` bytes are free, allowing for concurrent writers."""
     ballast = disk / "ballast"
-    with ballast.open("wb") as file:
+    with ballast.open("ab") as file:
         while (free := os.statvfs(disk).f_bavail * os.statvfs(disk).f_frsize - keep_free) > 0:
             try:
-                os.posix_fallocate(file.fileno(), 0, free)
+                os.posix_fallocate(file.fileno(), ballast.stat().st_size, free)
             except OSError as error:
                 if error.errno != errno.ENOSPC:
                     raise

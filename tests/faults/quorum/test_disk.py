@@ -8,13 +8,14 @@ import grpc
 import pytest
 
 from swarmd import api
-from tests.support.cluster import RealNode, wait
+from tests.support.cluster import RealNode
 from tests.support.disks import fill
 from tests.support.quorum import Managers, remove_config
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
 _CONFIG_BYTES = 400_000  # the limit is 500 KiB
+_MAX_WRITES = 50  # more than fit in the database's free pages, and fewer than in its quota
 
 
 def test_full_disk_on_follower_leader_and_majority(managers: Managers) -> None:
@@ -50,17 +51,20 @@ def check_writes_fail(managers: Managers, full: Sequence[RealNode]) -> None:
     config_ids: list[str | None] = []
 
     def write_fails() -> bool:
+        for node in full:
+            fill(node.state_dir.parent)  # etcd frees space when it deletes old files
         config_ids.append(create_large_config(other, grpc.StatusCode.DEADLINE_EXCEEDED))
         return config_ids[-1] is None
 
     with full_disks(full):
-        wait(write_fails, "a failed write")
+        failed = any(write_fails() for _ in range(_MAX_WRITES))
     managers.wait_healthy()
     # Together, the configs can exceed the size limit of a list response.
     for config_id in filter(None, config_ids):
         reply = managers.leader.call("GetConfig", api.GetConfigRequest(config_id=config_id))
         assert len(reply.config.spec.data) == _CONFIG_BYTES
     remove(managers, config_ids)
+    assert failed, f"{_MAX_WRITES} writes succeeded"
 
 
 def create_large_config(node: RealNode, *failures: grpc.StatusCode) -> str | None:
