@@ -5,8 +5,10 @@ each gigabyte, so it only runs while the process is idle.
 """
 
 import asyncio
+import contextlib
 import os
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -36,8 +38,14 @@ class MemoryTrimmer:
 
     async def run(self) -> None:
         trim = getattr(LIBC, "malloc_trim", None)  # musl lacks it, but also retains less memory
-        baseline, cpu_time = _resident_bytes(), time.process_time()
         while trim is not None:
+            with contextlib.suppress(OSError, RuntimeError):  # Out of descriptors or threads.
+                await self._trim_when_idle(trim)
+            await self._clock.sleep(_POLL_SECONDS)
+
+    async def _trim_when_idle(self, trim: Callable[[int], int]) -> None:
+        baseline, cpu_time = _resident_bytes(), time.process_time()
+        while True:
             await sleep_aligned(self._clock, _POLL_SECONDS)
             resident, before, cpu_time = _resident_bytes(), cpu_time, time.process_time()
             baseline = min(baseline, resident)

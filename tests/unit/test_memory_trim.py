@@ -1,8 +1,12 @@
-"""Tests for the memory trim threshold."""
+"""When freed memory is returned to the system."""
+
+import asyncio
 
 import pytest
 
-from workers.memory_trim import should_trim
+from tests.fakes.clock import FakeClock
+from tests.support.descriptors import no_descriptors
+from workers.memory_trim import MemoryTrimmer, should_trim
 
 MEBIBYTE = 1 << 20
 
@@ -14,3 +18,14 @@ MEBIBYTE = 1 << 20
 )
 def test_trim_runs_when_idle_after_burst(resident: int, cpu_load: float, expected: bool) -> None:
     assert expected == should_trim(resident * MEBIBYTE, 66 * MEBIBYTE, cpu_load)
+
+
+async def test_trimmer_survives_a_shortage_of_descriptors() -> None:
+    clock = FakeClock()
+    running = asyncio.create_task(MemoryTrimmer(clock).run())
+    await clock.wait_sleepers()
+    with no_descriptors():
+        clock.advance(seconds=10)
+        await asyncio.sleep(0)
+    assert not running.done()
+    running.cancel()

@@ -1,6 +1,7 @@
 """Build the node description that is sent to managers: platform, resources and engines."""
 
 import asyncio
+import contextlib
 import os
 from collections.abc import Awaitable, Callable
 from typing import Final
@@ -19,13 +20,13 @@ _NANO: Final = 1_000_000_000
 
 
 class Describer:
-    """A builder of node descriptions. It caches nothing, because memory and engines can change."""
+    """A builder of node descriptions. It measures every time, because the host can change."""
 
     def __init__(
         self, config: NodeConfig, add_engines: Callable[[api.NodeDescription], Awaitable[None]]
     ) -> None:
         """Initialize the builder. Raise CannotBootError for invalid --generic-node-resources."""
-        self._hostname = config.hostname
+        self._host = describe_host(config.hostname)
         self._store = config.store
         self._labels = dict(label.partition("=")[::2] for label in config.label)
         self._generic = _generic(config.generic_node_resources)
@@ -33,7 +34,10 @@ class Describer:
 
     async def describe(self) -> api.NodeDescription:
         """Return the current node description."""
-        description = describe_host(self._hostname)
+        with contextlib.suppress(OSError):  # Out of descriptors: keep the previous resources.
+            self._host = describe_host(self._host.hostname)
+        description = api.NodeDescription()
+        description.CopyFrom(self._host)
         description.resources.generic.extend(self._generic)
         await self._add_engines(description)
         if version := await asyncio.to_thread(_etcd_version, self._store):

@@ -8,6 +8,7 @@ import swarmd
 from swarmd import api
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError
+from tests.support.descriptors import no_descriptors
 from workers.agent.session.description import Describer
 
 
@@ -44,3 +45,10 @@ def test_invalid_generic_resources_are_rejected() -> None:
 async def test_description_is_stable() -> None:
     describer = Describer(NodeConfig(hostname="h"), no_engines)
     assert await describer.describe() == await describer.describe()
+
+
+async def test_description_survives_a_shortage_of_descriptors() -> None:
+    describer = Describer(NodeConfig(hostname="h", store="sqlite"), no_engines)
+    before = await describer.describe()
+    with no_descriptors():
+        assert before == await describer.describe()
