@@ -38,6 +38,7 @@ from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.rpc.channel import dial_control
 from swarmd.state.state_dir import StateDir, supervisord_socket
 from swarmd.system import disks
+from swarmd.system.shortages import exhausted_file_limit
 
 _API_SECONDS: Final = 2.0
 _MAX_BREAKERS: Final = 10
@@ -144,7 +145,10 @@ def _state(report: NodeReport, state_dir: StateDir) -> tuple[str, str]:
         return "stopped", describe_stale_node(state_dir) or _stop_reason(report.facts)
     if report.ready:
         problem = (
-            _check_supervisord(state_dir) or "; ".join(report.errors) or _check_disk(state_dir)
+            _check_supervisord(state_dir)
+            or "; ".join(report.errors)
+            or _check_descriptors(report)
+            or _check_disk(state_dir)
         )
         return ("degraded", problem) if problem else ("ready", "")
     return report.facts.get("phase", "degraded"), report.facts.get("reason", "")
@@ -160,6 +164,17 @@ def _check_supervisord(state_dir: StateDir) -> str:
     """Return an error if supervisord's socket was removed, so that tasks cannot be controlled."""
     pid, socket = sv.supervisord_pid(state_dir), supervisord_socket(state_dir.root)
     return sv.unreachable_message(pid, socket) if pid and not socket.exists() else ""
+
+
+def _check_descriptors(report: NodeReport) -> str:
+    """Return an error if a process cannot open files. The parent then cannot update its report."""
+    for process in ({"name": "swarmd", "pid": report.pid}, *report.facts.get("processes", ())):
+        if (pid := process["pid"]) and (limit := exhausted_file_limit(pid)) is not None:
+            return (
+                f"{process['name']} (PID {pid}) has reached its limit of {limit} open files:"
+                " raise the limit, for example with prlimit"
+            )
+    return ""
 
 
 def _check_disk(state_dir: StateDir) -> str:

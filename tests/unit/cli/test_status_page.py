@@ -1,5 +1,7 @@
 """The content and layout of `swarmd status`."""
 
+import resource
+import subprocess
 import time
 from typing import Any
 
@@ -126,6 +128,17 @@ def test_full_disk_degrades_the_node():
         fill(state_dir.root)
         reason = f"cannot write to {state_dir.root}/run: No space left on device"
         assert ("degraded", reason) == status._state(report, state_dir)
+
+
+def test_process_without_descriptors_degrades_the_node(tmp_path):
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as agent:
+        processes = [{"name": "agent", "pid": agent.pid, "facts": {}}]
+        report = NodeReport(alive=True, facts={"ready": True, "processes": processes})
+        assert ("ready", "") == status._state(report, StateDir(tmp_path))
+        resource.prlimit(agent.pid, resource.RLIMIT_NOFILE, (5, 5))
+        state, reason = status._state(report, StateDir(tmp_path))
+    assert "degraded" == state
+    assert reason.startswith(f"agent (PID {agent.pid}) has reached its limit of 5 open files")
 
 
 def test_quorum_state_uses_raft_terms():
