@@ -5,7 +5,7 @@ from swarmd.api import canaries, revisions, services, tasks, times
 from swarmd.api.moves import slot_of, source_id
 from swarmd.api.words import counted
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
-from swarmd.store import WriteTx, by
+from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.placement.dirty import is_dirty
 
 _State = api.UpdateStatus.UpdateState
@@ -98,16 +98,20 @@ def _choose_replicas(
             service.canary.slots.append(slot)
 
 
-def promote(service: api.Service, now: float, *, force: bool) -> None:
+def promote(tx: ReadTx, service: api.Service, now: float, *, force: bool) -> None:
     """Turn the service's canary update into an ordinary rolling update."""
     name = service.spec.annotations.name
     if not canaries.is_active(service):
         raise FailedPreconditionError(
             f"service {name} has no canary update: start one with `service update --canary N`"
         )
-    if not (force or canaries.is_ready(service)):
+    current = tx.tasks.find(by.service(service.id))
+    if not force and (
+        not canaries.is_ready(service) or canaries.find_problem(service, current, now)
+    ):
+        status = canaries.describe(service, current, now)
         raise FailedPreconditionError(
-            f"service {name} is not ready for promotion ({service.update_status.message}):"
+            f"service {name} is not ready for promotion ({status}):"
             " use --force to promote it anyway"
         )
     service.ClearField("canary")

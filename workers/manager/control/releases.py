@@ -106,7 +106,7 @@ class ReleasesApi(ReleasesServicer):
     ) -> messages.CanaryResponse:
         def promote(tx: WriteTx) -> api.Service:
             service = tx.services.copy(request.service_id)
-            canary_rules.promote(service, self._clock.now(), force=request.force)
+            canary_rules.promote(tx, service, self._clock.now(), force=request.force)
             return tx.services.update(service)
 
         return messages.CanaryResponse(service=await self._store.update(promote))

@@ -4,7 +4,7 @@ from collections import Counter
 from functools import partial
 
 from swarmd import api
-from swarmd.api import defaults, nodes, runs, services, tasks
+from swarmd.api import canaries, defaults, nodes, runs, services, tasks
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.store import ReadTx, by
 from workers.manager.control import filters, service_writes
@@ -36,6 +36,7 @@ class Services(Handlers):
         service = get_service(self._store.view(), request.service_id)
         response = api.GetServiceResponse(service=service)
         _expose_virtual_ips(response.service)
+        self._show_canary_state(response.service)
         if request.insert_defaults:
             response.service.spec.CopyFrom(defaults.interpolate(service.spec))
         return response
@@ -56,7 +57,14 @@ class Services(Handlers):
         )
         for service in response.services:
             _expose_virtual_ips(service)
+            self._show_canary_state(service)
         return response
+
+    def _show_canary_state(self, service: api.Service) -> None:
+        """Report a canary that stopped working. This is not stored, because it can recover."""
+        if canaries.is_ready(service):
+            current = self._store.view().tasks.find(by.service(service.id))
+            service.update_status.message = canaries.describe(service, current, self._clock.now())
 
     async def UpdateService(
         self, request: api.UpdateServiceRequest, context: Context

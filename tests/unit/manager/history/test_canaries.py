@@ -151,6 +151,55 @@ async def test_failed_canary_stops_and_is_not_promoted(plane, kind):
     assert [1, 1, 1] == plane.versions()
 
 
+async def status_message(plane):
+    request = api.GetServiceRequest(service_id=plane.service().id)
+    service = (await plane.control.GetService(request, None)).service
+    assert [service] == (await plane.control.ListServices(api.ListServicesRequest(), None)).services
+    return service.update_status.message
+
+
+async def crash_canary(plane):
+    (task,) = (task for task in plane.running(plane.service()) if version_of(task.spec) == 2)
+    await plane.report(task, State.FAILED)
+
+
+@every_kind
+async def test_canary_that_fails_after_the_monitor_period_is_not_promoted(plane, kind):
+    await start(plane, **kind)
+    plane.behaviour = fail_version_2
+    await plane.wait(30)
+    assert " is not running after " in await status_message(plane)
+    with pytest.raises(FailedPreconditionError, match=r"\(canary not ready: web\.\w+ is not runn"):
+        await plane.promote()
+    assert [1, 1] == plane.versions()
+    await plane.promote(force=True)
+    assert not canaries.is_active(plane.service())
+
+
+async def test_canary_is_not_promoted_between_two_crashes(plane):
+    await start(plane, replicas=3)
+    for _ in range(3):
+        await crash_canary(plane)
+        await plane.wait(10)
+    assert [2, 1, 1] == plane.versions()
+    with pytest.raises(FailedPreconditionError, match="less than 60 s after 3 restarts"):
+        await plane.promote()
+    await plane.wait(60)
+    assert "canary running on 1 replica, waiting for promotion" == await status_message(plane)
+    await plane.promote()
+    assert [2, 2, 2] == plane.versions()
+
+
+async def test_canary_without_a_task_is_not_promoted(plane):
+    await start(plane, replicas=3)
+    await plane.apply(stopping.stopped(plane.service().spec))
+    with pytest.raises(FailedPreconditionError, match="the service is stopped"):
+        await plane.promote()
+    await plane.apply(spec(version=2, replicas=0))
+    with pytest.raises(FailedPreconditionError, match=r"web\.1 has no task"):
+        await plane.promote()
+
+
 async def test_failed_canary_follows_the_failure_action(plane):
     plane.behaviour = fail_version_2
     await start(plane, replicas=3, update={"failure_action": "ROLLBACK", "parallelism": 1})
