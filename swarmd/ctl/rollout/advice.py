@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import artifacts, labels, listening, services
+from swarmd.api import artifacts, canaries, labels, listening, services
 from swarmd.api import tasks as api_tasks
 from swarmd.api.placement_keys import unmet
 from swarmd.api.protos.explain_pb2 import ExplainServiceRequest, NodeVerdict, Placement
@@ -162,6 +162,8 @@ def _suggest_commands(service: api.Service) -> Mapping[str, str]:
     if service.update_status.state == _Update.ROLLBACK_PAUSED:
         can_roll_back = False  # another rollback would restore the spec that failed first
     commands = {f"swarmctl service rollback {name}": "undo the update"} if can_roll_back else {}
+    if services.update_paused(service) and not canaries.is_active(service):
+        commands[f"swarmctl service update --force {name}"] = "try again"
     commands[f"swarmctl explain {name}"] = "show details"
     if not can_roll_back and not rolled_back:
         commands[f"swarmctl service rm {name}"] = "remove the service"

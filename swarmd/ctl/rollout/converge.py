@@ -9,7 +9,7 @@ completes.
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncIterator, Collection, Iterable
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -24,6 +24,7 @@ from swarmd.ctl.client.resolve import list_all, list_tasks
 from swarmd.ctl.commands.service.resume import list_breakers
 from swarmd.ctl.output.next_run import format_next_run
 from swarmd.ctl.output.table import printable
+from swarmd.ctl.rollout import scaling
 from swarmd.ctl.rollout.advice import explain_failure, explain_wait
 from swarmd.ctl.rollout.progress import ProgressDisplay
 from swarmd.ctl.rollout.verdicts import Progress, Verdict, evaluate
@@ -46,15 +47,23 @@ async def converge(
     is_rollback: bool = False,
     unchanged: Collection[str] = (),
     stop_on_failure: bool = False,
+    failed_slots: Mapping[str, scaling.Slots | None] | None = None,
 ) -> int:
     """Wait for the services to converge, and return the command's exit status.
 
     If `is_rollback` is set, the user requested a rollback, so a completed rollback is a success.
     The same applies to the `unchanged` services, whose rollbacks precede this command.
+    `failed_slots` has the replicas to ignore, by service, if an update was already paused.
     """
     display = ProgressDisplay(quiet=quiet)
     waiters = [
-        _ServiceWaiter(control, service_id, display, is_rollback or service_id in unchanged)
+        _ServiceWaiter(
+            control,
+            service_id,
+            display,
+            is_rollback or service_id in unchanged,
+            (failed_slots or {}).get(service_id),
+        )
         for service_id in service_ids
     ]
     try:
@@ -77,6 +86,8 @@ async def converge(
             click.echo(f"{name} runs next: {format_next_run(service, time.time())}", err=True)
         elif services.is_per_node(service) and not progress.desired:
             click.echo(f"{name} has no tasks yet: no available node is suitable", err=True)
+    for warning in filter(None, (waiter.warning for waiter in waiters)):
+        click.echo(f"Warning: {warning}", err=True)
     failed = [entry for entry in display.last.values() if entry[1].verdict is Verdict.FAILED]
     for service, progress in failed:
         for line in await explain_failure(control, service, progress):
@@ -117,6 +128,8 @@ class _ServiceWaiter:
     service_id: str
     display: ProgressDisplay
     is_rollback: bool
+    failed_slots: scaling.Slots | None
+    warning: str = ""
     _already_running: frozenset[str] | None = None  # task IDs at the first poll
     _verdict_task_ids: frozenset[str] = frozenset()
     _stable_since: float = field(default_factory=time.monotonic)
@@ -172,6 +185,10 @@ class _ServiceWaiter:
             list_breakers(self.control, [self.service_id]),
         )
         service = canaries.as_update(response.service)
+        if self.failed_slots is not None:
+            view, tasks = scaling.without_slots(service, tasks, self.failed_slots)
+            self.warning = "" if view is service else scaling.describe_pause(service, view)
+            service = view
         if self._already_running is None:
             self._already_running = frozenset(
                 task.id for task in tasks if task.status.state == api.TaskState.RUNNING

@@ -1,5 +1,6 @@
 """The transactions that create and update services, with the checks that need the store."""
 
+from collections import defaultdict
 from random import Random
 from typing import Final
 
@@ -7,9 +8,11 @@ from swarmd import api, ids
 from swarmd.api import (
     canaries,
     images,
+    moves,
     networks,
     option_support,
     options,
+    revisions,
     runs,
     services,
     stopping,
@@ -25,7 +28,7 @@ from swarmd.errors import (
     UnimplementedError,
 )
 from swarmd.rpc import origin
-from swarmd.store import ReadTx, WriteTx
+from swarmd.store import ReadTx, WriteTx, by
 from swarmd.store.transaction import MAX_BYTES
 from workers.manager.control import canary_rules, port_checks, references
 from workers.manager.control.dependency_checks import check_dependencies
@@ -39,8 +42,11 @@ from workers.manager.control.service_checks import (
 )
 from workers.manager.history import record_creation, record_update
 from workers.manager.ipam import drivers
+from workers.manager.placement import unfinished_updates
 
 _SERVICE_OVERHEAD_BYTES: Final = 1_024  # reserved for fields other than the specs
+_State = api.UpdateStatus.UpdateState
+_ROLLBACK_STATES: Final = frozenset({_State.ROLLBACK_STARTED, _State.ROLLBACK_PAUSED})
 
 
 def get_origin(tx: ReadTx, context: Context) -> api.Service.Origin:
@@ -112,9 +118,15 @@ def update(tx: WriteTx, request: api.UpdateServiceRequest, note: RevisionNote) -
         _start_rollback(service, note)
     elif canaries.only_scales(old, request.spec):
         canary_rules.scale(service, request.spec)
-    else:
-        _replace_spec(service, request.spec)
+    elif not unfinished_updates.is_unfinished(tx, old, times.seconds(note.time)):
+        keeps_previous = _only_stops_or_starts(old.spec, request.spec)
+        _replace_spec(service, request.spec, keeps_previous=keeps_previous)
         _force_update_for_options(service, old)
+    elif unfinished_updates.replaces_tasks(tx, old, request.spec):
+        _replace_spec(service, request.spec, keeps_previous=_retries_update(old, request.spec))
+        _force_update_for_options(service, old)
+    else:
+        _amend_spec(service, request.spec)
     return _finish_update(tx, service, old, note)
 
 
@@ -134,6 +146,13 @@ def restore(
 ) -> api.Service:
     """Roll a service back to an earlier spec, which had the given spec version."""
     old, service = _begin_update(tx, service_id, spec, note)
+    if (
+        not canaries.is_active(old)
+        and unfinished_updates.is_unfinished(tx, old, times.seconds(note.time))
+        and not unfinished_updates.replaces_tasks(tx, old, spec)
+    ):
+        _amend_spec(service, spec)
+        return _finish_update(tx, service, old, note)
     _replace_spec(service, spec)
     _force_update_for_options(service, old)
     # As in any rollback, the lower version shows that dependencies need not be waited for.
@@ -160,13 +179,37 @@ def _finish_update(
     _check_managers(tx, service, old)
     check_node_loss(tx, service, old)
     if runs.has_schedule(service):
-        runs.take_spec(service, old, times.seconds(note.time))
+        runs.apply_spec_change(service, old, times.seconds(note.time))
+        _delete_waiting_tasks(tx, service, old)
     elif service.HasField("job_status"):
         service.job_status.job_iteration.index += 1
         service.job_status.last_execution.CopyFrom(note.time)
     _check_ingress(tx, service.spec)
     record_update(tx, old, service, note)
     return tx.services.update(service)
+
+
+def _delete_waiting_tasks(tx: WriteTx, service: api.Service, old: api.Service) -> None:
+    """Delete the tasks of a scheduled run that have yet to start, so that they get the new spec.
+
+    This cannot be left to the orchestrators, because the same change may let the tasks start.
+    """
+    if not runs.is_running(service) or unfinished_updates.has_same_tasks(old.spec, service.spec):
+        return
+    iteration = services.job_iteration(service)
+    slots = defaultdict(list)
+    for task in tx.tasks.find(by.service(service.id)):
+        if task.job_iteration.index == iteration and not runs.is_failure_hook(task):
+            slots[moves.slot_of(task)].append(task)
+    for slot in slots.values():
+        if all(map(_has_not_been_started, slot)):  # otherwise its restart policy applies
+            for task in slot:
+                tx.tasks.delete(task.id)
+
+
+def _has_not_been_started(task: api.Task) -> bool:
+    is_assigned = task.status.state >= api.TaskState.ASSIGNED
+    return task.desired_state == api.TaskState.READY or not is_assigned
 
 
 def get_service(tx: ReadTx, service_id: str) -> api.Service:
@@ -248,19 +291,49 @@ def _check_ingress(tx: ReadTx, spec: api.ServiceSpec) -> None:
         )
 
 
-def _replace_spec(service: api.Service, spec: api.ServiceSpec) -> None:
-    if not _only_stops_or_starts(service.spec, spec):
+def _replace_spec(
+    service: api.Service, spec: api.ServiceSpec, *, keeps_previous: bool = False
+) -> None:
+    if keeps_previous:
+        _scale_previous_spec(service, spec)
+    else:
         service.previous_spec.CopyFrom(service.spec)
         service.previous_spec_version.CopyFrom(service.spec_version)
-    service.spec.CopyFrom(spec)
     service.ClearField("canary")
-    if service.ByteSize() > MAX_BYTES - _SERVICE_OVERHEAD_BYTES:
-        service.ClearField("previous_spec")  # give up the rollback rather than fail the update
-        service.ClearField("previous_spec_version")
+    _set_spec(service, spec)
     # Tasks record this version of the spec. It is never compared with the service's own version,
     # which increases with this update.
     service.spec_version.CopyFrom(service.meta.version)
     service.ClearField("update_status")
+
+
+def _amend_spec(service: api.Service, spec: api.ServiceSpec) -> None:
+    """Change a spec without affecting the unfinished update or the target of a rollback."""
+    if stopping.is_stopped(spec) and not services.update_paused(service):
+        _replace_spec(service, spec, keeps_previous=True)  # no task is left to update
+    else:
+        _scale_previous_spec(service, spec)
+        _set_spec(service, spec)
+
+
+def _set_spec(service: api.Service, spec: api.ServiceSpec) -> None:
+    service.spec.CopyFrom(spec)
+    if service.ByteSize() > MAX_BYTES - _SERVICE_OVERHEAD_BYTES:
+        service.ClearField("previous_spec")  # give up the rollback rather than fail the update
+        service.ClearField("previous_spec_version")
+
+
+def _scale_previous_spec(service: api.Service, spec: api.ServiceSpec) -> None:
+    """Copy a changed replica count to the previous spec, so that a rollback does not undo it."""
+    old, new = stopping.started(service.spec), stopping.started(spec)
+    if service.HasField("previous_spec") and old.replicated != new.replicated:
+        service.previous_spec.CopyFrom(revisions.with_scale_of(service.previous_spec, new))
+
+
+def _retries_update(service: api.Service, spec: api.ServiceSpec) -> bool:
+    """Return whether the change starts the same update again, as `service update --force` does."""
+    is_rollback = service.update_status.state in _ROLLBACK_STATES
+    return not is_rollback and revisions.is_same(service.spec, spec)
 
 
 def _only_stops_or_starts(old: api.ServiceSpec, new: api.ServiceSpec) -> bool:
@@ -283,6 +356,6 @@ def _roll_back(service: api.Service) -> None:
 
 def _start_rollback(service: api.Service, note: RevisionNote) -> None:
     service.update_status.Clear()
-    service.update_status.state = api.UpdateStatus.UpdateState.ROLLBACK_STARTED
+    service.update_status.state = _State.ROLLBACK_STARTED
     service.update_status.message = "manually requested rollback"
     service.update_status.started_at.CopyFrom(note.time)

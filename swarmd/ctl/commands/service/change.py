@@ -17,6 +17,7 @@ from swarmd.api import (
     routing_mesh,
     runs,
     service_warnings,
+    services,
     stopping,
 )
 from swarmd.api.placement_keys import find_mistakes
@@ -46,6 +47,7 @@ from swarmd.ctl.completion import complete_names, name_arguments
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.advice import check_constraints, check_listen_addresses
 from swarmd.ctl.rollout.converge import converge
+from swarmd.ctl.rollout.scaling import Slots, find_failed_slots
 from swarmd.errors import FailedPreconditionError, SwarmError
 
 
@@ -187,6 +189,9 @@ async def update(
     if detach:
         return 0
     is_rollback = bool(flags["rollback"])
+    if services.rolling_back(service) and not is_rollback:  # the change may have left it running
+        current = await resolve(control, "service", service.id)
+        is_rollback = current.spec_version == service.spec_version
     return await converge(
         control, [service.id], timeout_seconds, quiet=quiet, is_rollback=is_rollback
     )
@@ -337,19 +342,28 @@ async def scale(
     if len(assignments) == 2 and "=" not in assignments[0] and assignments[1].isdecimal():  # noqa: PLR2004
         raise click.UsageError(f"expected SERVICE=REPLICAS: write {'='.join(assignments)}")
     counts = dict(map(_parse_assignment, assignments))
-    scaled: dict[str, str] = {}
+    scaled: dict[str, Slots | None] = {}
+    rolling_back = set()
     failed = 0
     for name, count in counts.items():
         try:
-            scaled[await _scale(control, name, count)] = name
+            service = await resolve(control, "service", name)
+            failed_slots = await find_failed_slots(control, service)
+            await _scale(control, service, count)
         except SwarmError as error:
             click.echo(f"Error: {name}: {error}", err=True)
             failed = 1
         else:
             click.echo(f"{name} scaled to {count}")
-    if scaled and not detach:
-        return await converge(control, scaled, timeout_seconds, quiet=quiet) or failed
-    return failed
+            scaled[service.id] = failed_slots
+            if services.rolling_back(service):
+                rolling_back.add(service.id)
+    if detach or not scaled:
+        return failed
+    status = await converge(
+        control, scaled, timeout_seconds, quiet=quiet, unchanged=rolling_back, failed_slots=scaled
+    )
+    return status or failed
 
 
 def _parse_assignment(text: str) -> tuple[str, int]:
@@ -359,8 +373,7 @@ def _parse_assignment(text: str) -> tuple[str, int]:
     return name, int(count)
 
 
-async def _scale(control: Control, name: str, count: int) -> str:
-    service = await resolve(control, "service", name)
+async def _scale(control: Control, service: api.Service, count: int) -> None:
     mode = service.spec.WhichOneof("mode")
     if mode not in ("replicated", "replicated_job"):
         raise FailedPreconditionError(
@@ -371,4 +384,3 @@ async def _scale(control: Control, name: str, count: int) -> str:
     if stopping.is_stopped(service.spec) and runs.has_schedule(service):
         spec = stopping.stopped(spec)  # the count applies to its runs, and does not start any
     await _update(control, service, spec)
-    return str(service.id)

@@ -104,7 +104,12 @@ async def start_all(
         if not service_ids or (detach and batch is batches[-1]):
             continue
         remaining = _remaining(timeout_seconds, started_at)
-        if status := await converge(control, service_ids, remaining, quiet=quiet):
+        # A stopped service has no replicas that a paused update has reached.
+        failed_slots = {service.id: () for service in batch if services.update_paused(service)}
+        status = await converge(
+            control, service_ids, remaining, quiet=quiet, failed_slots=failed_slots
+        )
+        if status:
             _report_skipped("started", batches[batches.index(batch) + 1 :])
             return status
     return 0
