@@ -1,13 +1,13 @@
 """Tests for deleting trees that another user controls."""
 
 import os
-import resource
 from pathlib import Path
 
 import pytest
 
 from swarmd.system import trees
 from swarmd.system.trees import remove_tree
+from tests.support.descriptors import limit_descriptors
 
 
 def make_chain(top: Path, depth: int) -> None:
@@ -23,13 +23,9 @@ def make_chain(top: Path, depth: int) -> None:
 
 def test_deep_tree_is_deleted_with_few_descriptors(tmp_path: Path):
     make_chain(tmp_path / "top", 3000)
-    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     highest = max(int(path.name) for path in Path("/proc/self/fd").iterdir())
-    resource.setrlimit(resource.RLIMIT_NOFILE, (highest + 8, limits[1]))
-    try:
+    with limit_descriptors(highest + 8):
         remove_tree(tmp_path / "top")
-    finally:
-        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
     assert [] == list(tmp_path.iterdir())
 
 
