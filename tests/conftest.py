@@ -13,7 +13,11 @@ import pytest
 from hypothesis import HealthCheck, settings
 from xdist.scheduler import LoadFileScheduling
 
-from tests.support import node_logs
+from tests.support import node_registry
+from tests.support.plugins.failure_summary import FailureSummary
+from tests.support.plugins.leftovers import Leftovers
+from tests.support.plugins.random_delays import RandomDelays
+from tests.support.plugins.shared_fixtures import SharedFixtures
 
 # Property tests are seeded, and must not fail because the machine is busy.
 settings.register_profile(
@@ -78,10 +82,28 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         action="store_true",
         help="run every cell of tests/faults/matrix instead of a sample",
     )
+    parser.addoption(
+        "--delay-seed",
+        type=int,
+        help="delay the steps of tests and nodes at random, with this seed",
+    )
+    parser.addoption(
+        "--failure-summary", type=Path, help="append each failure and its cause to this file"
+    )
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    register, options = config.pluginmanager.register, config.option
+    register(Leftovers(config))
+    register(SharedFixtures())
+    if options.delay_seed is not None:
+        register(RandomDelays(options.delay_seed))
+    if options.failure_summary and not hasattr(config, "workerinput"):
+        register(FailureSummary(options.failure_summary))
 
 
 def pytest_runtest_logstart() -> None:
-    node_logs.clear_finished()
+    node_registry.clear_finished()
 
 
 @pytest.hookimpl(wrapper=True)
@@ -92,7 +114,7 @@ def pytest_runtest_makereport(item: pytest.Item):
     """
     report = yield
     if report.failed:
-        report.sections.extend(node_logs.report_sections())
+        report.sections.extend(node_registry.report_sections())
     if report.skipped and item.config.getoption("--require-programs"):
         _, _, reason = report.longrepr
         if not _UNAVOIDABLE_SKIP.search(reason):

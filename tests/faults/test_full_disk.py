@@ -132,7 +132,7 @@ def test_unsaved_changes_survive_killed_subprocesses(
     node.wait_running("", 2)
     before = node.running(service)
     ballast = fill(disk)
-    node.remove_service(removed)
+    node.remove_service(removed, settle=False)
     os.kill(*before.values(), signal.SIGKILL)
     pids = node.wait_running(service, 1, exclude=before)
     children = [node.worker_pid(name) for name in ("manager", "agent")]

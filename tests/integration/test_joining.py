@@ -216,7 +216,7 @@ def test_leave_stops_tasks_and_deletes_cluster_state(manager, worker):
     assert (0, "") == (result.returncode, result.stderr)
     assert {} == worker.task_processes()
     assert [] == files_with(worker.state_dir, node_id)
-    manager.remove_service(service)
+    manager.remove_service(service, settle=False)
     again = worker.swarmd("leave")
     assert (1, "Error: this node is not in a cluster\n") == (again.returncode, again.stderr)
 

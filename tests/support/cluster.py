@@ -6,7 +6,7 @@
         pids = node.wait_running(service, 3)   # task ID -> PID
         os.kill(node.worker_pid("agent"), signal.SIGKILL)
         node.wait_ready()
-        assert pids == node.running(service)
+        assert pids == node.settled(service)   # nothing is starting, stopping or being updated
 
 Leaving the block kills all of the node's processes, even after a failure. This includes
 supervisord, tasks and their descendants.
@@ -31,6 +31,7 @@ from pathlib import Path
 from typing import Any, Self
 
 import grpc
+import psutil
 from click import Command
 from click.testing import CliRunner
 
@@ -43,9 +44,10 @@ from swarmd.rpc.channel import fetch_server_certificate
 from swarmd.state import mirror
 from swarmd.state.state_dir import StateDir, supervisord_socket, usual_supervisord_socket
 from tests.fakes.running_node import is_alive
-from tests.support import builders, fork_client, node_logs
+from tests.support import builders, fork_client, node_registry
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
+from tests.support.settling import find_unsettled
 
 READY_SECONDS = 60.0  # startup takes about a second, but much longer under load
 _CALL_SECONDS = 20.0
@@ -114,12 +116,12 @@ class RealNode:
         self._connect_lock = threading.Lock()
 
     def __enter__(self) -> Self:
-        node_logs.add(self.root.name, lambda: self.log)
+        node_registry.add(self)
         return self
 
     def __exit__(self, *_: object) -> None:
         self._connection.close()
-        node_logs.finish(self.root.name)
+        node_registry.finish(self)
         self.kill_all()
         for directory in (self.state_dir, self.state_dir / "supervisor"):
             StateDir(directory).remove_volatile()
@@ -229,7 +231,7 @@ class RealNode:
         report = self.report
         return bool(report.get("ready")) and pid in (0, report["pid"])
 
-    def wait_ready(self, *, without: int = 0) -> float:
+    def wait_ready(self, *, without: int = 0, seconds: float = READY_SECONDS) -> float:
         """Wait until the node is ready and no longer lists PID `without`. Return the seconds."""
 
         def has_recovered() -> bool:
@@ -237,7 +239,7 @@ class RealNode:
             pids = {report.get("pid"), *(process["pid"] for process in report.get("processes", ()))}
             return bool(report.get("ready")) and without not in pids
 
-        return wait(has_recovered, "ready again")
+        return wait(has_recovered, "ready again", seconds)
 
     def is_locked(self) -> bool:
         """Return whether a parent or an orphaned subprocess holds the state directory lock."""
@@ -283,8 +285,10 @@ class RealNode:
                 return self.call(method, request)
             raise
 
-    def update_spec(self, kind: str, object_id: str, change: Callable[[Any], object]) -> None:
-        """Change the spec of a service, node, volume or cluster.
+    def update_spec(
+        self, kind: str, object_id: str, change: Callable[[Any], object], *, settle: bool = True
+    ) -> None:
+        """Change the spec of a service, node, volume or cluster. Wait for a service to settle.
 
         The manager may write the object's status in between, which requires a new read.
         """
@@ -304,6 +308,8 @@ class RealNode:
             return True
 
         wait(is_accepted, f"an update of the {kind} without a version conflict")
+        if settle and kind == "service":
+            self.settled(object_id)
 
     def create_service(
         self, *command: str, replicas: int = 1, task: dict[str, Any] | None = None, **container: Any
@@ -319,8 +325,40 @@ class RealNode:
         request = api.CreateServiceRequest(spec=service.spec)
         return str(self.call("CreateService", request).service.id)
 
-    def remove_service(self, service_id: str) -> None:
+    def remove_service(self, service_id: str, *, settle: bool = True) -> None:
+        """Remove a service, and wait until its tasks have stopped."""
         self.call("RemoveService", api.RemoveServiceRequest(service_id=service_id))
+        if settle:
+            self.settled(service_id)
+
+    def settled(self, service_id: str = "", seconds: float = READY_SECONDS) -> dict[str, int]:
+        """Wait until a service, or the whole cluster, has settled, and return its running tasks.
+
+        No update or move is in progress, and the agents have reported the desired state of every
+        task. The manager may be unavailable in the meantime.
+        """
+        pending: list[str] = []
+        running: dict[str, int] = {}
+
+        def is_settled() -> bool:
+            nonlocal pending, running
+            try:
+                # In this order, the end of an update is never paired with earlier tasks.
+                services = self.call("ListServices", api.ListServicesRequest()).services
+                nodes = self.call("ListNodes", api.ListNodesRequest()).nodes
+                tasks = self.tasks(service_id)
+            except (grpc.RpcError, OSError) as error:
+                pending = [str(error)]
+                return False
+            services = [service for service in services if service_id in {"", service.id}]
+            pending, running = list(find_unsettled(services, tasks, nodes)), _running(tasks)
+            return not pending
+
+        try:
+            wait(is_settled, "a settled cluster", seconds)
+        except AssertionError as error:
+            raise AssertionError("\n".join([str(error), *pending])) from error
+        return running
 
     def tasks(self, service_id: str = "") -> list[api.Task]:
         filters = api.ListTasksRequest.Filters(service_ids=[service_id] if service_id else [])
@@ -328,24 +366,22 @@ class RealNode:
 
     def running(self, service_id: str = "") -> dict[str, int]:
         """Map task ID to PID for tasks whose current and desired states are RUNNING."""
-        state = api.TaskState.RUNNING
-        return {
-            task.id: task.status.container.pid
-            for task in self.tasks(service_id)
-            if task.status.state == task.desired_state == state
-        }
+        return _running(self.tasks(service_id))
 
     def wait_running(
         self, service_id: str, count: int, exclude: Collection[str] = ()
     ) -> dict[str, int]:
         """Wait for exactly `count` running tasks not in `exclude`, and return their PIDs."""
+        pids: dict[str, int] = {}
 
-        def matching_tasks() -> dict[str, int]:
+        def has_count() -> bool:
+            nonlocal pids
             running = self.running(service_id)
-            return {task: pid for task, pid in running.items() if task not in exclude}
+            pids = {task: pid for task, pid in running.items() if task not in exclude}
+            return len(pids) == count
 
-        wait(lambda: len(matching_tasks()) == count, f"{count} running tasks")
-        return matching_tasks()
+        wait(has_count, f"{count} running tasks")
+        return pids
 
     # Processes.
 
@@ -384,7 +420,7 @@ class RealNode:
         """Kill all of the node's processes and remove its cgroups."""
         deadline = time.monotonic() + 10
         while (remaining := self.processes()) and time.monotonic() < deadline:
-            for pid in remaining:
+            for pid in _with_descendants(remaining):
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
             time.sleep(0.02)
@@ -401,6 +437,25 @@ class RealNode:
         finders = (supervisord_socket, usual_supervisord_socket)
         sockets = {find(directory) for directory in directories for find in finders}
         return [hashlib.sha256(f"unix://{path}".encode()).hexdigest()[:12] for path in sockets]
+
+
+def _running(tasks: Sequence[api.Task]) -> dict[str, int]:
+    return {
+        task.id: task.status.container.pid
+        for task in tasks
+        if task.status.state == task.desired_state == api.TaskState.RUNNING
+    }
+
+
+def _with_descendants(pids: Collection[int]) -> list[int]:
+    """Add descendants, which may lack markers: nginx overwrites its environment with its title."""
+    children: dict[int, list[int]] = {}
+    for process in psutil.process_iter(["ppid"]):
+        children.setdefault(process.info["ppid"], []).append(process.pid)
+    found = list(pids)
+    for pid in found:
+        found += children.pop(pid, [])  # The loop also visits these.
+    return found
 
 
 def _read_environments() -> Iterator[tuple[int, bytes]]:

@@ -21,6 +21,7 @@ from typing import IO, Any, Final
 
 from swarmd.supervision.template import as_subreaper
 from tests.support.paths import ROOT
+from tests.support.process_marks import get_mark
 
 SOCKET_FD_VARIABLE: Final = "FORK_SERVER_SOCKET_FD"
 MAX_REQUEST_BYTES: Final = 1 << 17
@@ -73,6 +74,7 @@ def spawn(argv: Sequence[str], environment: Mapping[str, str], log: IO[bytes]) -
     if program[: len(_PROGRAM)] != _PROGRAM:
         return subprocess.Popen(argv, stdout=log, stderr=log, env=environment, cwd=ROOT)
     request = {"argv": program, "environment": dict(environment), "network": network}
+    request["mark"] = get_mark()
     with _lock, as_subreaper():
         server = _start_server(frozenset(_startup_variables(environment).items()))
         socket.send_fds(server, [json.dumps(request).encode()], [log.fileno()])

@@ -26,8 +26,10 @@ from swarmd.supervision import template as template_manager
 from swarmd.supervision import template_process
 from swarmd.supervision.environment import child_environment
 from swarmd.system.libc import LIBC
+from tests.support.delays import SEED_VARIABLE, delay_node
 from tests.support.fork_client import MAX_REQUEST_BYTES, SOCKET_FD_VARIABLE, ForkedProcess
 from tests.support.namespaces import enter_network_namespace
+from tests.support.process_marks import set_mark
 from workers import template
 from workers.agent.executors.supervisor import private_supervisord
 from workers.agent.executors.supervisor.plugin import interface  # noqa: F401  preload
@@ -55,8 +57,13 @@ def _serve(link: socket.socket) -> None:
             _run_node(**json.loads(line), log=descriptors[0])
 
 
-def _run_node(argv: list[str], environment: dict[str, str], network: str, log: int) -> NoReturn:
+def _run_node(
+    argv: list[str], environment: dict[str, str], network: str, mark: int, log: int
+) -> NoReturn:
     """Run `python -m swarmd run` in this forked process."""
+    set_mark(mark)
+    if seed := environment.get(SEED_VARIABLE):
+        delay_node(seed)
     if network:
         enter_network_namespace(network)
     for fd in (1, 2):

@@ -26,7 +26,10 @@ def stop(server: Server, fault: Fault) -> None:
     server.subject.doom()
     server.subject.replicas = 0
     server.manager.update_spec(
-        "service", server.subject.id, lambda spec: setattr(spec.replicated, "replicas", 0)
+        "service",
+        server.subject.id,
+        lambda spec: setattr(spec.replicated, "replicas", 0),
+        settle=False,
     )
 
 

@@ -34,7 +34,7 @@ class QuorumCluster(Managers):
 
         def are_all_alive() -> bool:
             nonlocal pids
-            pids = self.nodes[0].running(self.service)
+            pids = self.nodes[0].settled(self.service)
             return len(pids) == TASKS and all(map(is_alive, pids.values()))
 
         wait(are_all_alive, f"{TASKS} live tasks")
@@ -63,15 +63,16 @@ def cluster() -> Iterator[QuorumCluster]:
             # A killed node restarts slowly on a busy machine. Do not reschedule its tasks.
             assert 0 == first.ctl("cluster", "update", "--heartbeatperiod=20s").returncode
             cluster.service = first.create_service("sleep", "10000", replicas=TASKS)
-            first.wait_running(cluster.service, TASKS)
+            first.settled()
             yield cluster
 
 
 @pytest.fixture
-def three(cluster: QuorumCluster) -> QuorumCluster:
-    """Provide the cluster once all three managers are healthy."""
+def three(cluster: QuorumCluster) -> Iterator[QuorumCluster]:
+    """Provide the cluster with three healthy managers, and check them again afterwards."""
     cluster.wait_healthy()
-    return cluster
+    yield cluster
+    cluster.wait_healthy()
 
 
 @pytest.fixture

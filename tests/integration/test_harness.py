@@ -1,0 +1,124 @@
+"""The plugins and helpers on which the end-to-end tests rely."""
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import psutil
+import pytest
+
+from tests.fakes.running_node import is_alive
+from tests.support.cluster import RealNode, wait
+from tests.support.paths import ROOT
+
+CONFTEST = """
+from tests.conftest import pytest_addoption, pytest_configure
+from tests.support.plugins import leftovers, shared_fixtures
+leftovers.EXIT_SECONDS = shared_fixtures.READY_SECONDS = 0
+"""
+LEAKING = """
+import subprocess
+def test_clean():
+    subprocess.run("true")
+def test_leaks():
+    subprocess.run("env -i setsid sleep 1000 >/dev/null 2>&1 & echo $! >pid", shell=True)
+"""
+SHARING = """
+import pytest
+from tests.support.cluster import RealNode
+nodes = []
+@pytest.fixture(scope="module")
+def node():
+    with RealNode() as node:
+        node.run()
+        nodes.append(node)
+        yield node
+def test_changes_nothing(node):
+    assert len(nodes) == 1
+def test_kills(node):
+    assert len(nodes) == 1
+    node.kill_all()
+def test_fails(node):
+    assert node.is_ready() and len(nodes) == 2
+    node.create_service("true", replicas=0)
+    raise ValueError("the cause")
+def test_gets_a_new_node(node):
+    assert len(nodes) == 3
+@pytest.fixture
+def broken():
+    raise OSError("no such program")
+def test_cannot_start(broken):
+    pass
+"""
+
+
+def run_pytest(directory: Path, source: str, *options: str) -> tuple[int, list[str]]:
+    """Run the tests in `source`, and return the exit status and the summary of the failures."""
+    (directory / "conftest.py").write_text(CONFTEST)
+    (directory / "test_it.py").write_text(source)
+    command = [sys.executable, "-m", "pytest", f"-opythonpath={ROOT}", "--failure-summary=summary"]
+    status = subprocess.run([*command, *options], cwd=directory, check=False).returncode
+    return status, (directory / "summary").read_text().splitlines()
+
+
+@pytest.mark.parametrize("workers", ["0", "1"])
+def test_leftover_process_fails_the_run_and_is_killed(tmp_path: Path, workers: str):
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as unrelated:
+        status, summary = run_pytest(tmp_path, LEAKING, "-n", workers)
+        assert unrelated.poll() is None
+    pid = int((tmp_path / "pid").read_text())
+    cause = f"    left process {pid} behind: sleep 1000"
+    assert (1, ["ERROR in teardown of test_it.py::test_leaks", cause]) == (status, summary)
+    wait(lambda: not is_alive(pid), "the process to exit")
+
+
+def test_shared_node_is_rebuilt_and_failures_are_summarized(tmp_path: Path):
+    _, summary = run_pytest(tmp_path, SHARING)
+    assert [line for line in summary if not line.startswith("    at ")] == [
+        "FAILED test_it.py::test_fails",
+        "    ValueError: the cause",
+        "ERROR in setup of test_it.py::test_cannot_start",
+        "    OSError: no such program",
+    ]
+
+
+def test_helpers_wait_until_a_service_has_settled():
+    with RealNode() as node:
+        node.run()
+        script = "trap 'sleep 1; exit' TERM; while :; do sleep 0.1; done"
+        service = node.create_service("sh", "-c", script, replicas=2)
+        before = node.settled()
+        assert 2 == len(before)
+
+        def change(spec):
+            spec.task.container.env.append("VERSION=2")
+            spec.update.monitor.FromMilliseconds(1)
+
+        node.update_spec("service", service, change)
+        after = node.running(service)
+        assert 2 == len(after.keys() - before.keys())
+        assert not any(map(is_alive, before.values()))
+
+        node.remove_service(service)
+        assert not any(map(is_alive, after.values()))
+
+        node.create_service("/no/such/command")
+        with pytest.raises(AssertionError, match=r"a settled cluster\n(task|service) "):
+            node.settled(seconds=1)
+
+
+@pytest.mark.skipif(not shutil.which("nginx"), reason="not installed: nginx")
+@pytest.mark.parametrize("cause", ["crash", "teardown"])
+def test_nginx_workers_exit_with_their_task(cause: str):
+    """A worker's title replaces its environment, so the task's markers do not identify it."""
+    with RealNode() as node:
+        node.run()
+        config = node.root / "nginx.conf"
+        config.write_text(f"daemon off; pid {node.root}/nginx.pid; error_log stderr; events {{}}")
+        service = node.create_service(shutil.which("nginx"), "-e", "stderr", "-c", str(config))
+        (master,) = map(psutil.Process, node.settled(service).values())
+        wait(lambda: any("worker" in " ".join(p.cmdline()) for p in master.children()), "a worker")
+        (worker,) = master.children()
+        master.kill() if cause == "crash" else node.kill_all()
+        wait(lambda: not is_alive(worker.pid), "the worker to exit", 20)
