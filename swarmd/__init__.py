@@ -1,11 +1,15 @@
 """SwarmKit's node daemon, implemented as a supervisor-style process manager.
 
-The public API consists of `Node` and `NodeConfig`, which embed a node in another program, and the
-`swarmd.api` package. Everything else may move between releases.
+The public API is listed in docs/reference/python-api.md. `Node` and `NodeConfig` embed a node in
+another program, and `swarmd.api` has SwarmKit's messages.
 
 The subpackages form layers that only import downwards (docs/development/architecture.md). The
 modules directly in this package are the lowest layer and never import gRPC.
 """
+
+import sys
+
+from swarmd import released
 
 TYPE_CHECKING = False  # importing typing would delay the Ctrl+C handling in __main__
 if TYPE_CHECKING:
@@ -15,6 +19,8 @@ if TYPE_CHECKING:
 __all__ = ["Node", "NodeConfig", "__version__"]
 
 __version__ = "0.4.0"
+
+sys.meta_path.insert(0, released.Finder())  # type: ignore[arg-type]
 
 _PUBLIC = {"Node": "swarmd.node.node", "NodeConfig": "swarmd.config"}
 

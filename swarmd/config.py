@@ -119,7 +119,3 @@ class NodeConfig:
         for name in LIST_OPTIONS & known.keys():
             known[name] = tuple(known[name])
         return cls(**known)
-
-
-# Aliases for compatibility with 0.2.0.
-MANY = LIST_OPTIONS

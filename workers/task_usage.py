@@ -16,7 +16,8 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, restarts, tasks
+from swarmd.api import conditions, tasks
+from swarmd.api.conditions import TaskLabel
 
 _V2: Final = ""  # the name of the unified hierarchy in /proc/PID/cgroup
 _TICKS: Final = os.sysconf("SC_CLK_TCK")
@@ -62,8 +63,7 @@ def read_tasks(local_tasks: Iterable[tuple[api.Task, api.TaskStatus]]) -> dict[s
         if not (owner and has_process(status)):
             continue
         if usage := reader.read(status.container.pid, owner, require_cgroup=is_container):
-            by_manager = int(task.annotations.labels.get(labels.RESTART_ATTEMPT, 0))
-            count = by_manager + restarts.local_restarts(status)
+            count = TaskLabel.RESTART_ATTEMPT.read(task) + conditions.local_restarts(status)
             samples[task.id] = Sample(**asdict(usage), restarts=count)
     return samples
 

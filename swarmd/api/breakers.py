@@ -41,8 +41,3 @@ def describe(breaker: Breaker | None, now: float) -> str:
         return f"held: {cause(breaker)}; trying one task, {breaker.probe_task_id}"
     seconds = max(0.0, times.seconds(breaker.next_at) - now)
     return f"held: {cause(breaker)}; next try in {seconds:.0f} s"
-
-
-# Aliases for compatibility with 0.2.0.
-holds = suspends
-sentence = describe

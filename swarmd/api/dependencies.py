@@ -101,8 +101,3 @@ def in_order(graph: Mapping[str, Collection[str]]) -> list[str]:
     for name in sorted(graph):
         add(name)
     return list(ordered)
-
-
-# Aliases for compatibility with 0.2.0.
-written = to_label
-sentence = describe_unmet

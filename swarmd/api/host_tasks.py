@@ -243,13 +243,3 @@ def health_command(config: api.HealthConfig) -> tuple[str, ...]:
             raise InvalidArgumentError(
                 "healthcheck: test must be CMD with a command, CMD-SHELL or NONE"
             )
-
-
-def umask(text: str) -> int:
-    """Parse a `swarmd.umask` label. Kept for compatibility; prefer `options.of_task`."""
-    return int(options.BY_LABEL[labels.UMASK].parse(text))
-
-
-def exit_codes(text: str) -> frozenset[int]:
-    """Parse a `swarmd.exitcodes` label. Kept for compatibility; prefer `options.of_task`."""
-    return frozenset(options.BY_LABEL[labels.EXIT_CODES].parse(text))

@@ -2,8 +2,6 @@
 
 from typing import Final
 
-from swarmd import api
-
 STACK: Final = "com.docker.stack.namespace"
 """Docker's label on every object of a stack: the stack name."""
 
@@ -93,32 +91,3 @@ CRON_ON_FAILURE: Final = "swarmd.cron.on-failure"
 
 CRONJOB: Final = "swarm.cronjob.enable"
 """swarm-cronjob's label: `true` enables the schedule in `swarm.cronjob.schedule`."""
-
-_INTERNAL_TASK_LABELS: Final = (
-    UPDATE,
-    RESTART_ATTEMPT,
-    RESTART_FAILURES,
-    RESTART_DELAY,
-    RESTART_HELD,
-    FAILURE_HOOK,
-    PREVIOUS_NODE,
-    SKIPPED_NODES,
-    SKIPPED,
-    REPLACES,
-    MOVE,
-    MOVE_TO,
-    MOVE_ERROR,
-    MOVED_FROM,
-    START_REASON,
-)
-
-
-def strip_internal(task: api.Task) -> None:
-    """Remove the manager's internal task labels, which would otherwise appear on containers."""
-    for name in _INTERNAL_TASK_LABELS:
-        task.annotations.labels.pop(name, None)
-
-
-# Aliases for compatibility with 0.2.0.
-AFTERMATH = FAILURE_HOOK
-drop_ours = strip_internal

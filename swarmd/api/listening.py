@@ -30,7 +30,7 @@ def parse(text: str) -> dict[str, str]:
     """Return the address or interface for each port; raise ValueError for an invalid entry."""
     bindings: dict[str, str] = {}
     for port, address in _entries(text):
-        if not _is_key(port):
+        if not is_key(port):
             raise ValueError("each entry must be PORT/PROTOCOL=ADDRESS, such as 8080/tcp=127.0.0.1")
         if not is_bind_address(address):
             raise ValueError(f'"{address}" is neither an IPv4 address nor an interface')
@@ -52,7 +52,7 @@ def bind_address(text: str, port: api.PortConfig) -> str:
     An entry with an unreadable port could refer to any port, so it restricts all unlisted ones.
     """
     bindings = read(text)
-    address = bindings.get(key(port), "" if all(map(_is_key, bindings)) else LOOPBACK)
+    address = bindings.get(key(port), "" if all(map(is_key, bindings)) else LOOPBACK)
     return "" if address in WILDCARD_ADDRESSES else address
 
 
@@ -77,7 +77,7 @@ def _entries(text: str) -> Iterator[tuple[str, str]]:
         yield port, address
 
 
-def _is_key(text: str) -> bool:
+def is_key(text: str) -> bool:
     match = _KEY.fullmatch(text)
     return match is not None and int(match[1]) <= _MAX_PORT
 
@@ -146,17 +146,3 @@ def bind_warnings(spec: api.ServiceSpec, nodes: Iterable[api.Node]) -> Iterator[
 def addresses(where: str, own: Mapping[str, Collection[str]]) -> Iterable[str]:
     """Resolve the bind address or interface `where`; `own` maps local interfaces to addresses."""
     return own.get(where, ()) if _INTERFACE.fullmatch(where) else (where,)
-
-
-def set_on(spec: api.ServiceSpec, wanted: Mapping[str, str]) -> None:
-    """Call `update_label`, then remove unpublished ports. Kept for compatibility with 0.2.0."""
-    update_label(spec, wanted)
-    listed = read(spec.annotations.labels.get(labels.LISTEN, ""))
-    unpublished = set(filter(_is_key, listed)) - set(map(key, spec.endpoint.ports))
-    update_label(spec, dict.fromkeys(unpublished, ""))
-
-
-# Aliases for compatibility with 0.2.0.
-EVERYWHERE = WILDCARD_ADDRESSES
-is_place = is_bind_address
-nowhere = bind_warnings

@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from enum import Enum, StrEnum, auto
 
 from swarmd import api
-from swarmd.api import labels, nodes, tasks
+from swarmd.api import nodes, tasks
+from swarmd.api.conditions import TaskCondition, TaskLabel
 
 
 class Reason(StrEnum):
@@ -58,15 +59,14 @@ def reason(task: api.Task, node: api.Node | None) -> Reason | None:
     """Return why the task has to move, or None if it does not."""
     if is_draining(task, node):
         return Reason.DRAIN
-    requested = task.annotations.labels.get(labels.MOVE)
-    if requested is None:
+    if not TaskLabel.MOVE.is_set(task):
         return None
-    return Reason.REBALANCE if requested == Reason.REBALANCE else Reason.RESTART
+    return Reason.REBALANCE if TaskLabel.MOVE.read(task) == Reason.REBALANCE else Reason.RESTART
 
 
 def source_id(task: api.Task) -> str:
     """Return the ID of the task that this one replaces in a move, or ""."""
-    return task.annotations.labels.get(labels.MOVED_FROM, "")
+    return TaskLabel.MOVED_FROM.read(task)
 
 
 def find_pair(slot: Iterable[api.Task]) -> tuple[api.Task, api.Task] | None:
@@ -83,9 +83,9 @@ def slot_of(task: api.Task) -> int | str:
 
 def is_unschedulable(task: api.Task) -> bool:
     """Return whether the scheduler found no node, as opposed to waiting briefly for one."""
-    error = task.status.err
-    is_unassigned = task.status.state <= api.TaskState.PENDING
-    return is_unassigned and bool(error) and not error.startswith("waiting for ")
+    status = task.status
+    is_unassigned = status.state <= api.TaskState.PENDING
+    return is_unassigned and bool(status.err) and not TaskCondition.WAITING.holds(status)
 
 
 def describe_failure(task: api.Task) -> str:
@@ -104,9 +104,7 @@ def outcome(old: api.Task, slot: Iterable[api.Task], node: api.Node | None) -> O
     if current is not None and tasks.is_wanted_job(current) and not tasks.is_terminal(current):
         if successor is not None:
             return Outcome(State.MOVING, error, successor)
-        failure = (
-            "" if reason(current, node) else current.annotations.labels.get(labels.MOVE_ERROR, "")
-        )
+        failure = "" if reason(current, node) else TaskLabel.MOVE_ERROR.read(current)
         return Outcome(State.FAILED if failure else State.WAITING, failure)
     is_reachable = node is not None and not nodes.is_down(node)
     if current is not None and tasks.is_assigned(current) and is_reachable:

@@ -129,9 +129,3 @@ def _build_range(subnet: str, ip_range: str, reserved: Sequence[str]) -> Address
     return AddressRange(
         network, first, last, frozenset(int(address) for address in parsed if address)
     )
-
-
-# Aliases for compatibility with 0.2.0.
-Room = AddressRange
-rooms = ranges
-told_key = reference_key

@@ -155,11 +155,3 @@ def complete(attachment: api.NetworkAttachment) -> None:
     """Fill in the fields that Docker Engine reads unchecked. It crashes if they are missing."""
     attachment.network.driver_state.name = driver(attachment.network)
     attachment.network.ipam.driver.SetInParent()
-
-
-# Aliases for compatibility with 0.2.0.
-NAMED_SECONDS = DNS_TTL_SECONDS
-CARRIED = OVERLAY_DRIVERS
-can_carry = can_attach
-carries_overlay = has_docker_overlay
-carried_by = overlay_drivers

@@ -7,14 +7,11 @@ from collections.abc import Iterable
 from typing import Final
 
 from swarmd import api
+from swarmd.api.conditions import NodeCondition
 from swarmd.api.enums import enum_name
 
 QUORUM_PLUGIN: Final = "Quorum"
 """The plugin type that advertises a node's etcd version."""
-
-SHUTTING_DOWN: Final = "node is shutting down"
-SHUT_DOWN: Final = "node was shut down"
-"""The status messages of a node during and after a clean shutdown."""
 
 
 def is_ready(node: api.Node | None) -> bool:
@@ -29,7 +26,9 @@ def is_down(node: api.Node | None) -> bool:
 
 def announced_shutdown(node: api.Node | None) -> bool:
     """Return whether the node is shutting down, or is down after a clean shutdown."""
-    return node is not None and node.status.message in (SHUTTING_DOWN, SHUT_DOWN)
+    return node is not None and (
+        NodeCondition.SHUTTING_DOWN.holds(node.status) or NodeCondition.SHUT_DOWN.holds(node.status)
+    )
 
 
 def is_active(node: api.Node | None) -> bool:
@@ -139,7 +138,3 @@ def manager_node(node_id: str) -> api.Node:
             status=api.IssuanceStatus(state=api.IssuanceStatus.State.ISSUED),
         ),
     )
-
-
-# Aliases for compatibility with 0.2.0.
-is_of_another_kind = is_foreign

@@ -57,10 +57,3 @@ def update_references(spec: api.ServiceSpec, kind: str, older: Iterable[str], to
             setattr(reference, f"{kind}_name", to.spec.annotations.name)
             changed = True
     return changed
-
-
-# Aliases for compatibility with 0.2.0.
-following = next_version
-move = update_references
-family = base_name
-number = version_number

@@ -12,8 +12,3 @@ def size_error(kind: str, count: int) -> str:
     if 0 < count < limit:
         return ""
     return f"{kind} data must be larger than 0 and less than {limit} bytes"
-
-
-# Aliases for compatibility with 0.2.0.
-size_fault = size_error
-TOO_MANY_BYTES = SIZE_LIMITS

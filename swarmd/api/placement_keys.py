@@ -82,7 +82,3 @@ def _suggest_key(key: str, known: tuple[str, ...] = KEYS) -> str:
     if matches := difflib.get_close_matches(key.lower(), known, 1):
         return f"did you mean {matches[0]}?"
     return f"for a node label, use node.labels.{key.rpartition('.')[2] or 'NAME'}"
-
-
-# Aliases for compatibility with 0.2.0.
-doubts = find_mistakes

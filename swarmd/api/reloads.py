@@ -5,36 +5,27 @@ replaces the files, sends the service's reload signal and acknowledges the versi
 message. Both sides derive their next step from the task, so either can restart at any point.
 """
 
-from typing import Final
-
 from swarmd import api
-from swarmd.api import labels, times
-
-FAILED: Final = "reload failed: "
-"""Starts the status error of a task that keeps running with its previous files."""
+from swarmd.api import times
+from swarmd.api.conditions import TaskCondition, TaskLabel
 
 
 def mark_requested(task: api.Task, now: float) -> None:
     # Rounded like a timestamp, because it is compared with the start of the update.
-    task.annotations.labels[labels.RELOAD] = repr(times.seconds(times.timestamp(now)))
-
-
-def requested_at(task: api.Task) -> float:
-    """Return the time of the task's latest reload, or 0 if there was none."""
-    return float(task.annotations.labels.get(labels.RELOAD, 0))
+    TaskLabel.RELOAD.write(task, times.seconds(times.timestamp(now)))
 
 
 def acknowledgement(task: api.Task) -> str:
     """Return the status message that reports that the task has the files of its spec."""
-    return f"reloaded (version {task.spec_version.index})"
+    return TaskCondition.RELOADED.text(task.spec_version.index)
 
 
 def is_pending(task: api.Task, status: api.TaskStatus) -> bool:
     """Return whether the agent has yet to apply a reload."""
-    is_requested = labels.RELOAD in task.annotations.labels
-    return is_requested and not status.message.startswith(acknowledgement(task))
+    is_requested = TaskLabel.RELOAD.is_set(task)
+    return is_requested and TaskCondition.RELOADED.detail(status) != str(task.spec_version.index)
 
 
 def has_failed(task: api.Task) -> bool:
     """Return whether the agent could not apply the latest reload."""
-    return task.status.err.startswith(FAILED) and not is_pending(task, task.status)
+    return TaskCondition.RELOAD_FAILED.holds(task.status) and not is_pending(task, task.status)

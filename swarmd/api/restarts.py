@@ -4,12 +4,12 @@ Conditions, attempts and windows are SwarmKit's. swarmd adds exponential backoff
 immediate restarts for host processes. Each function takes the task with its final status.
 """
 
-import re
 from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, images, labels, options, tasks
+from swarmd.api import conditions, defaults, images, options, tasks
+from swarmd.api.conditions import TaskLabel
 from swarmd.backoff import Backoff
 
 FAILURES_BEFORE_BACKOFF: Final = 2
@@ -24,7 +24,6 @@ HOST_STABLE_SECONDS: Final = 5.0
 _MIN_BACKOFF_SECONDS: Final = 1.0
 _MIN_UPTIME_SECONDS: Final = 1.0  # supervisord's default startsecs
 _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
-_LOCAL_RESTARTS: Final = re.compile(r" ?\(local restarts: ([0-9]{1,9})\)")
 _Condition = api.RestartPolicy.RestartCondition
 
 
@@ -97,17 +96,4 @@ def _restarts_immediately(task: api.Task) -> bool:
 
 def attempts_used(task: api.Task) -> int:
     """Return the restarts of this replica so far, by the manager and by the agent."""
-    by_manager = int(task.annotations.labels.get(labels.RESTART_ATTEMPT, 0))
-    return by_manager + local_restarts(task.status)
-
-
-def local_restarts(status: api.TaskStatus) -> int:
-    """Return how often the agent restarted the task under the same ID."""
-    match = _LOCAL_RESTARTS.search(status.message)
-    return int(match[1]) if match else 0
-
-
-def set_local_restarts(status: api.TaskStatus, count: int) -> None:
-    """Record the count in the status message, which every manager stores unchanged."""
-    message = _LOCAL_RESTARTS.sub("", status.message)
-    status.message = f"{message} (local restarts: {count})".lstrip() if count else message
+    return TaskLabel.RESTART_ATTEMPT.read(task) + conditions.local_restarts(task.status)

@@ -6,14 +6,12 @@ The mode predicates accept None for a deleted service, and return False for it.
 from typing import Final
 
 from swarmd import api
+from swarmd.api.conditions import UpdateCondition
 
 _State = api.UpdateStatus.UpdateState
 _PAUSED: Final = frozenset({_State.PAUSED, _State.ROLLBACK_PAUSED})
 _COMPLETED: Final = frozenset({_State.COMPLETED, _State.ROLLBACK_COMPLETED})
 _IN_PROGRESS: Final = frozenset({_State.UPDATING, _State.ROLLBACK_STARTED})
-
-WATCHING: Final = ": watching "
-"""Precedes the description of the monitored task in an update status message."""
 
 MAX_TASKS: Final = 100_000
 """The maximum number of tasks per service, which is the largest size that was benchmarked."""
@@ -67,8 +65,8 @@ def update_in_progress(service: api.Service) -> bool:
 
 def monitoring_step(service: api.Service) -> str:
     """Return the update's monitoring step, such as "watching web.1 for 5 s", or "" if none."""
-    _, watching, detail = service.update_status.message.partition(WATCHING)
-    return f"watching {detail}" if watching and update_in_progress(service) else ""
+    detail = UpdateCondition.MONITORING.detail(service.update_status)
+    return f"watching {detail}" if detail and update_in_progress(service) else ""
 
 
 def update_completed(service: api.Service) -> bool:
@@ -84,10 +82,3 @@ def needs_allocation(service: api.Service) -> bool:
     """Return whether the service's tasks stay NEW until ports or networks are allocated."""
     ports = service.spec.endpoint.ports or service.endpoint.ports
     return bool(ports or service.spec.task.networks or service.spec.networks)
-
-
-# Aliases for compatibility with 0.2.0.
-MOST_TASKS = MAX_TASKS
-update_under_way = update_in_progress
-update_watches = monitoring_step
-update_ended = update_completed

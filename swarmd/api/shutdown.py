@@ -13,8 +13,6 @@ RESTART: Final = ("swarmd-restart", "true")
 """The metadata entry of the last heartbeat of an agent whose tasks keep running."""
 RESTART_SECONDS: Final = 90.0
 """How long such an agent has to return before its node is down."""
-RESTARTING: Final = "waiting for swarmd to start again"
-"""The node's status message during that time."""
 
 
 class Phase(StrEnum):

@@ -18,7 +18,3 @@ def read_size(text: str) -> int:
     if size > MAX_BYTES:
         raise ValueError(f"more than {MAX_BYTES} bytes")
     return size
-
-
-# Aliases for compatibility with 0.2.0.
-MOST_BYTES = MAX_BYTES

@@ -3,12 +3,11 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import images, labels, options, times
+from swarmd.api import conditions, images, options, times
+from swarmd.api.conditions import TaskCondition, TaskLabel
 
-PINNED_TO: Final = "pinned to "
-"""The prefix of the status error of a task that waits for the node it is pinned to."""
-KEPT_ON: Final = "kept on "
-"""The same for a task that a node-loss policy or a pause keeps on a node that is down."""
+KEPT_ON: Final = TaskCondition.KEPT.prefix
+PINNED_TO: Final = TaskCondition.PINNED.prefix
 WAITS_FOR_NODE: Final = (PINNED_TO, KEPT_ON)
 
 # Cached because each enum lookup costs about a microsecond, and these functions are hot.
@@ -17,14 +16,9 @@ _RUNNING: Final = api.TaskState.RUNNING
 _COMPLETE: Final = api.TaskState.COMPLETE
 _REMOVE: Final = api.TaskState.REMOVE
 _FAILED: Final = api.TaskState.FAILED
-_ENGINE_LOST_SUFFIX: Final = "is gone, and the task with it"
 _SHUTDOWN: Final = api.TaskState.SHUTDOWN
 _REJECTED: Final = api.TaskState.REJECTED
 _STARTED: Final = frozenset({api.TaskState.STARTING, _RUNNING, _COMPLETE, _FAILED})
-_STOPPED_BY_SHUTDOWN: Final = "stopped by node shutdown"
-_STOPPING: Final = "stopping for node shutdown"
-_LEASE_EXPIRED: Final = "lease expired: the node lost contact with the managers"
-_NODE_SPECIFIC_ERRORS: Final = ("command: ", "dir: ", "user: ", "groups: ", "env-file: ")
 _NAMES: Final = {number: state for state, number in api.TaskState.items()}
 
 
@@ -66,27 +60,21 @@ def never_runs(task: api.Task) -> bool:
 def engine_lost_message(task_id: str, engine: str = "supervisord") -> str:
     """Return the status error of a task that was lost when its engine exited.
 
-    For containers, `engine` is "Docker Engine". Managers of all releases match the end of this
-    message, so it must not change.
+    For containers, `engine` is "Docker Engine".
     """
-    return f"the {engine} that ran task {task_id} {_ENGINE_LOST_SUFFIX}"
+    return TaskCondition.ENGINE_LOST.text(f"the {engine} that ran task {task_id}")
 
 
 def lost_engine(task: api.Task) -> bool:
     """Return whether the task failed, or could not start, because its engine or host went down."""
-    return task.status.state in (_FAILED, _REJECTED) and task.status.err.endswith(
-        _ENGINE_LOST_SUFFIX
+    return task.status.state in (_FAILED, _REJECTED) and TaskCondition.ENGINE_LOST.holds(
+        task.status
     )
-
-
-def mark_stopping(status: api.TaskStatus) -> None:
-    """Mark a RUNNING status so that the manager removes the task from load balancing."""
-    status.message = _STOPPING
 
 
 def is_unreachable(task: api.Task) -> bool:
     """Return whether a running task is about to stop, or waits for a node that is down."""
-    return task.status.message.startswith(_STOPPING) or task.status.err.startswith(WAITS_FOR_NODE)
+    return TaskCondition.STOPPING.holds(task.status) or conditions.waits_for_node(task.status)
 
 
 def mark_stopped_by_shutdown(status: api.TaskStatus, task_id: str) -> None:
@@ -96,13 +84,13 @@ def mark_stopped_by_shutdown(status: api.TaskStatus, task_id: str) -> None:
     Current managers store it as SHUTDOWN.
     """
     status.state = _FAILED
-    status.message = _STOPPED_BY_SHUTDOWN
+    TaskCondition.STOPPED_BY_SHUTDOWN.write(status)
     status.err = engine_lost_message(task_id, "node")
 
 
 def reports_shutdown(status: api.TaskStatus) -> bool:
     """Return whether the status comes from `mark_stopped_by_shutdown`."""
-    return status.state in (_FAILED, _SHUTDOWN) and status.message.startswith(_STOPPED_BY_SHUTDOWN)
+    return status.state in (_FAILED, _SHUTDOWN) and TaskCondition.STOPPED_BY_SHUTDOWN.holds(status)
 
 
 def was_stopped_by_shutdown(task: api.Task) -> bool:
@@ -112,12 +100,14 @@ def was_stopped_by_shutdown(task: api.Task) -> bool:
 
 def mark_lease_expired(status: api.TaskStatus) -> None:
     """Turn the status into that of an at-most-one task that its node has stopped."""
-    status.state, status.err = _FAILED, _LEASE_EXPIRED
+    status.state = _FAILED
+    TaskCondition.LEASE_EXPIRED.write(status)
 
 
 def was_interrupted(task: api.Task) -> bool:
     """Return whether the task stopped with its node, engine or lease instead of exiting."""
-    return lost_engine(task) or was_stopped_by_shutdown(task) or task.status.err == _LEASE_EXPIRED
+    lease_expired = TaskCondition.LEASE_EXPIRED.holds(task.status)
+    return lease_expired or lost_engine(task) or was_stopped_by_shutdown(task)
 
 
 def is_host_process(task: api.Task) -> bool:
@@ -128,13 +118,13 @@ def is_host_process(task: api.Task) -> bool:
 def lacks_prerequisite(task: api.Task) -> bool:
     """Return whether the node rejected a host process for a missing file, user or group."""
     status = task.status
-    rejected = status.state == _REJECTED and status.err.startswith(_NODE_SPECIFIC_ERRORS)
+    rejected = status.state == _REJECTED and TaskCondition.MISSING_PREREQUISITE.holds(status)
     return rejected and is_host_process(task)
 
 
 def was_skipped(task: api.Task) -> bool:
     """Return whether the manager responds to the task's rejection by trying another node."""
-    return labels.SKIPPED in task.annotations.labels
+    return TaskLabel.SKIPPED.read(task)
 
 
 def is_excused(task: api.Task) -> bool:
@@ -198,7 +188,7 @@ def created(task: api.Task) -> float:
 
 def start_time(task: api.Task) -> float:
     """Return the earliest time that the task may start, including its restart delay."""
-    return created(task) + float(task.annotations.labels.get(labels.RESTART_DELAY, 0))
+    return created(task) + TaskLabel.RESTART_DELAY.read(task)
 
 
 def uptime_seconds(task: api.Task) -> float:
@@ -208,7 +198,7 @@ def uptime_seconds(task: api.Task) -> float:
     """
     if task.status.state == api.TaskState.REJECTED:
         return 0.0
-    extra_delay = float(task.annotations.labels.get(labels.RESTART_HELD, 0))
+    extra_delay = TaskLabel.RESTART_HELD.read(task)
     return max(0.0, since(task) - start_time(task) - extra_delay)
 
 
@@ -224,11 +214,3 @@ def name(task: api.Task) -> str:
 def state_name(state: int) -> str:
     """Return the name of a task state, or its number if it is unknown."""
     return _NAMES.get(api.TaskState.ValueType(state), str(state))
-
-
-# Aliases for compatibility with 0.2.0.
-gone = engine_lost_message
-went_with_its_engine = lost_engine
-is_of_job = belongs_to_job
-is_of_service = belongs_to_service
-lived_seconds = uptime_seconds

@@ -65,7 +65,3 @@ def _to_nanos(seconds: float) -> int:
     # Convert the fraction separately: a float cannot represent a current date in nanoseconds.
     whole = int(seconds)
     return whole * _NANOS + round((seconds - whole) * _NANOS)
-
-
-# Aliases for compatibility with 0.2.0.
-written = format_duration

@@ -42,8 +42,3 @@ def from_metadata(metadata: Iterable[Any] | None) -> Vitals | None:
         if len(values) == len(_MAXIMUM) and all(map(le, numbers, _MAXIMUM))
         else None
     )
-
-
-# Aliases for compatibility with 0.2.0.
-said = to_metadata
-heard = from_metadata

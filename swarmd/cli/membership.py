@@ -12,6 +12,7 @@ from typing import Any
 
 import click
 
+from swarmd.api.conditions import NodeCondition
 from swarmd.cli import preflight
 from swarmd.cli import supervisord as sv
 from swarmd.cli.containers import clean_up_containers, remove_networks
@@ -190,7 +191,7 @@ def leave(config: Path | None, state_dir: Path, force: bool, timeout: float) -> 
     if member is None and not directory.cluster_state_paths():
         raise click.ClickException("this node is not in a cluster")
     deadline = time.monotonic() + timeout
-    is_copy = "is a copy" in NodeReport.read(directory).refused
+    is_copy = NodeCondition.CLONE.is_text(NodeReport.read(directory).refused)
     try:
         member = _demote_if_needed(directory, member, deadline, force=force)
         _leave(directory, member, shutdown_deadline(timeout), force=force)

@@ -418,7 +418,3 @@ def _supervisord_info(environment: Mapping[str, str]) -> dict[str, str]:
     names = [environment.get(f"SUPERVISOR_{part}_NAME", "") for part in ("GROUP", "PROCESS")]
     url = environment.get("SUPERVISOR_SERVER_URL", "")
     return {"supervisord": url, "program": ":".join(names) if url else ""}
-
-
-# Aliases for compatibility with 0.2.0.
-Means = Dependencies

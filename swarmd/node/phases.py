@@ -56,8 +56,3 @@ def next_phase(phase: NodePhase, event: NodeEvent) -> NodePhase:
     if event not in TRANSITIONS[phase]:
         raise InvalidTransitionError(phase, event)
     return TRANSITIONS[phase][event]
-
-
-# Aliases for compatibility with 0.2.0.
-MOVES = TRANSITIONS
-after = next_phase

@@ -191,8 +191,3 @@ def _manager_health(facts: NodeFacts) -> tuple[Down, ...]:
     if has_manager and MANAGER_WORKER in facts.failures:
         messages += (NoManager(),)
     return messages
-
-
-# Aliases for compatibility with 0.2.0.
-with_news = with_identity
-briefs = config_messages

@@ -123,7 +123,3 @@ def _exit_status(error: SwarmError | None) -> ExitStatus:
     notify(STATUS=str(error))
     log.error("node failed", extra=logs.fields(reason=error))
     return ExitStatus.CANNOT_BOOT if isinstance(error, CannotBootError) else ExitStatus.FAILED
-
-
-# Aliases for compatibility with 0.2.0.
-PATIENCE_SECONDS = READY_TIMEOUT_SECONDS

@@ -89,8 +89,3 @@ async def watch_supervisord(wishes: RequestQueue, environment: Mapping[str, str]
         supervisord = os.getppid()
         await wait_for_exit(supervisord)
         wishes.lose_supervisord()
-
-
-# Aliases for compatibility with 0.2.0.
-Wish = Request
-Wishes = RequestQueue

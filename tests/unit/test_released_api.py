@@ -1,13 +1,66 @@
-"""Calls that programs written for the Python API of 0.2.0 can make."""
+"""Calls that programs written for the Python API of an earlier release can make."""
 
+import importlib
+import pickle
+import pkgutil
+import subprocess
+import sys
 from pathlib import Path
 from random import Random
 
-from swarmd import api
+import pytest
+from swarmd.state_dir import StateDir
+
+from swarmd import api, released
 from swarmd.api import labels, listening
 from swarmd.node.node import Means
-from swarmd.state_dir import StateDir
 from swarmd.supervision.restarts import Limits, RestartTracker
+from tests.support.paths import ROOT
+
+LINES = Path(__file__).with_name("released_names.txt").read_text().splitlines()
+RELEASED = [line.split() for line in LINES if line.startswith("swarmd")]
+
+
+def test_every_released_name_can_be_imported():
+    missing = [
+        f"{module}.{name}"
+        for module, *names in RELEASED
+        for name in ("__name__", *names)
+        if not hasattr(importlib.import_module(module), name)
+    ]
+    assert [] == missing
+
+
+@pytest.mark.parametrize("old", released.LOCATIONS)
+def test_table_entry_has_its_current_value(old):
+    assert pkgutil.resolve_name(f"swarmd.{released.LOCATIONS[old]}") == pkgutil.resolve_name(
+        f"swarmd.{old}"
+    )
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        "from swarmd.api.breakers import *; holds, suspends",
+        "from swarmd.api.tasks import *; gone, is_running",
+        "from swarmd.api import said; said.is_same",
+        "import swarmd.node.crew; swarmd.node.crew.Crew",
+    ],
+)
+def test_every_form_of_import_works_in_a_new_process(code):
+    result = subprocess.run(
+        [sys.executable, "-c", code], cwd=ROOT, capture_output=True, check=False
+    )
+    assert (0, b"") == (result.returncode, result.stderr)
+
+
+def test_value_pickled_under_a_released_name_loads():
+    assert "drain" == pickle.loads(b"cswarmd.api.moves\nReason\n(Vdrain\ntR.")
+
+
+def test_unknown_name_is_an_error():
+    with pytest.raises(AttributeError, match="has no attribute 'NO_SUCH_LABEL'"):
+        _ = labels.NO_SUCH_LABEL
 
 
 def test_set_on_removes_unpublished_ports():

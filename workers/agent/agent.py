@@ -19,6 +19,7 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api import equality, shutdown
+from swarmd.api.conditions import NodeCondition
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, run_in_task, wait_event
 from swarmd.errors import (
@@ -56,10 +57,12 @@ _SAVE_RETRY_SECONDS: Final = 10.0
 _DESCRIBE_SECONDS: Final = 20.0
 _EXPIRY_MARGIN_SECONDS: Final = 3 * _DESCRIBE_SECONDS  # Reconnect before the manager disconnects.
 _SESSION_EXPIRED: Final = "node not registered"  # The response to a node that was marked down.
-# Maps a fragment of the manager's error to the message to log.
+# The message to log for each of the manager's errors.
 _REJECTIONS: Final = {
-    "is a copy": "another host already runs as this node: run `swarmd leave`, then `swarmd join`",
-    "removed": "this node was removed from the swarm: run `swarmd leave` to clean up",
+    NodeCondition.CLONE: (
+        "another host already runs as this node: run `swarmd leave`, then `swarmd join`"
+    ),
+    NodeCondition.REMOVED: "this node was removed from the swarm: run `swarmd leave` to clean up",
 }
 
 
@@ -254,7 +257,7 @@ class Agent:
         self._remotes.observe_known(remote, BAD)
         if isinstance(error, PermissionDeniedError):
             self.rejection = str(error)
-            if any(keyword in self.rejection for keyword in _REJECTIONS):
+            if any(condition.is_text(self.rejection) for condition in _REJECTIONS):
                 self._tasks.contact.is_rejected = True
         self.last_error = f"{remote.addr}: {error}"
         quick = next(self._quick_delays, 0.0) if error.status in _TRANSIENT else 0.0
@@ -354,7 +357,7 @@ def _summarize(error: SwarmError) -> str:
     if isinstance(error, NotFoundError) and _is_rejection(error):
         return "the manager does not know this node; if it was removed, run `swarmd leave`"
     if isinstance(error, PermissionDeniedError | UnauthenticatedError):
-        summaries = (summary for keyword, summary in _REJECTIONS.items() if keyword in message)
+        summaries = (text for condition, text in _REJECTIONS.items() if condition.is_text(message))
         return next(summaries, "the manager does not accept this node's certificate")
     if isinstance(error, NoHttp2Error):
         return "the manager does not advertise HTTP/2 over TLS; retrying without ALPN"

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from swarmd import api
-from swarmd.api import restarts
+from swarmd.api import conditions
 from swarmd.api import tasks as task_helpers
 from swarmd.clock import Clock
 from swarmd.ipc.messages import Status
@@ -122,7 +122,7 @@ def _outage_status(agent: Agent, tasks: TaskSet) -> dict[str, str]:
     if len(waiting) > _MAX_LISTED_TASKS:
         waiting[_MAX_LISTED_TASKS:] = [f"and {len(waiting) - _MAX_LISTED_TASKS} more"]
     managers = (manager for manager in tasks.managers() if manager.should_run)
-    count = sum(restarts.local_restarts(manager.status) for manager in managers)
+    count = sum(conditions.local_restarts(manager.status) for manager in managers)
     return {
         "manager_error": error,
         "waiting_tasks": "; ".join(waiting),

@@ -79,9 +79,6 @@ def format_value(field: Field, verb: str, value: object) -> str:
     return _format_any(field, verb, value)
 
 
-formatted = format_value  # the name in 0.2.0
-
-
 def _format_any(field: Field, verb: str, value: object) -> str:
     """Format a value, recursing into lists, maps and structs."""
     include_names = verb == "+v"

@@ -39,9 +39,6 @@ def check_argument_count(name: str, function: Function, got: int) -> str:
     return f"wrong number of args for {name}: want {at_least}{required} got {got}"
 
 
-miscounted = check_argument_count  # the name in 0.2.0
-
-
 def _length(value: object) -> int:
     if isinstance(value, str):
         return len(raw(value))

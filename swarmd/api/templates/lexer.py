@@ -96,9 +96,6 @@ def tokenize(source: str, budget: Budget) -> Iterator[str | Action]:
     yield source[position:].lstrip(_WHITESPACE) if trims else source[position:]
 
 
-pieces = tokenize  # the name in 0.2.0
-
-
 def _skip_comment(source: str, start: int) -> tuple[int, bool]:
     end = source.find("*/", start)
     if end < 0:

@@ -13,9 +13,6 @@ def quote(text: str, mark: str = '"', *, ascii_only: bool = False) -> str:
     return mark + "".join(_escape(char, mark, ascii_only=ascii_only) for char in text) + mark
 
 
-quoted = quote  # the name in 0.2.0
-
-
 def _escape(char: str, mark: str, *, ascii_only: bool) -> str:
     code = ord(char)
     if char in (mark, "\\"):

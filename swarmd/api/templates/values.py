@@ -55,9 +55,6 @@ def to_string(value: object) -> str:
     return "<no value>" if value is None else str(value)
 
 
-shown = to_string  # the name in 0.2.0
-
-
 def weight(value: object) -> int:
     """Estimate the printed length of a value."""
     if isinstance(value, str):

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import journal, labels, node_problems, runs, services, tasks
+from swarmd.api import journal, node_problems, runs, services, tasks
 from swarmd.api.engines import EngineKind
 from swarmd.api.enums import enum_name
 from swarmd.api.node_problems import ProblemKind
@@ -63,8 +63,7 @@ def explain_state(task: api.Task, placement: Placement, blocked_reason: str, now
 
 
 def _explain_delay(task: api.Task, now: float) -> str:
-    delay = float(task.annotations.labels.get(labels.RESTART_DELAY, 0))
-    remaining = tasks.created(task) + delay - now
+    remaining = tasks.start_time(task) - now
     if remaining > 0:
         return f"starts in {remaining:.0f} s, according to the restart policy"
     return "waiting for the previous task in the slot to stop"

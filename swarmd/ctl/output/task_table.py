@@ -6,7 +6,7 @@ from typing import Any, Final
 import click
 
 from swarmd import api
-from swarmd.api import restarts
+from swarmd.api import conditions
 from swarmd.api import tasks as api_tasks
 from swarmd.api.words import counted
 from swarmd.ctl.client.connection import Control
@@ -144,13 +144,11 @@ def _row(entry: NamedTask, *, no_trunc: bool, brief: bool) -> dict[str, Any]:
     task, status = entry.task, entry.task.status
     # The message of a pinned task ends with the command that releases it.
     error = (
-        status.err
-        if no_trunc or status.err.startswith(api_tasks.WAITS_FOR_NODE)
-        else _truncate_error(status.err)
+        status.err if no_trunc or conditions.waits_for_node(status) else _truncate_error(status.err)
     )
     age = format_short_age if brief else format_age
     detail = age(status.timestamp)
-    if count := restarts.local_restarts(status):
+    if count := conditions.local_restarts(status):
         detail += f" ({counted(count, 'local restart')})"
     image = task.spec.container.image
     return {

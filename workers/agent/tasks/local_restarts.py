@@ -19,7 +19,8 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, labels, node_loss, options, restarts, tasks, times
+from swarmd.api import conditions, defaults, node_loss, options, restarts, tasks, times
+from swarmd.api.conditions import TaskLabel
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from workers.agent.session.manager_contact import ManagerContact
@@ -96,7 +97,7 @@ class LocalRestarts:
         # For a RUNNING task, the engine's state is more reliable than the timestamp.
         if recorded_at < self._boot_time and manager.status.state != api.TaskState.RUNNING:
             self._from_previous_boot.add(manager.task.id)
-        if count := restarts.local_restarts(manager.status):
+        if count := conditions.local_restarts(manager.status):
             # Their times are not saved, so assume the latest possible.
             count = min(count, manager.task.spec.restart.max_attempts)
             self._histories[manager.task.id] = _History([recorded_at] * count)
@@ -165,7 +166,7 @@ class LocalRestarts:
     def _next_delay(self, task: api.Task, history: _History, uptime: float) -> float:
         previous = history.failures
         if previous is None:  # continue the manager's backoff
-            previous = int(task.annotations.labels.get(labels.RESTART_FAILURES, 0))
+            previous = TaskLabel.RESTART_FAILURES.read(task)
         failures = restarts.count_failures(task, previous, uptime, history.last_delay)
         delay = restarts.delay(task, failures, uptime, self._rng)
         if uptime < _POLL_SECONDS:
@@ -276,7 +277,7 @@ def _attempts(task: api.Task, history: _History) -> int:
     if not window:
         return used
     # Of the manager's restarts, only the time of the last one is known here.
-    by_manager = [tasks.created(task)] if used > restarts.local_restarts(task.status) else []
+    by_manager = [tasks.created(task)] if used > conditions.local_restarts(task.status) else []
     window_start = times.seconds(task.status.timestamp) - window
     return sum(time > window_start for time in (*by_manager, *history.attempt_times))
 

@@ -4,7 +4,8 @@ from collections.abc import Callable
 from typing import Final
 
 from swarmd import api
-from swarmd.api import options, reloads, tasks
+from swarmd.api import options, tasks
+from swarmd.api.conditions import TaskCondition
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from workers.agent.executors import Controller, Reloadable
@@ -30,7 +31,7 @@ async def reload_task(
             await clock.sleep(_RETRY_SECONDS)
         except ExecutorError as error:
             log.warning("reload failed", extra=fields(task=tasks.name(task), reason=error))
-            return f"{reloads.FAILED}{error}"
+            return TaskCondition.RELOAD_FAILED.text(error)
         else:
             log.info("task reloaded", extra=fields(task=tasks.name(task)))
             return ""

@@ -12,7 +12,15 @@ from typing import Final
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd import api
-from swarmd.api import equality, memory_restarts, options, reloads, restarts, tasks, times
+from swarmd.api import (
+    conditions,
+    equality,
+    options,
+    reloads,
+    tasks,
+    times,
+)
+from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
@@ -107,7 +115,7 @@ class TaskManager:
         self._status_changed = asyncio.Event()
         age = max(0.0, clock.now() - times.seconds(task.status.timestamp))
         self._status_at = clock.monotonic() - age
-        self._restart_count = restarts.local_restarts(task.status)
+        self._restart_count = conditions.local_restarts(task.status)
         self._restart_requested = False
         self._restart_is_attempt = False
         self._is_frozen = False
@@ -329,7 +337,7 @@ class TaskManager:
     def _message(self, step: Step) -> str:
         """Return a step's status message. A task that restarts locally needs no reload."""
         prepared = self._prepared_as
-        if step.call is Call.START and prepared and reloads.requested_at(prepared):
+        if step.call is Call.START and prepared and TaskLabel.RELOAD.read(prepared):
             return reloads.acknowledgement(prepared)
         return step.message
 
@@ -432,7 +440,7 @@ class TaskManager:
             )
 
     def _report_memory(self, request: str) -> None:
-        if request or memory_restarts.is_requested(self._status):
+        if request or TaskCondition.MEMORY_EXCEEDED.holds(self._status):
             self._annotate(self._status.message, request)
 
     def _annotate(self, message: str, err: str) -> None:
@@ -531,11 +539,11 @@ class TaskManager:
             self.is_stopping_for_shutdown = False
             tasks.mark_stopped_by_shutdown(status, self._task.id)
         elif self.is_stopping_for_shutdown:
-            tasks.mark_stopping(status)
+            TaskCondition.STOPPING.write(status)
         elif task_steps.is_terminal(state):
             self._explain_exit(self._task.id, status)
         if self._restart_count:
-            restarts.set_local_restarts(status, self._restart_count)
+            conditions.set_local_restarts(status, self._restart_count)
         if status == self._status:
             return
         if task_steps.is_terminal(state):

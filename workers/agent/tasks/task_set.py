@@ -13,7 +13,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import restarts, tasks
+from swarmd.api import conditions, tasks
 from swarmd.clock import Clock, wait_event
 from swarmd.csi.driver import Drivers
 from swarmd.logs import fields, get_logger
@@ -155,7 +155,7 @@ class TaskSet:
             self._unsupervised |= {
                 manager.task.id: manager
                 for manager in self._active()
-                if not manager.should_run or restarts.local_restarts(manager.status)
+                if not manager.should_run or conditions.local_restarts(manager.status)
             }
         self._cache_configs()
         self.contact.connected()
@@ -261,7 +261,7 @@ class TaskSet:
         if manager is not None:
             manager.update(task)
         else:
-            if task.status.err.startswith(tasks.WAITS_FOR_NODE):
+            if conditions.waits_for_node(task.status):
                 task.status.err = ""  # the manager's note that this node was down
                 self._reporter.update(task.id, task.status)
             self._db.put_status(task.id, task.status)

@@ -8,7 +8,6 @@ from typing import Final
 from swarmd import api
 from swarmd.api import (
     breakers,
-    labels,
     node_loss,
     node_problems,
     nodes,
@@ -19,6 +18,7 @@ from swarmd.api import (
     tasks,
     times,
 )
+from swarmd.api.conditions import TaskLabel, UpdateCondition
 from swarmd.api.node_problems import ProblemKind
 from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
 from swarmd.store import ReadTx, by
@@ -102,7 +102,7 @@ def observe_status(service: api.Service) -> Iterator[Observation]:
     """Yield the failed run, rollback or failed update that a service's status records."""
     name, status = service.spec.annotations.name, service.update_status
     if runs.has_schedule(service):
-        if runs.has_failed(service) and not status.message.endswith(runs.STOPPED):
+        if runs.has_failed(service) and not UpdateCondition.RUN_CANCELLED.holds(status):
             yield _job_failure(service, status.message)
         return
     started = str(times.seconds(status.started_at))
@@ -111,7 +111,7 @@ def observe_status(service: api.Service) -> Iterator[Observation]:
         topic = f"rollback/{service.id}"
         yield _observation(topic, started, _about(service), "update.rolled-back", message)
     # A canary that waits for promotion is paused too, but not because of a failure.
-    if services.update_paused(service) and " due to " in status.message:
+    if services.update_paused(service) and UpdateCondition.TASK_FAILED.holds(status):
         topic, occurrence = f"update/{service.id}", f"{started} {status.state}"
         yield _observation(topic, occurrence, _about(service), "update.failed", message)
 
@@ -182,7 +182,7 @@ def _is_looping(slot: _Slot, now: float, stable_seconds: float) -> bool:
     if not _is_current(task) or _is_stable(task, now, stable_seconds):
         return False
     # The label needs no task history, but misses a process that fails every few seconds.
-    consecutive = int(task.annotations.labels.get(labels.RESTART_FAILURES, 0))
+    consecutive = TaskLabel.RESTART_FAILURES.read(task)
     recent = sum(
         has_failed(other)
         and other.spec_version == task.spec_version

@@ -11,7 +11,8 @@ from contextlib import nullcontext
 from typing import Final
 
 from swarmd import api
-from swarmd.api import equality, labels
+from swarmd.api import equality
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.nodes import is_foreign
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, by
@@ -74,9 +75,9 @@ class AssignmentSet:
         elif previous is None:
             self._acquire(tx, task)
         if previous is None or not equal_ignoring_status(previous, task):
-            if previous is not None and labels.RELOAD in task.annotations.labels:
+            if previous is not None and TaskLabel.RELOAD.is_set(task):
                 self._exchange(tx, previous, task)
-            is_restart = labels.RESTART_ATTEMPT in task.annotations.labels
+            is_restart = TaskLabel.RESTART_ATTEMPT.is_set(task)
             node = tx.nodes.get(self._node_id) if is_restart else None
             sent = prepare_task(task, restarts_locally=node is not None and not is_foreign(node))
             self._changes[_TASK, task.id] = _change(api.Assignment(task=sent), _UPDATE)

@@ -13,6 +13,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api, ids
+from swarmd.api.conditions import NodeCondition
 from swarmd.clock import Clock, wait_event
 from swarmd.errors import PermissionDeniedError
 from swarmd.logs import fields, get_logger
@@ -25,12 +26,12 @@ _STOP_TASKS_SECONDS: Final = 10.0
 
 
 class DuplicateNodeError(PermissionDeniedError):
-    """The node is already running on another host. Agents match on "is a copy" in the message."""
+    """The node is already running on another host."""
 
     def __init__(self, node_id: str, host: str) -> None:
+        fix = "run `swarmd leave` on this host, then `swarmd join`"
         super().__init__(
-            f"node {node_id} is already running at {host}: this state directory is a copy; run"
-            " `swarmd leave` on this host, then `swarmd join`"
+            NodeCondition.CLONE.text(f"node {node_id} is already running at {host}", fix)
         )
 
 

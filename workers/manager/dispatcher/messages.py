@@ -7,7 +7,8 @@ those of task and node network attachments, and the payload of a generic runtime
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, networks
+from swarmd.api import conditions, networks
+from swarmd.api.conditions import TaskLabel
 from swarmd.rpc.sockets import join_host_port, split_host_port
 from swarmd.security.identity import Caller
 from swarmd.store import ReadTx, by
@@ -52,11 +53,14 @@ def prepare_task(task: api.Task, *, restarts_locally: bool = False) -> api.Task:
         return task
     copy = api.Task()
     copy.CopyFrom(task)
-    labels.strip_internal(copy)
+    conditions.strip_labels(copy)
     if restarts_locally:
-        for name in (labels.RESTART_ATTEMPT, labels.RESTART_FAILURES, labels.RESTART_DELAY):
-            if name in task.annotations.labels:
-                copy.annotations.labels[name] = task.annotations.labels[name]
+        for label in (
+            TaskLabel.RESTART_ATTEMPT,
+            TaskLabel.RESTART_FAILURES,
+            TaskLabel.RESTART_DELAY,
+        ):
+            label.copy(task, copy)
     for attachment in copy.networks:
         networks.complete(attachment)
     if is_generic:

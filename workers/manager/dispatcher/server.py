@@ -7,7 +7,8 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import nodes, shutdown, tasks, times, vitals
+from swarmd.api import shutdown, tasks, times, vitals
+from swarmd.api.conditions import NodeCondition
 from swarmd.api.protos import dispatcher_pb2_grpc
 from swarmd.clock import Clock
 from swarmd.errors import PermissionDeniedError, Status, SwarmError
@@ -69,11 +70,11 @@ _BURST_SECONDS: Final = 10 * _BATCH_SECONDS
 _EVENTS_PER_ITERATION: Final = 500
 _UNKNOWN_MESSAGE: Final = 'Node moved to "unknown" state due to leadership change in cluster'
 _State = api.NodeStatus.State
-_RESTARTING: Final = NodeReport(_State.UNKNOWN, shutdown.RESTARTING)
+_RESTARTING: Final = NodeReport(_State.UNKNOWN, NodeCondition.RESTARTING.text())
 _STATUS_BY_PHASE: Final = {
     None: NodeReport(_State.READY),
-    shutdown.Phase.STOPPING: NodeReport(_State.DISCONNECTED, nodes.SHUTTING_DOWN),
-    shutdown.Phase.STOPPED: NodeReport(_State.DOWN, nodes.SHUT_DOWN),
+    shutdown.Phase.STOPPING: NodeReport(_State.DISCONNECTED, NodeCondition.SHUTTING_DOWN.text()),
+    shutdown.Phase.STOPPED: NodeReport(_State.DOWN, NodeCondition.SHUT_DOWN.text()),
 }
 
 log = get_logger(__name__)
@@ -377,7 +378,7 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
             self._sessions.expect(node.id, node.status.addr)
             report = NodeReport(_State.UNKNOWN, _UNKNOWN_MESSAGE)
             seconds = UNKNOWN_GRACE_PERIODS * self._period()
-            if node.status.message == shutdown.RESTARTING:
+            if NodeCondition.RESTARTING.holds(node.status):
                 report, seconds = _RESTARTING, max(seconds, shutdown.RESTART_SECONDS)
             self._heartbeats.set(node.id, seconds)
             written = self._updates.report_node(node.id, report)
@@ -436,7 +437,7 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         elif not registration.session_id:
             message += ' for node in "unknown" state'
         if registration.shutdown:
-            message = nodes.SHUT_DOWN
+            message = NodeCondition.SHUT_DOWN.text()
         else:
             log.warning("node is down", extra=fields(node=node_id, reason=message))
         self._updates.report_node(node_id, NodeReport(_State.DOWN, message))

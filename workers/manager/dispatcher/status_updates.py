@@ -7,7 +7,8 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, tasks, times
+from swarmd.api import tasks, times
+from swarmd.api.conditions import TaskLabel
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError, TooLargeError
@@ -199,7 +200,7 @@ def _task_change(
         if apply_status(task, status, manager_id, now):
             # Decided here so that every watcher of this change treats the rejection alike.
             if tasks.is_wanted_job(task) and affinity.can_skip_node(tx, task):
-                task.annotations.labels[labels.SKIPPED] = "true"
+                TaskLabel.SKIPPED.write(task, True)
             tx.tasks.update(task)
 
     return change

@@ -5,6 +5,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import breakers, runs, services
+from swarmd.api.conditions import UpdateCondition
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.words import counted
@@ -110,8 +111,9 @@ def _describe_service_update(new: api.Service, old: api.Service) -> Iterable[Not
         yield _service_note(new, action, _describe_version(new, old))
     message = new.update_status.message
     if runs.has_schedule(new):
-        if message != old.update_status.message and message.startswith(runs.RUN):
-            yield _service_note(new, "run", message.removeprefix(runs.RUN))
+        run = UpdateCondition.RUN.detail(new.update_status)
+        if run and message != old.update_status.message:
+            yield _service_note(new, "run", run)
         return
     state = new.update_status.state
     if state != old.update_status.state and message:

@@ -4,7 +4,8 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults, labels, moves, nodes, restarts, runs, services, tasks
+from swarmd.api import conditions, defaults, moves, nodes, runs, services, tasks
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.enums import enum_name
 from swarmd.api.words import counted
 from swarmd.store import Created, Deleted, ReadTx, Updated
@@ -78,13 +79,13 @@ def _describe_update(
 
 
 def _new_local_restarts(new: api.Task, old: api.Task) -> int:
-    count = restarts.local_restarts(new.status)
-    return max(0, count - restarts.local_restarts(old.status)) if count else 0
+    count = conditions.local_restarts(new.status)
+    return max(0, count - conditions.local_restarts(old.status)) if count else 0
 
 
 def _describe_move(task: api.Task, successor: api.Task) -> Note:
-    requested = task.annotations.labels.get(labels.MOVE)
-    if requested is None:
+    requested = TaskLabel.MOVE.read(task)
+    if not requested:
         return _note(task, "restarted", "its node is drained", task.node_id, successor)
     if requested == moves.Reason.REBALANCE:
         return _note(task, "moved", "the service was rebalanced", successor=successor)
@@ -99,7 +100,7 @@ def _describe_stop(task: api.Task, successor: api.Task | None, tx: ReadTx) -> No
         return _note(task, "moved", _exit_reason(task), successor=successor)
     if successor is None and tasks.was_stopped_by_shutdown(task):
         return _note(task, "stopped", _exit_reason(task), node_id)
-    if successor is not None and labels.UPDATE in successor.annotations.labels:
+    if successor is not None and TaskLabel.UPDATE.is_set(successor):
         return _note(task, "replaced", _update_reason(successor, service), successor=successor)
     if successor is not None:
         reason = _exit_reason(task) or node_loss or "it was shut down"
@@ -130,7 +131,7 @@ def _describe_deletion(task: api.Task, tx: ReadTx) -> Iterable[Note]:
 
 
 def _creation_reason(task: api.Task, service: api.Service | None) -> str:
-    if labels.UPDATE in task.annotations.labels:
+    if TaskLabel.UPDATE.is_set(task):
         return _update_reason(task, service)
     if moves.source_id(task):
         return "it replaces a running task"
@@ -173,7 +174,7 @@ def _restart_suffix(successor: api.Task, tx: ReadTx) -> str:
     breaker = tx.breakers.get(successor.service_id)
     if breaker is not None and breaker.state:
         return "; held"
-    failures = int(successor.annotations.labels.get(labels.RESTART_FAILURES, 0))
+    failures = TaskLabel.RESTART_FAILURES.read(successor)
     return "; crash-looping" if failures >= _CRASH_LOOPING else ""
 
 

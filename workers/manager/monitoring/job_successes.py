@@ -1,19 +1,17 @@
 """Record the last success of each scheduled job, which its status keeps only until the next run."""
 
-import re
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 from swarmd import api
 from swarmd.api import runs, times
+from swarmd.api.conditions import UpdateCondition
 from swarmd.api.protos.stats_pb2 import JobSuccess
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Committed, Deleted, ReadTx, Select, Store, Updated, Watcher, WriteTx
 
 log = get_logger(__name__)
-
-_COMPLETED: Final = re.compile(rf"{runs.RUN}\d+ completed")
 
 
 def last_success(tx: ReadTx, service: api.Service) -> float:
@@ -57,7 +55,7 @@ class JobSuccesses:
 
 
 def _has_succeeded(service: api.Service) -> bool:
-    return bool(_COMPLETED.match(service.update_status.message)) and runs.has_schedule(service)
+    return UpdateCondition.RUN_COMPLETED.holds(service.update_status) and runs.has_schedule(service)
 
 
 def _update(service: api.Service, tx: WriteTx) -> None:

@@ -15,7 +15,6 @@ from prometheus_client.registry import Collector
 from swarmd import api
 from swarmd.api import (
     breakers,
-    labels,
     network_addresses,
     networks,
     node_problems,
@@ -23,6 +22,7 @@ from swarmd.api import (
     services,
     tasks,
 )
+from swarmd.api.conditions import TaskLabel
 from swarmd.clock import iter_cooperatively
 from swarmd.store import Created, Deleted, ReadTx, Select, Store, Updated, Watcher, by
 from workers.manager.guard import Guard
@@ -260,7 +260,7 @@ def _state_gauge(name: str, help_text: str, states: Any, counts: Counter[int]) -
 
 
 def _is_restart(event: Any) -> bool:
-    return labels.RESTART_ATTEMPT in event.object.annotations.labels
+    return TaskLabel.RESTART_ATTEMPT.is_set(event.object)
 
 
 def _has_failed(event: Any) -> bool:

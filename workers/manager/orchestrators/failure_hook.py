@@ -9,7 +9,8 @@ from random import Random
 from typing import Final
 
 from swarmd import api, ids
-from swarmd.api import labels, nodes, runs, services, tasks
+from swarmd.api import nodes, runs, services, tasks
+from swarmd.api.conditions import TaskLabel
 from swarmd.store import WriteTx, by, get_cluster
 from workers.manager.orchestrators import new_task
 from workers.manager.orchestrators.updater import shut_down
@@ -24,7 +25,7 @@ def start(tx: WriteTx, service: api.Service, command: str, now: float, rng: Rand
         if runs.is_failure_hook(task) and not tasks.is_terminal(task):
             shut_down(tx, task.id)
     template = new_task.template(service, get_cluster(tx), now)
-    template.annotations.labels[labels.FAILURE_HOOK] = "true"
+    TaskLabel.FAILURE_HOOK.write(template, True)
     container = template.spec.container
     container.ClearField("args")
     container.ClearField("healthcheck")

@@ -6,7 +6,8 @@ from random import Random
 from typing import Any
 
 from swarmd import api, ids
-from swarmd.api import labels, nodes, options, services, tasks
+from swarmd.api import nodes, options, services, tasks
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.moves import find_pair
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.store import (
@@ -216,7 +217,7 @@ def _partition(
         return occupants, []  # the mover stops the old task
     clean = [task for task in occupants if task not in dirty]
     # An old task that runs until its replacement is prepared is stopped by DelayedStarts.
-    replaced_id = clean[0].annotations.labels.get(labels.REPLACES) if clean else None
+    replaced_id = TaskLabel.REPLACES.read(clean[0]) if clean else None
     return clean[:1], [task for task in dirty if task.id != replaced_id] + clean[1:]
 
 

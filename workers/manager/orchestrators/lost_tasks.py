@@ -11,6 +11,7 @@ from typing import Any
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks, times
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.clock import Clock, wait_event
 from swarmd.store import Committed, Deleted, Event, Select, Store, Updated, WriteTx, by
@@ -119,7 +120,7 @@ class LostTasks(TimedLoop):
 
 
 def _is_kept(task: api.Task) -> bool:
-    return task.status.err.startswith(tasks.KEPT_ON) and tasks.is_wanted_job(task)
+    return TaskCondition.KEPT.holds(task.status) and tasks.is_wanted_job(task)
 
 
 def _changes_loss(event: Any) -> bool:

@@ -6,7 +6,8 @@ from random import Random
 from typing import Any
 
 from swarmd import api
-from swarmd.api import memory_restarts, tasks
+from swarmd.api import tasks
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.moves import Reason
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.errors import FailedPreconditionError
@@ -31,7 +32,7 @@ class MemoryRestarts(Loop):
     async def resync(self) -> None:
         running = self.store.view().tasks.find(by.task_state(api.TaskState.RUNNING))
         async for task in iter_cooperatively(running):
-            if memory_restarts.is_requested(task.status):
+            if TaskCondition.MEMORY_EXCEEDED.holds(task.status):
                 self._requested[task.id] = None
 
     def handle_event(self, event: Event) -> None:
@@ -45,7 +46,7 @@ class MemoryRestarts(Loop):
 
 def _is_new_request(event: Any) -> bool:
     status = event.object.status
-    return memory_restarts.is_requested(status) and status != event.old.status
+    return TaskCondition.MEMORY_EXCEEDED.holds(status) and status != event.old.status
 
 
 def _restart(tx: WriteTx, task_id: str) -> None:

@@ -14,7 +14,6 @@ from swarmd.api import (
     breakers,
     canaries,
     defaults,
-    labels,
     moves,
     nodes,
     options,
@@ -22,9 +21,10 @@ from swarmd.api import (
     tasks,
     times,
 )
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.moves import Reason
 from swarmd.store import ReadTx, by
-from workers.manager.orchestrators import recovery, restart_policy, slots, update_plan
+from workers.manager.orchestrators import recovery, slots, update_plan
 from workers.manager.orchestrators.slots import Slot
 from workers.manager.placement import affinity, fit
 
@@ -148,13 +148,11 @@ class Planner:
             step.cancel.append((move.old, "timed out waiting for the service's update"))
 
     def _can_take_over(self, new: api.Task) -> bool:
-        if labels.REPLACES not in new.annotations.labels or tasks.is_running(new):
+        if not TaskLabel.REPLACES.is_set(new) or tasks.is_running(new):
             return tasks.is_running(new)
         is_held = breakers.suspends(self.tx.breakers.get(self.service.id), self.service)
         is_prepared = api.TaskState.READY <= new.status.state < api.TaskState.RUNNING
-        is_delayed = restart_policy.read_restart(new).delay_seconds and (
-            tasks.start_time(new) > self.now
-        )
+        is_delayed = TaskLabel.RESTART_DELAY.read(new) and (tasks.start_time(new) > self.now)
         return is_prepared and not is_held and not is_delayed
 
     def _frees_room(self, old: api.Task) -> bool:
@@ -208,7 +206,7 @@ class Planner:
     def _is_unavailable(self, slot: Slot, config: api.UpdateConfig) -> bool:
         """Return whether the slot's task is starting, or has not run for long since a failure."""
         task = slot[0]
-        has_failed = restart_policy.read_restart(task).failures > 0
+        has_failed = TaskLabel.RESTART_FAILURES.read(task) > 0
         proof_seconds = defaults.monitor(config) if has_failed else 0.0
         return not moves.is_unschedulable(task) and not self._has_run_for(task, proof_seconds)
 

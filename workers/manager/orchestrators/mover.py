@@ -7,7 +7,8 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, nodes, services, tasks
+from swarmd.api import nodes, services, tasks
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.moves import source_id
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.store import Created, Deleted, Event, Select, Store, Updated, by
@@ -45,7 +46,7 @@ class Mover(TimedLoop):
     async def resync(self) -> None:
         tx = self.store.view()
         async for task in iter_cooperatively(tx.tasks.find()):
-            has_labels = labels.MOVE in task.annotations.labels or source_id(task)
+            has_labels = TaskLabel.MOVE.is_set(task) or source_id(task)
             if has_labels or nodes.is_drained(tx.nodes.get(task.node_id)):
                 self._activate([task])
 
@@ -76,7 +77,7 @@ class Mover(TimedLoop):
 
     def _is_relevant(self, event: Any) -> bool:
         task: api.Task = event.object
-        return task.service_id in self._active or labels.MOVE in task.annotations.labels
+        return task.service_id in self._active or TaskLabel.MOVE.is_set(task)
 
     def _activate(self, candidates: Iterable[api.Task]) -> None:
         for task in filter(tasks.is_wanted, candidates):

@@ -8,7 +8,8 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, moves, node_loss, nodes, services, tasks
+from swarmd.api import moves, node_loss, nodes, services, tasks
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.moves import Reason
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import ReadTx, WriteTx
@@ -37,13 +38,13 @@ def request(tx: WriteTx, task_id: str, reason: Reason, node_id: str = "") -> Non
         problem = "it is still taking over from an older task"
     if problem:
         raise FailedPreconditionError(f"cannot replace task {tasks.name(task)}: {problem}")
-    if labels.MOVE in task.annotations.labels:
+    if TaskLabel.MOVE.is_set(task):
         return
     task = tx.tasks.copy(task_id)
-    task.annotations.labels.pop(labels.MOVE_ERROR, None)
-    task.annotations.labels[labels.MOVE] = reason
+    TaskLabel.MOVE_ERROR.clear(task)
+    TaskLabel.MOVE.write(task, reason)
     if node_id:
-        task.annotations.labels[labels.MOVE_TO] = node_id
+        TaskLabel.MOVE_TO.write(task, node_id)
     tx.tasks.update(task)
 
 
@@ -65,7 +66,7 @@ def begin(
     keeps_old = not stop and _can_keep_running(old, service)
     can_overlap = update_plan.starts_first(service) and not node_loss.lease_seconds(replacement)
     if keeps_old and not can_overlap:
-        replacement.annotations.labels[labels.REPLACES] = old.id
+        TaskLabel.REPLACES.write(replacement, old.id)
     for other_id in wanted:
         if other_id != old.id or not keeps_old:
             shut_down(tx, other_id)
@@ -92,9 +93,9 @@ def cancel(tx: WriteTx, task_id: str, error: str) -> None:
     if pair := moves.find_pair(restarts.slot_tasks(tx, service, old)):
         shut_down(tx, pair[1].id)
     old = tx.tasks.copy(task_id)
-    old.annotations.labels.pop(labels.MOVE, None)
-    old.annotations.labels.pop(labels.MOVE_TO, None)
-    old.annotations.labels[labels.MOVE_ERROR] = error[:_MAX_ERROR_CHARS]
+    TaskLabel.MOVE.clear(old)
+    TaskLabel.MOVE_TO.clear(old)
+    TaskLabel.MOVE_ERROR.write(old, error[:_MAX_ERROR_CHARS])
     tx.tasks.update(old)
 
 
@@ -132,8 +133,8 @@ def _retry(
     replacement = _build(tx, old, service, now, rng)
     if tasks.was_skipped(failed):
         affinity.inherit(replacement, failed)
-    if labels.REPLACES in failed.annotations.labels:
-        replacement.annotations.labels[labels.REPLACES] = old.id
+    if TaskLabel.REPLACES.is_set(failed):
+        TaskLabel.REPLACES.write(replacement, old.id)
     node = tx.nodes.get(failed.node_id)
     restart_policy.mark(replacement, restart_policy.next_restart(failed, replacement, node, rng))
     shut_down(tx, failed.id)
@@ -146,10 +147,10 @@ def _build(tx: ReadTx, old: api.Task, service: api.Service, now: float, rng: Ran
     if is_dirty(service, old, node):  # only an update changes the version of a slot
         new_task.copy_version(task, old)
     task.desired_state = api.TaskState.READY
-    task.annotations.labels[labels.MOVED_FROM] = old.id
+    TaskLabel.MOVED_FROM.write(task, old.id)
     if not task.node_id and tasks.is_running(old) and not affinity.has_pins(service):
-        preferred = old.annotations.labels.get(labels.MOVE_TO, old.node_id)
-        task.annotations.labels[labels.PREVIOUS_NODE] = preferred
+        preferred = TaskLabel.MOVE_TO.read(old) or old.node_id
+        TaskLabel.PREVIOUS_NODE.write(task, preferred)
     return task
 
 

@@ -8,13 +8,13 @@ from collections.abc import Sequence
 from typing import Final
 
 from swarmd import api
-from swarmd.api import breakers, canaries, labels, reloads, services, tasks, times
+from swarmd.api import breakers, canaries, services, tasks, times
+from swarmd.api.conditions import TaskLabel
 from swarmd.store import ReadTx, WriteTx, get_cluster
 from workers.manager.orchestrators import slots, start_order
 from workers.manager.placement import affinity
 from workers.manager.task_order import MAX_SKEW_SECONDS
 
-UPDATE_LABEL: Final = labels.UPDATE
 CREATED: Final = "created"
 PENDING_MESSAGE: Final = "pending task scheduling"  # the same message that the allocator sets
 
@@ -139,15 +139,15 @@ def target_state(service: api.Service) -> api.TaskState.ValueType:
 
 def mark_update(task: api.Task, service: api.Service) -> None:
     """Label a task as part of the current update, so that its failure counts against it."""
-    task.annotations.labels[UPDATE_LABEL] = str(service.spec_version.index)
+    TaskLabel.UPDATE.write(task, service.spec_version.index)
 
 
 def belongs_to_update(task: api.Task, service: api.Service) -> bool:
     """Return whether the service's current update created or reloaded the task."""
-    if task.annotations.labels.get(UPDATE_LABEL) != str(service.spec_version.index):
+    if TaskLabel.UPDATE.read(task) != service.spec_version.index:
         return False
     started_at = times.seconds(service.update_status.started_at)
-    if max(tasks.created(task), reloads.requested_at(task)) >= started_at:
+    if max(tasks.created(task), TaskLabel.RELOAD.read(task)) >= started_at:
         return True
     # After the clock was set back, a task that was written since the start has an earlier time.
     is_later = task.meta.version.index > service.meta.version.index

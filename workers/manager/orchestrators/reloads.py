@@ -3,7 +3,8 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, options, reloads, tasks
+from swarmd.api import options, reloads, tasks
+from swarmd.api.conditions import TaskLabel
 from swarmd.store import WriteTx
 from workers.manager.orchestrators import new_task
 from workers.manager.placement.dirty import is_dirty
@@ -41,7 +42,7 @@ def _is_stable(task: api.Task, now: float) -> bool:
     """Return whether the task is running, and not just between two crashes."""
     if not tasks.is_running(task) or not tasks.is_wanted(task) or tasks.is_unreachable(task):
         return False
-    is_restart = labels.RESTART_ATTEMPT in task.annotations.labels
+    is_restart = TaskLabel.RESTART_ATTEMPT.is_set(task)
     return not is_restart or now - tasks.start_time(task) >= _STABLE_SECONDS
 
 

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from swarmd import api, ids
 from swarmd.api import images, nodes, services, tasks
+from swarmd.api.conditions import TaskCondition
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.logs import fields, get_logger
 from swarmd.store import (
@@ -99,7 +100,7 @@ class Replicated(BatchLoop):
             await self.commit([partial(change, task_id=task_id) for task_id in to_restart])
             tx = self.store.view()
             for task in filter(None, map(tx.tasks.get, to_restart)):
-                if tasks.is_wanted(task) and task.status.err.startswith(tasks.PINNED_TO):
+                if tasks.is_wanted(task) and TaskCondition.PINNED.holds(task.status):
                     self._pinned[task.id] = None
 
     async def _reconcile_service(self, service_id: str) -> None:

@@ -5,7 +5,8 @@ from functools import partial
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import breakers, labels
+from swarmd.api import breakers
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.protos.governor_pb2 import (
     Breaker,
     ListBreakersRequest,
@@ -83,5 +84,5 @@ def find_delayed_tasks(tx: ReadTx, service_id: str) -> list[str]:
     return [
         task.id
         for task in ready
-        if labels.UPDATE not in task.annotations.labels and restarts.slot_is_free(tx, service, task)
+        if not TaskLabel.UPDATE.is_set(task) and restarts.slot_is_free(tx, service, task)
     ]

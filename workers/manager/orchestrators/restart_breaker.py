@@ -20,9 +20,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, options, restarts, services, tasks
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.backoff import Backoff
-from workers.manager.orchestrators import restart_policy
 
 FAILURE_THRESHOLD: Final = 5
 WINDOW_SECONDS: Final = 900.0  # the failures must fall within this window
@@ -164,7 +164,7 @@ def counts_as_failure(task: api.Task, service: api.Service) -> bool:
 def early_failure(task: api.Task, service: api.Service) -> Failure | None:
     """Return the Failure for a failed task, or None if the task had been stable."""
     uptime = tasks.uptime_seconds(task)
-    if restarts.was_stable(task, uptime, restart_policy.read_restart(task).delay_seconds):
+    if restarts.was_stable(task, uptime, TaskLabel.RESTART_DELAY.read(task)):
         return None
     signature = failure_signature(task.status)
     return Failure(slot_key(task, service), task.node_id, signature, tasks.since(task), uptime)

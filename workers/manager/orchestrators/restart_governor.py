@@ -12,12 +12,13 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import breakers, services, tasks, times
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.restarts import max_delay
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, WriteTx, by
-from workers.manager.orchestrators import event_filters, restart_breaker, restart_policy, restarts
+from workers.manager.orchestrators import event_filters, restart_breaker, restarts
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.restart_breaker import State, Streak
 from workers.manager.placement import affinity
@@ -179,7 +180,7 @@ class RestartGovernor(TimedLoop):
             # No task can be probed yet. Poll, because a task that keeps running emits no event.
             self._wake_at[breaker.id] = now + breaker.proof_seconds
             return []
-        due, delay = tasks.start_time(first), restart_policy.read_restart(first).delay_seconds
+        due, delay = tasks.start_time(first), TaskLabel.RESTART_DELAY.read(first)
         if now < due <= now + delay + max_delay(service):
             self._wake_at[breaker.id] = due
             return []

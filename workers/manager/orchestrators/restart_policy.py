@@ -6,15 +6,11 @@ Attempts and failures are stored in labels of the replacement, where a new leade
 from collections.abc import Sequence
 from dataclasses import dataclass
 from random import Random
-from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, nodes, restarts, services, tasks, times
+from swarmd.api import conditions, nodes, restarts, services, tasks, times
+from swarmd.api.conditions import TaskLabel
 from workers.manager.orchestrators import slots
-
-ATTEMPT_LABEL: Final = labels.RESTART_ATTEMPT
-FAILURES_LABEL: Final = labels.RESTART_FAILURES
-DELAY_LABEL: Final = labels.RESTART_DELAY
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,40 +21,26 @@ class Restart:
     failures: int = 0  # consecutive early failures before this task
     delay_seconds: float = 0.0
 
-    def __str__(self) -> str:
+    @property
+    def notice(self) -> str:
+        """The text that marks a crash loop in a status message, or ""."""
         if self.failures <= restarts.FAILURES_BEFORE_BACKOFF:
             return ""
-        return f"restart {self.failures} in {self.delay_seconds:.0f} s (crash-looping)"
-
-
-def read_restart(task: api.Task) -> Restart:
-    """Read the restart details from a task's labels."""
-    task_labels = task.annotations.labels
-    if ATTEMPT_LABEL not in task_labels:
-        return Restart()
-    return Restart(
-        int(task_labels[ATTEMPT_LABEL]),
-        int(task_labels[FAILURES_LABEL]),
-        float(task_labels[DELAY_LABEL]),
-    )
+        return f"{self.failures} in {self.delay_seconds:.0f} s (crash-looping)"
 
 
 def mark(task: api.Task, restart: Restart) -> None:
     """Record the restart details in a replacement task's labels and status."""
-    task_labels = task.annotations.labels
-    task_labels[ATTEMPT_LABEL] = str(restart.attempt)
-    task_labels[FAILURES_LABEL] = str(restart.failures)
-    task_labels[DELAY_LABEL] = f"{restart.delay_seconds:.3f}"
+    TaskLabel.RESTART_ATTEMPT.write(task, restart.attempt)
+    TaskLabel.RESTART_FAILURES.write(task, restart.failures)
+    TaskLabel.RESTART_DELAY.write(task, restart.delay_seconds)
     annotate_status(task, restart)
 
 
 def annotate_status(task: api.Task, restart: Restart, hold_reason: str = "") -> None:
     """Add a crash loop or circuit breaker notice to the task's status message."""
-    if hold_reason or str(restart):
-        prefix = task.status.message.partition(": restart ")[0]
-        task.status.message = (
-            f"{prefix}: restart held ({hold_reason})" if hold_reason else f"{prefix}: {restart}"
-        )
+    if notice := f"held ({hold_reason})" if hold_reason else restart.notice:
+        conditions.set_restart_notice(task.status, notice)
 
 
 def should_restart(task: api.Task, slot: Sequence[api.Task]) -> bool:
@@ -74,12 +56,10 @@ def next_restart(
     Counting starts over if `successor` has another spec version.
     """
     same = task.spec_version.index == successor.spec_version.index
-    before = read_restart(task) if same else Restart()
+    failures = TaskLabel.RESTART_FAILURES.read(task) if same else 0
     attempts = restarts.attempts_used(task) if same else 0
     uptime = tasks.uptime_seconds(task)
-    failures = restarts.count_failures(
-        task, before.failures, uptime, read_restart(task).delay_seconds
-    )
+    failures = restarts.count_failures(task, failures, uptime, TaskLabel.RESTART_DELAY.read(task))
     lost = nodes.is_drained(node) or nodes.is_down(node) or (node is None and task.node_id != "")
     delay = 0.0 if lost else restarts.delay(task, failures, uptime, rng)
     return Restart(attempts + (not tasks.is_excused(task)), failures, delay)
@@ -105,7 +85,7 @@ def mark_held(task: api.Task, now: float) -> None:
     """Record in a label how long after its planned time the task is starting."""
     held = now - tasks.start_time(task)
     if held >= 1:
-        task.annotations.labels[labels.RESTART_HELD] = f"{held:.3f}"
+        TaskLabel.RESTART_HELD.write(task, held)
 
 
 def _attempts(task: api.Task, slot: Sequence[api.Task]) -> int:
@@ -118,7 +98,7 @@ def _attempts(task: api.Task, slot: Sequence[api.Task]) -> int:
     for other in sorted(history, key=tasks.created):
         # The times of local restarts are unknown, so they count from the task's creation.
         if ended - window < tasks.created(other) < ended:
-            attempts += read_restart(other).attempt > 0 and not excused
-            attempts += restarts.local_restarts(other.status)
+            attempts += TaskLabel.RESTART_ATTEMPT.read(other) > 0 and not excused
+            attempts += conditions.local_restarts(other.status)
         excused = tasks.is_excused(other)
     return attempts

@@ -12,7 +12,17 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import breakers, canaries, defaults, labels, nodes, runs, services, tasks
+from swarmd.api import (
+    breakers,
+    canaries,
+    conditions,
+    defaults,
+    nodes,
+    runs,
+    services,
+    tasks,
+)
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.restarts import max_delay
 from swarmd.clock import Clock
@@ -74,7 +84,7 @@ def restart(tx: WriteTx, task_id: str, now: float, rng: Random) -> api.Task | No
     if tasks.was_skipped(task) and new_task.belongs_to_update(task, service):
         new_task.mark_update(replacement, service)
     if (old := _still_to_replace(tx, task)) is not None:
-        replacement.annotations.labels[labels.REPLACES] = old.id
+        TaskLabel.REPLACES.write(replacement, old.id)
         replacement.desired_state = _READY
     restart_policy.mark(replacement, details)
     if (
@@ -90,7 +100,7 @@ def restart(tx: WriteTx, task_id: str, now: float, rng: Random) -> api.Task | No
 def _is_superseded(task: api.Task, service: api.Service, slot: Iterable[api.Task]) -> bool:
     """Return whether another task fills the slot: its replacement, or any in a paused update."""
     others = [other for other in slot if other.id != task.id and tasks.is_wanted(other)]
-    if any(other.annotations.labels.get(labels.REPLACES) == task.id for other in others):
+    if any(TaskLabel.REPLACES.read(other) == task.id for other in others):
         return True
     if not canaries.excludes(service, task):  # a canary update only looks paused
         service = canaries.as_update(service)
@@ -99,7 +109,7 @@ def _is_superseded(task: api.Task, service: api.Service, slot: Iterable[api.Task
 
 def _still_to_replace(tx: ReadTx, task: api.Task) -> api.Task | None:
     """Return the task that keeps running until this one is prepared, if any."""
-    old = tx.tasks.get(task.annotations.labels.get(labels.REPLACES, ""))
+    old = tx.tasks.get(TaskLabel.REPLACES.read(task))
     return old if old is not None and tasks.is_wanted(old) and not tasks.is_terminal(old) else None
 
 
@@ -126,7 +136,7 @@ def _retire(
 ) -> None:
     old = tx.tasks.copy(task.id)
     old.desired_state = api.TaskState.SHUTDOWN
-    if old.status.err.startswith(tasks.WAITS_FOR_NODE):
+    if conditions.waits_for_node(old.status):
         old.status.err = ""
     if details is not None:
         # Annotate the old task too, because the new task's status is soon overwritten.
@@ -258,7 +268,7 @@ class DelayedStarts(TimedLoop):
         # Cap the wait at the restart delay, in case this leader's clock is behind the last one's.
         # If the clock was set back by more than any possible delay, do not wait at all.
         delay, remaining = (
-            restart_policy.read_restart(task).delay_seconds,
+            TaskLabel.RESTART_DELAY.read(task),
             tasks.start_time(task) - now,
         )
         wait_seconds = min(remaining, delay)
@@ -320,7 +330,7 @@ def stopping_tasks(tx: ReadTx, service: api.Service, task: api.Task) -> list[api
 
 
 def _awaited_dependencies(tx: ReadTx, service: api.Service, task: api.Task) -> list[str]:
-    resumes_elsewhere = labels.START_REASON in task.annotations.labels and _cannot_start(tx, task)
+    resumes_elsewhere = TaskLabel.START_REASON.is_set(task) and _cannot_start(tx, task)
     return [] if resumes_elsewhere else start_order.blocking_dependencies(tx, service, task)
 
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import count, islice
 
 from swarmd import api
-from swarmd.api import labels, moves, tasks
+from swarmd.api import conditions, tasks
 from workers.manager import task_order
 
 Slot = list[api.Task]
@@ -45,8 +45,7 @@ def oldest_first(slot: Sequence[api.Task]) -> Slot:
     ids = {task.id for task in slot}
 
     def age(task: api.Task) -> tuple[bool, float]:
-        replaced_id = task.annotations.labels.get(labels.REPLACES) or moves.source_id(task)
-        return replaced_id in ids, tasks.created(task)
+        return conditions.predecessor_id(task) in ids, tasks.created(task)
 
     return sorted(slot, key=age)
 

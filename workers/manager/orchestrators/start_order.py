@@ -1,16 +1,13 @@
 """Start and update ordering: after dependencies, and after the earlier tasks of a slot."""
 
 from collections.abc import Iterable
-from typing import Final
 
 from swarmd import api
-from swarmd.api import canaries, dependencies, labels, nodes, options, services, tasks
+from swarmd.api import canaries, dependencies, nodes, options, services, tasks
+from swarmd.api.conditions import StartReason, TaskLabel
 from swarmd.api.dependencies import Condition
 from swarmd.store import ReadTx, by
 from workers.manager.placement import dirty
-
-_RESTART: Final = "restart"
-_RESUME: Final = "resume"
 
 
 def unmet_dependencies(tx: ReadTx, service: api.Service) -> dict[str, Condition]:
@@ -29,10 +26,10 @@ def blocking_dependencies(tx: ReadTx, service: api.Service, task: api.Task) -> l
     A restart waits for nothing. After a node outage the start order applies again, but only to
     dependencies that are starting too.
     """
-    reason = task.annotations.labels.get(labels.START_REASON)
-    if reason == _RESTART:
+    reason = TaskLabel.START_REASON.read(task)
+    if reason is StartReason.RESTART:
         return []
-    if reason != _RESUME:
+    if reason is not StartReason.RESUME:
         return list(unmet_dependencies(tx, service))
     if task.status.state < api.TaskState.READY:
         # Until the node is back, the stored state of its other tasks may be out of date.
@@ -45,10 +42,10 @@ def mark_start_reason(task: api.Task, previous: api.Task, service: api.Service) 
     if not dependencies.read(service.spec):
         return
     if _returns_to_older_version(service):
-        task.annotations.labels[labels.START_REASON] = _RESTART
+        TaskLabel.START_REASON.write(task, StartReason.RESTART)
     elif task.job_iteration == previous.job_iteration and _has_run(_version(task), previous):
         exited = tasks.has_started(previous) and not tasks.was_interrupted(previous)
-        task.annotations.labels[labels.START_REASON] = _RESTART if exited else _RESUME
+        TaskLabel.START_REASON.write(task, StartReason.RESTART if exited else StartReason.RESUME)
 
 
 def may_update(tx: ReadTx, service: api.Service, replaced: Iterable[api.Task]) -> bool:
@@ -96,7 +93,7 @@ def _is_forced_restart(service: api.Service, task: api.Task) -> bool:
 
 def _is_proven(task: api.Task) -> bool:
     """Return whether the task, or an earlier one of the same version, has started."""
-    return tasks.has_started(task) or labels.START_REASON in task.annotations.labels
+    return tasks.has_started(task) or TaskLabel.START_REASON.is_set(task)
 
 
 def _version(task: api.Task) -> api.ServiceSpec:
@@ -134,14 +131,14 @@ def _is_starting(tx: ReadTx, name: str) -> bool:
         tasks.is_wanted_job(task)
         and (tasks.was_interrupted(task) or not _is_stuck(task))
         # A new version may wait indefinitely for dependencies of its own.
-        and (labels.START_REASON in task.annotations.labels or not _is_blocked(tx, service, task))
+        and (TaskLabel.START_REASON.is_set(task) or not _is_blocked(tx, service, task))
         for task in tx.tasks.find(by.service(service.id))
     )
 
 
 def _is_stuck(task: api.Task) -> bool:
     has_no_node = task.status.state <= api.TaskState.PENDING and bool(task.status.err)
-    has_failed = int(task.annotations.labels.get(labels.RESTART_FAILURES, 0)) > 0
+    has_failed = TaskLabel.RESTART_FAILURES.read(task) > 0
     return has_no_node or has_failed or task.status.state >= api.TaskState.RUNNING
 
 

@@ -18,7 +18,8 @@ from enum import Enum, auto
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, labels, moves, node_loss, reloads, services, tasks, times
+from swarmd.api import defaults, moves, node_loss, reloads, services, tasks, times
+from swarmd.api.conditions import TaskLabel, UpdateCondition
 from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.new_task import belongs_to_update
 from workers.manager.orchestrators.slots import Slot
@@ -196,7 +197,7 @@ class Rollout:
         return task.status.state in _FAILURES and not tasks.is_excused(task)
 
     def _exited_early(self, task: api.Task) -> bool:
-        if reloaded_at := reloads.requested_at(task):
+        if reloaded_at := TaskLabel.RELOAD.read(task):
             is_recent = tasks.since(task) - reloaded_at <= self._failure_window
             return is_recent or reloads.is_pending(task, task.status)
         if task.id not in self.last_running:
@@ -221,7 +222,7 @@ class Rollout:
         if pair is not None and pair[1] in clean:
             return  # the mover stops the old task
         kept = max(clean, key=lambda task: (tasks.is_running(task), task.desired_state))
-        replaced_id = kept.annotations.labels.get(labels.REPLACES)
+        replaced_id = TaskLabel.REPLACES.read(kept)
         if not tasks.is_running(kept) and any(task.id == replaced_id for task in occupants):
             return  # DelayedStarts stops the old task once this one is prepared
         if tasks.is_running(kept) or not starts_first(self.service):
@@ -260,7 +261,7 @@ class Rollout:
             step.wake_at = monitor_until
             step.verdict = step.verdict or self._progress_verdict(self._monitoring_message())
             return
-        if services.WATCHING in self.service.update_status.message:
+        if UpdateCondition.MONITORING.holds(self.service.update_status):
             step.verdict = step.verdict or self._progress_verdict(_MESSAGES[UpdateState.UPDATING])
         allowed = self._config.parallelism or len(self._dirty) + len(self._settled)
         capacity = allowed - len(self._in_progress) - len(delayed)
@@ -279,9 +280,7 @@ class Rollout:
         name = self.service.spec.annotations.name
         node = self._get_node(first) if isinstance(first, str) else None
         subject = f"{name}.{first}" if node is None else f"{name} on {node.description.hostname}"
-        return (
-            f"{_MESSAGES[UpdateState.UPDATING]}{services.WATCHING}{subject} for {self._monitor:g} s"
-        )
+        return UpdateCondition.MONITORING.text(f"{subject} for {self._monitor:g} s")
 
     def _progress_verdict(self, message: str) -> Verdict | None:
         """Return a verdict that changes only the status message, or None if none is needed."""
@@ -340,14 +339,17 @@ def _exceeds(failed: int, involved: int, ratio: float) -> bool:
 
 
 def _failure_verdict(service: api.Service, action: Action.ValueType, task_id: str) -> Verdict:
-    reason = f" due to failure or early termination of task {task_id}"
-    if action != Action.ROLLBACK:
-        return _verdict(service, Event.FAILED, reason)
-    if services.rolling_back(service) or service.HasField("previous_spec"):
-        return _verdict(service, Event.ROLLBACK_REQUIRED, reason)
-    return _verdict(service, Event.FAILED, f"{reason}: no spec to roll back to")
+    can_restore = services.rolling_back(service) or service.HasField("previous_spec")
+    rolls_back = action == Action.ROLLBACK
+    verdict = _verdict(
+        service, Event.ROLLBACK_REQUIRED if rolls_back and can_restore else Event.FAILED
+    )
+    message = UpdateCondition.TASK_FAILED.text(verdict.message, task_id)
+    if rolls_back and not can_restore:
+        message += ": no spec to roll back to"
+    return Verdict(verdict.state, message)
 
 
-def _verdict(service: api.Service, event: Event, reason: str = "") -> Verdict:
+def _verdict(service: api.Service, event: Event) -> Verdict:
     state = TRANSITIONS[service.update_status.state][event]
-    return Verdict(state, _MESSAGES[state] + reason)
+    return Verdict(state, _MESSAGES[state])

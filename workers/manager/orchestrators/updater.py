@@ -12,7 +12,8 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import canaries, labels, services, stopping, tasks, times
+from swarmd.api import canaries, services, stopping, tasks, times
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.logs import fields, get_logger
@@ -22,7 +23,6 @@ from workers.manager.history import record_update
 from workers.manager.orchestrators import (
     new_task,
     reloads,
-    restart_policy,
     slots,
     start_order,
     update_plan,
@@ -209,7 +209,7 @@ def _delete_pending_restarts(tx: WriteTx, service: api.Service) -> None:
     task_ids = (
         task.id
         for task in tx.tasks.find(by.service(service.id))
-        if restart_policy.read_restart(task).attempt
+        if TaskLabel.RESTART_ATTEMPT.read(task)
         and task.spec_version == service.spec_version
         and task.status.state < api.TaskState.ASSIGNED
         and len(slots.desired(slot_tasks(tx, service, task))) > 1
@@ -240,7 +240,8 @@ def replace(
     if not old.node_id and affinity.has_pins(service):
         kept = ""  # the replica has no node yet, so its two tasks could get different ones
     if not kept and _prepares_first(old, replacement):
-        kept = replacement.annotations.labels[labels.REPLACES] = old.id
+        kept = old.id
+        TaskLabel.REPLACES.write(replacement, old.id)
     for task_id in desired - {kept}:
         shut_down(tx, task_id)
     return new_task.put(tx, replacement, service)

@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, node_problems, nodes, options, runs, services, tasks
+from swarmd.api import node_problems, nodes, options, runs, services, tasks
+from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.engines import engine_of
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.placement import fit, loss_policy
@@ -44,13 +45,13 @@ def pin_id(task: api.Task) -> str:
 
 def resolve(tx: ReadTx, task: api.Task) -> Affinity:
     """Return the task's affinity under the current spec of its service."""
-    previous = task.annotations.labels.get(labels.PREVIOUS_NODE, "")
+    previous = TaskLabel.PREVIOUS_NODE.read(task)
     if has_pins(tx.services.get(task.service_id)):
         pin = tx.pins.get(pin_id(task))
         # The label covers the time until the pin is stored.
         if node_id := previous if pin is None else pin.node_id:
             return Affinity(node_id, pinned=True)
-    skipped = _skipped_nodes(task)
+    skipped = TaskLabel.SKIPPED_NODES.read(task)
     leaves = previous in skipped or _has_healthier_node(tx, task, previous, skipped)
     return Affinity("" if leaves else previous, skipped=skipped)
 
@@ -72,10 +73,10 @@ def inherit(task: api.Task, previous: api.Task) -> None:
     if task.node_id or not (tasks.is_host_process(task) or options.of_task(task).pin):
         return
     if node_id := last_node(previous):
-        task.annotations.labels[labels.PREVIOUS_NODE] = node_id
+        TaskLabel.PREVIOUS_NODE.write(task, node_id)
     if tasks.was_skipped(previous) and task.spec == previous.spec:
-        skipped = _skipped_nodes(previous) | {previous.node_id}
-        task.annotations.labels[labels.SKIPPED_NODES] = ",".join(sorted(skipped))
+        skipped = TaskLabel.SKIPPED_NODES.read(previous) | {previous.node_id}
+        TaskLabel.SKIPPED_NODES.write(task, skipped)
 
 
 def last_node(task: api.Task) -> str:
@@ -83,7 +84,7 @@ def last_node(task: api.Task) -> str:
     if tasks.has_started(task):
         return task.node_id
     assigned = "" if task.status.state == api.TaskState.REJECTED else task.node_id
-    return task.annotations.labels.get(labels.PREVIOUS_NODE, assigned)
+    return TaskLabel.PREVIOUS_NODE.read(task) or assigned
 
 
 def can_skip_node(tx: ReadTx, task: api.Task) -> bool:
@@ -130,7 +131,9 @@ def _wait_message(tx: ReadTx, task: api.Task, *, delay_passed: bool) -> str:
     if _is_tied_to(tx, service, task, node):
         return pin_message(tx, task, node.id)
     reason = loss_policy.reason_to_keep(tx, service, task, delay_passed=delay_passed)
-    return reason and f"{tasks.KEPT_ON}{node.description.hostname or node.id} (down){reason}"
+    return reason and TaskCondition.KEPT.text(
+        f"{node.description.hostname or node.id} (down){reason}"
+    )
 
 
 def _is_tied_to(tx: ReadTx, service: api.Service, task: api.Task, node: api.Node) -> bool:
@@ -151,19 +154,16 @@ def pin_message(tx: ReadTx, task: api.Task, node_id: str, reason: str = "") -> s
     hostname = node_id if node is None else node.description.hostname or node_id
     reason = "removed" if node is None else nodes.why_unavailable(node) or reason
     if services.is_global(service):
-        return f"{tasks.PINNED_TO}{hostname} ({reason})"
+        return TaskCondition.PINNED.text(f"{hostname} ({reason})")
     flag = "--label-rm swarmd.pin"
     if service is not None and options.of_service(service.spec).data_directory:
         flag = f"--no-data-directory {flag}"
     elif service is not None and not has_pins(service):
         flag = f"--constraint-rm '{tasks.node_constraint(service.spec.task)}'"
     command = f"swarmctl service update {flag} {task.service_annotations.name}"
-    return f"{tasks.PINNED_TO}{hostname} ({reason}); to let it move without its files: {command}"
-
-
-def _skipped_nodes(task: api.Task) -> frozenset[str]:
-    node_ids = task.annotations.labels.get(labels.SKIPPED_NODES, "")
-    return frozenset(node_ids.split(",") if node_ids else ())
+    return TaskCondition.PINNED.text(
+        f"{hostname} ({reason}); to let it move without its files: {command}"
+    )
 
 
 def _has_other_node(tx: ReadTx, spec: api.TaskSpec, excluded: frozenset[str]) -> bool:

@@ -4,7 +4,8 @@ import math
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, node_loss, nodes, options, services, tasks, times
+from swarmd.api import node_loss, nodes, options, services, tasks, times
+from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.option_types import NodeLoss
 from swarmd.store import ReadTx, get_cluster
 
@@ -28,7 +29,7 @@ def reason_to_keep(
     tx: ReadTx, service: api.Service, task: api.Task, *, delay_passed: bool = False
 ) -> str:
     """Return why an assigned task of a down node is not replaced yet, or "" if it is."""
-    replaced = tx.tasks.get(task.annotations.labels.get(labels.REPLACES, ""))
+    replaced = tx.tasks.get(TaskLabel.REPLACES.read(task))
     is_standby = replaced is not None and tasks.is_wanted(replaced)
     if task.desired_state <= api.TaskState.READY or is_standby:
         return ""  # it was never allowed to start
@@ -49,7 +50,9 @@ def job_wait_message(tx: ReadTx, task: api.Task, *, delay_passed: bool = False) 
     if not (tasks.is_wanted_job(task) and tasks.is_assigned(task)):
         return ""
     reason = reason_to_keep(tx, service, task, delay_passed=delay_passed)
-    return reason and f"{tasks.KEPT_ON}{node.description.hostname or node.id} (down){reason}"
+    return reason and TaskCondition.KEPT.text(
+        f"{node.description.hostname or node.id} (down){reason}"
+    )
 
 
 def _reason_to_wait(tx: ReadTx, service: api.Service, task: api.Task, delay_passed: bool) -> str:

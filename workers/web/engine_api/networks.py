@@ -124,7 +124,7 @@ async def _describe_services(cluster: Cluster, network_id: str) -> dict[str, Any
         addresses = [
             ip for link in task.networks if link.network.id == network_id for ip in link.addresses
         ]
-        if not addresses or not tasks.is_of_service(task):
+        if not addresses or not tasks.belongs_to_service(task):
             continue
         name, endpoint = task.service_annotations.name, task.endpoint
         vip = next(

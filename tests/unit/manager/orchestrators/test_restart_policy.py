@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from swarmd import api
 from swarmd.api import restarts, services, tasks, times
+from swarmd.api.conditions import TaskLabel
 from tests.support import builders
 from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.restart_policy import Restart
@@ -15,6 +16,7 @@ from workers.manager.orchestrators.restart_policy import Restart
 Condition = api.RestartPolicy.RestartCondition
 State = api.TaskState
 NO_RESTART = Restart()
+RESTART_LABELS = (TaskLabel.RESTART_ATTEMPT, TaskLabel.RESTART_FAILURES, TaskLabel.RESTART_DELAY)
 
 
 def exited_task(service, state=State.FAILED, after=1.0, restart=NO_RESTART, created=1000.0):
@@ -95,9 +97,9 @@ def test_new_spec_version_resets_counts():
 def test_restart_details_round_trip_through_labels():
     task = builders.task()
     restart_policy.mark(task, Restart(4, 4, 20.25))
-    assert Restart(4, 4, 20.25) == restart_policy.read_restart(task)
+    assert (4, 4, 20.25) == tuple(label.read(task) for label in RESTART_LABELS)
     assert "created: restart 4 in 20 s (crash-looping)" == task.status.message
-    assert Restart() == restart_policy.read_restart(builders.task())
+    assert (0, 0, 0) == tuple(label.read(builders.task()) for label in RESTART_LABELS)
 
 
 def test_ordinary_restart_does_not_change_status():

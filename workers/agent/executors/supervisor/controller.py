@@ -12,7 +12,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, node_loss, options, tasks, times
+from swarmd.api import node_loss, options, tasks, times
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
@@ -440,7 +441,7 @@ def _waits_for_dependencies(task: api.Task) -> bool:
     return (
         task.desired_state == api.TaskState.READY
         and bool(options.of_task(task).depends_on)
-        and labels.REPLACES not in task.annotations.labels
+        and not TaskLabel.REPLACES.is_set(task)
     )
 
 

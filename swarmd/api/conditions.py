@@ -1,0 +1,253 @@
+"""Typed access to the state that is stored as text: status messages and internal task labels.
+
+Docker Engine and older releases pass unknown fields of a task on only as text, and older releases
+match on that text. The strings in this module are therefore a wire format and must not change. No
+other module matches on a status message or uses the key of an internal label.
+"""
+
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import Enum
+from typing import Any, Final, Generic, TypeVar
+
+from swarmd import api
+
+_T = TypeVar("_T")
+_LOCAL_RESTARTS: Final = re.compile(r" ?\(local restarts: ([0-9]{1,9})\)")
+_RESTART_NOTICE: Final = ": restart "
+_PREREQUISITES: Final = ("command", "dir", "user", "groups", "env-file")
+
+
+class _Condition(Enum):
+    """A fact that is encoded as a template, in which each `{}` stands for a detail.
+
+    Any text can follow, because other conditions are appended to a message.
+    """
+
+    def __init__(self, field: str, template: str, pattern: str = "") -> None:
+        self._field, self._template = field, template
+        pattern = pattern or "(.*)".join(map(re.escape, template.split("{}")))
+        self._match = re.compile(pattern, re.DOTALL).match
+
+    @property
+    def prefix(self) -> str:
+        """The text before the first detail."""
+        return self._template.partition("{}")[0]
+
+    def text(self, *details: object) -> str:
+        """Return the message that encodes the condition."""
+        return self._template.format(*details)
+
+    def is_text(self, text: str) -> bool:
+        """Return whether a message that is not part of a status encodes the condition."""
+        return self._match(text) is not None
+
+    def holds(self, status: Any) -> bool:
+        return self._match(getattr(status, self._field)) is not None
+
+    def detail(self, status: Any) -> str:
+        """Return the last detail, or "" if the condition does not hold."""
+        match = self._match(getattr(status, self._field))
+        return match.groups()[-1] if match else ""
+
+
+class TaskCondition(_Condition):
+    """A fact in the error or message of a task's status."""
+
+    PINNED = "err", "pinned to {}"
+    """The task waits for the only node that may run it."""
+    KEPT = "err", "kept on {}"
+    """A node-loss policy or a pause keeps the task on a node that is down."""
+    WAITING = "err", "waiting for {}"
+    """The task is held up briefly by an obstacle that needs no action."""
+    NO_NETWORK_SUPPORT = "err", "network support is unavailable: {}"
+    MISSING_PREREQUISITE = "err", "{}: {}", f"({'|'.join(_PREREQUISITES)}): (.*)"
+    """The node lacks a file, user or group of a host process."""
+    SETUP_FAILED = "err", "artifact: the setup command {}"
+    ENGINE_LOST = "err", "{} is gone, and the task with it", r"(.*)is gone, and the task with it\Z"
+    LEASE_EXPIRED = "err", "lease expired: the node lost contact with the managers"
+    MEMORY_EXCEEDED = "err", "restart requested: memory use is {}"
+    """The agent asks the manager to replace the running task."""
+    RELOAD_FAILED = "err", "reload failed: {}"
+    """The task keeps running with its previous secrets and configs."""
+    RELOADED = "message", "reloaded (version {})", r"reloaded \(version ([0-9]+)\)"
+    """The task has the secrets and configs of this spec version."""
+    STOPPING = "message", "stopping for node shutdown"
+    """The task still runs, but must no longer receive requests."""
+    STOPPED_BY_SHUTDOWN = "message", "stopped by node shutdown"
+
+    def write(self, status: api.TaskStatus, *details: object) -> None:
+        """Replace the condition in the same field, but keep the count of local restarts."""
+        count = local_restarts(status)
+        setattr(status, self._field, self.text(*details))
+        if count != local_restarts(status):
+            set_local_restarts(status, count)
+
+
+class UpdateCondition(_Condition):
+    """A fact in the message of an update status, which also describes a scheduled job's run."""
+
+    MONITORING = "message", "update in progress: watching {}"
+    """The update waits until its first batch has run for the monitor period."""
+    TASK_FAILED = (
+        "message",
+        "{} due to failure or early termination of task {}",
+        r"(.*?) due to failure or early termination of task ([^:]*)",
+    )
+    RUN = "message", "run {}"
+    """A run of a scheduled job has started or ended."""
+    RUN_COMPLETED = "message", "run {} completed after {}", r"run ([0-9]+) completed after (.*)"
+    RUN_CANCELLED = "message", "run {} failed after {}: the job was stopped"
+
+
+class NodeCondition(_Condition):
+    """A fact in the message of a node's status, or in the manager's response to its agent."""
+
+    SHUTTING_DOWN = "message", "node is shutting down"
+    SHUT_DOWN = "message", "node was shut down"
+    RESTARTING = "message", "waiting for swarmd to start again"
+    """The agent has stopped and left its tasks running."""
+    CLONE = "message", "{}: this state directory is a copy; {}", "(.*)is a copy(.*)"
+    """Another host already runs as this node."""
+    REMOVED = "message", "{}removed{}"
+    """The node was removed from the cluster. This also matches Docker's response."""
+
+
+def waits_for_node(status: api.TaskStatus) -> bool:
+    """Return whether the task is pinned to, or kept on, a node that cannot run it now."""
+    return bool(status.err) and (
+        TaskCondition.PINNED.holds(status) or TaskCondition.KEPT.holds(status)
+    )
+
+
+def local_restarts(status: api.TaskStatus) -> int:
+    """Return how often the agent restarted the task under the same ID."""
+    match = _LOCAL_RESTARTS.search(status.message)
+    return int(match[1]) if match else 0
+
+
+def set_local_restarts(status: api.TaskStatus, count: int) -> None:
+    """Record the count in the status message, which every manager stores unchanged."""
+    message = _LOCAL_RESTARTS.sub("", status.message)
+    status.message = f"{message} (local restarts: {count})".lstrip() if count else message
+
+
+def set_restart_notice(status: api.TaskStatus, notice: str) -> None:
+    """Append a notice about the task's restart to its message, in place of an earlier one."""
+    count = local_restarts(status)
+    status.message = status.message.partition(_RESTART_NOTICE)[0]
+    if count != local_restarts(status):
+        set_local_restarts(status, count)
+    status.message += _RESTART_NOTICE + notice
+
+
+@dataclass(frozen=True)
+class _Label(Generic[_T]):
+    """A task label with a typed value."""
+
+    key: str
+    default: _T
+    parse: Callable[[str], _T]
+    format: Callable[[_T], str] = str
+
+    def is_set(self, task: api.Task) -> bool:
+        return self.key in task.annotations.labels
+
+    def read(self, task: api.Task) -> _T:
+        text = task.annotations.labels.get(self.key)
+        return self.default if text is None else self.parse(text)
+
+    def write(self, task: api.Task, value: _T) -> None:
+        task.annotations.labels[self.key] = self.format(value)
+
+    def copy(self, source: api.Task, target: api.Task) -> None:
+        if self.is_set(source):
+            target.annotations.labels[self.key] = source.annotations.labels[self.key]
+
+    def clear(self, task: api.Task) -> None:
+        task.annotations.labels.pop(self.key, None)
+
+
+class StartReason(Enum):
+    """Why a version that has run before starts again, which relaxes its dependencies."""
+
+    RESTART = "restart"
+    RESUME = "resume"
+    """The node of the previous task was down."""
+
+
+def _text(key: str) -> _Label[str]:
+    return _Label(key, "", str)
+
+
+def _flag(key: str) -> _Label[bool]:
+    return _Label(key, default=False, parse=lambda _: True, format=lambda _: "true")
+
+
+def _seconds(key: str) -> _Label[float]:
+    return _Label(key, 0.0, float, "{:.3f}".format)
+
+
+class TaskLabel:
+    """The labels in which the manager stores a task's state, so that any leader can continue."""
+
+    UPDATE: Final = _Label[int | None]("swarmd.update", None, int)
+    """The spec version of the update that created or reloaded the task."""
+    RELOAD: Final = _Label("swarmd.reload", 0.0, float, repr)
+    """The time at which an update last gave the task new secrets or configs."""
+    RESTART_ATTEMPT: Final = _Label("swarmd.restart.attempt", 0, int)
+    """The attempts used in this slot and spec version. It is set on every restart."""
+    RESTART_FAILURES: Final = _Label("swarmd.restart.failures", 0, int)
+    """The number of consecutive early failures before this task."""
+    RESTART_DELAY: Final = _seconds("swarmd.restart.delay")
+    RESTART_HELD: Final = _seconds("swarmd.restart.held")
+    """The extra seconds that the task waited for a circuit breaker or for its predecessor."""
+    START_REASON: Final = _Label[StartReason | None](
+        "swarmd.start-reason",
+        None,
+        {reason.value: reason for reason in StartReason}.get,
+        lambda reason: reason.value if reason else "",
+    )
+    FAILURE_HOOK: Final = _flag("swarmd.aftermath")
+    """Marks the task that runs a scheduled job's on-failure command."""
+    PREVIOUS_NODE: Final = _text("swarmd.previous-node")
+    """The node on which the replica last ran."""
+    SKIPPED_NODES: Final = _Label[frozenset[str]](
+        "swarmd.skipped-nodes",
+        frozenset(),
+        lambda text: frozenset(filter(None, text.split(","))),
+        lambda node_ids: ",".join(sorted(node_ids)),
+    )
+    """The nodes that lack the task's executable, directory or user."""
+    SKIPPED: Final = _flag("swarmd.skipped")
+    """Marks a rejected task for which another node is tried. The rejection is not a failure."""
+    REPLACES: Final = _text("swarmd.replaces")
+    """The ID of the task that keeps running until this one is prepared."""
+    MOVED_FROM: Final = _text("swarmd.moved-from")
+    """The ID of the task that this one replaces in a move."""
+    MOVE: Final = _text("swarmd.move")
+    """`restart` or `rebalance`, if the task is to be replaced without a spec change."""
+    MOVE_TO: Final = _text("swarmd.move-to")
+    """The node that the task's replacement prefers."""
+    MOVE_ERROR: Final = _text("swarmd.move-error")
+    """Why the task's last move was cancelled."""
+
+
+# Every agent needs the time of a reload.
+_MANAGER_KEYS: Final = tuple(
+    label.key
+    for label in vars(TaskLabel).values()
+    if isinstance(label, _Label) and label is not TaskLabel.RELOAD
+)
+
+
+def predecessor_id(task: api.Task) -> str:
+    """Return the ID of the task that this one replaces in an update or a move, or ""."""
+    return TaskLabel.REPLACES.read(task) or TaskLabel.MOVED_FROM.read(task)
+
+
+def strip_labels(task: api.Task) -> None:
+    """Remove the manager's internal task labels, which would otherwise appear on containers."""
+    for key in _MANAGER_KEYS:
+        task.annotations.labels.pop(key, None)

@@ -1,0 +1,28 @@
+"""Released helpers that have no current equivalent. Only `swarmd.released` refers to them."""
+
+from collections.abc import Mapping
+from typing import Final
+
+from swarmd import api
+from swarmd.api import labels, listening, options
+
+WATCHING: Final = ": watching "
+
+
+def set_on(spec: api.ServiceSpec, wanted: Mapping[str, str]) -> None:
+    """Set the bind addresses of ports, and remove those of ports that are not published."""
+    listening.update_label(spec, wanted)
+    listed = listening.read(spec.annotations.labels.get(labels.LISTEN, ""))
+    unpublished = set(filter(listening.is_key, listed))
+    unpublished -= set(map(listening.key, spec.endpoint.ports))
+    listening.update_label(spec, dict.fromkeys(unpublished, ""))
+
+
+def umask(text: str) -> int:
+    """Parse a `swarmd.umask` label."""
+    return int(options.BY_LABEL[labels.UMASK].parse(text))
+
+
+def exit_codes(text: str) -> frozenset[int]:
+    """Parse a `swarmd.exitcodes` label."""
+    return frozenset(options.BY_LABEL[labels.EXIT_CODES].parse(text))

@@ -1,0 +1,130 @@
+"""The modules and names that an earlier release made public, and their current locations.
+
+An import hook serves them, so the other modules need no aliases and mypy rejects an old name in
+swarmd's own code. Every process imports this module, so it must import nothing expensive.
+"""
+
+import sys
+from importlib import import_module
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from types import ModuleType
+
+# Each side is MODULE or MODULE:NAME, relative to the swarmd package.
+LOCATIONS = {
+    "api.breakers:holds": "api.breakers:suspends",
+    "api.breakers:sentence": "api.breakers:describe",
+    "api.dependencies:sentence": "api.dependencies:describe_unmet",
+    "api.dependencies:written": "api.dependencies:to_label",
+    "api.host_tasks:exit_codes": "api.released_helpers:exit_codes",
+    "api.host_tasks:umask": "api.released_helpers:umask",
+    "api.labels:AFTERMATH": "api.labels:FAILURE_HOOK",
+    "api.labels:drop_ours": "api.conditions:strip_labels",
+    "api.labels:strip_internal": "api.conditions:strip_labels",
+    "api.listening:EVERYWHERE": "api.listening:WILDCARD_ADDRESSES",
+    "api.listening:is_place": "api.listening:is_bind_address",
+    "api.listening:nowhere": "api.listening:bind_warnings",
+    "api.listening:set_on": "api.released_helpers:set_on",
+    "api.memory_restarts:is_requested": "api.conditions:TaskCondition.MEMORY_EXCEEDED.holds",
+    "api.network_addresses:Room": "api.network_addresses:AddressRange",
+    "api.network_addresses:rooms": "api.network_addresses:ranges",
+    "api.network_addresses:told_key": "api.network_addresses:reference_key",
+    "api.networks:CARRIED": "api.networks:OVERLAY_DRIVERS",
+    "api.networks:NAMED_SECONDS": "api.networks:DNS_TTL_SECONDS",
+    "api.networks:can_carry": "api.networks:can_attach",
+    "api.networks:carried_by": "api.networks:overlay_drivers",
+    "api.networks:carries_overlay": "api.networks:has_docker_overlay",
+    "api.nodes:SHUTTING_DOWN": "api.conditions:NodeCondition.SHUTTING_DOWN.prefix",
+    "api.nodes:SHUT_DOWN": "api.conditions:NodeCondition.SHUT_DOWN.prefix",
+    "api.nodes:is_of_another_kind": "api.nodes:is_foreign",
+    "api.payload_versions:family": "api.payload_versions:base_name",
+    "api.payload_versions:following": "api.payload_versions:next_version",
+    "api.payload_versions:move": "api.payload_versions:update_references",
+    "api.payload_versions:number": "api.payload_versions:version_number",
+    "api.payloads:TOO_MANY_BYTES": "api.payloads:SIZE_LIMITS",
+    "api.payloads:size_fault": "api.payloads:size_error",
+    "api.placement_keys:doubts": "api.placement_keys:find_mistakes",
+    "api.reloads:FAILED": "api.conditions:TaskCondition.RELOAD_FAILED.prefix",
+    "api.reloads:requested_at": "api.conditions:TaskLabel.RELOAD.read",
+    "api.restarts:local_restarts": "api.conditions:local_restarts",
+    "api.restarts:set_local_restarts": "api.conditions:set_local_restarts",
+    "api.said": "api.equality",
+    "api.services:MOST_TASKS": "api.services:MAX_TASKS",
+    "api.services:WATCHING": "api.released_helpers:WATCHING",
+    "api.services:update_ended": "api.services:update_completed",
+    "api.services:update_under_way": "api.services:update_in_progress",
+    "api.services:update_watches": "api.services:monitoring_step",
+    "api.shutdown:RESTARTING": "api.conditions:NodeCondition.RESTARTING.prefix",
+    "api.sizes:MOST_BYTES": "api.sizes:MAX_BYTES",
+    "api.tasks:gone": "api.tasks:engine_lost_message",
+    "api.tasks:is_of_job": "api.tasks:belongs_to_job",
+    "api.tasks:is_of_service": "api.tasks:belongs_to_service",
+    "api.tasks:lived_seconds": "api.tasks:uptime_seconds",
+    "api.tasks:mark_stopping": "api.conditions:TaskCondition.STOPPING.write",
+    "api.tasks:went_with_its_engine": "api.tasks:lost_engine",
+    "api.templates.fields:formatted": "api.templates.fields:format_value",
+    "api.templates.functions:miscounted": "api.templates.functions:check_argument_count",
+    "api.templates.lexer:pieces": "api.templates.lexer:tokenize",
+    "api.templates.quoting:quoted": "api.templates.quoting:quote",
+    "api.templates.values:shown": "api.templates.values:to_string",
+    "api.times:written": "api.times:format_duration",
+    "api.vitals:heard": "api.vitals:from_metadata",
+    "api.vitals:said": "api.vitals:to_metadata",
+    "config:MANY": "config:LIST_OPTIONS",
+    "node.crew": "node.worker_group",
+    "node.crew:Crew": "node.worker_group:WorkerGroup",
+    "node.node:Means": "node.node:Dependencies",
+    "node.phases:MOVES": "node.phases:TRANSITIONS",
+    "node.phases:after": "node.phases:next_phase",
+    "node.plan:briefs": "node.plan:config_messages",
+    "node.plan:with_news": "node.plan:with_identity",
+    "node.run:PATIENCE_SECONDS": "node.run:READY_TIMEOUT_SECONDS",
+    "node.signals:Wish": "node.signals:Request",
+    "node.signals:Wishes": "node.signals:RequestQueue",
+    "state_dir": "state.state_dir",
+}
+_MODULES = {f"swarmd.{old.partition(':')[0]}" for old in LOCATIONS}
+
+
+def _resolve(location: str) -> object:
+    from pkgutil import resolve_name  # noqa: PLC0415 - deferred for startup time
+
+    return resolve_name(f"swarmd.{location}")
+
+
+def _add_names(module: ModuleType, released_as: str) -> None:
+    """Make the module resolve its released names on first use."""
+    prefix = f"{released_as}:"
+    names = {
+        old.removeprefix(prefix): new for old, new in LOCATIONS.items() if old.startswith(prefix)
+    }
+
+    def get(name: str) -> object:
+        if name == "__all__":
+            return [*(key for key in vars(module) if not key.startswith("_")), *names]
+        if name not in names:
+            raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
+        return _resolve(names[name])
+
+    if names:
+        vars(module)["__getattr__"] = get
+
+
+class _Loader(SourceFileLoader):
+    def exec_module(self, module: ModuleType) -> None:
+        released_as = self.name.removeprefix("swarmd.")
+        if released_as in LOCATIONS:
+            module = sys.modules[self.name] = import_module(f"swarmd.{LOCATIONS[released_as]}")
+        else:
+            super().exec_module(module)
+        _add_names(module, released_as)
+
+
+class Finder:
+    """The entry in `sys.meta_path` for the modules in the table."""
+
+    def find_spec(self, name: str, path: list[str] | None, _: object = None) -> ModuleSpec | None:
+        if name not in _MODULES:
+            return None
+        spec = PathFinder.find_spec(name, path) or ModuleSpec(name, None)
+        spec.loader = _Loader(name, spec.origin or "")
+        return spec

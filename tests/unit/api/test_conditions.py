@@ -1,0 +1,154 @@
+"""The text that encodes typed state. Other releases read and write these exact strings."""
+
+from random import Random
+
+import pytest
+
+from swarmd import api
+from swarmd.api import conditions
+from swarmd.api.conditions import (
+    NodeCondition,
+    StartReason,
+    TaskCondition,
+    TaskLabel,
+    UpdateCondition,
+)
+
+ERRORS = {
+    "pinned to db1 (down)": TaskCondition.PINNED,
+    "kept on db1 (down) for 15s": TaskCondition.KEPT,
+    "waiting for db1 to reconnect": TaskCondition.WAITING,
+    "network support is unavailable: no driver": TaskCondition.NO_NETWORK_SUPPORT,
+    "command: /bin/web does not exist": TaskCondition.MISSING_PREREQUISITE,
+    "dir: /srv does not exist": TaskCondition.MISSING_PREREQUISITE,
+    "user: no such user": TaskCondition.MISSING_PREREQUISITE,
+    "groups: no such group": TaskCondition.MISSING_PREREQUISITE,
+    "env-file: /etc/web does not exist": TaskCondition.MISSING_PREREQUISITE,
+    "artifact: the setup command exited with 1": TaskCondition.SETUP_FAILED,
+    "the supervisord that ran task t is gone, and the task with it": TaskCondition.ENGINE_LOST,
+    "lease expired: the node lost contact with the managers": TaskCondition.LEASE_EXPIRED,
+    "restart requested: memory use is 9 MiB, above 8 MiB": TaskCondition.MEMORY_EXCEEDED,
+    "reload failed: first line\nsecond line": TaskCondition.RELOAD_FAILED,
+    "": None,
+    "task: non-zero exit (1): pinned to core 1": None,
+    "task: the output is gone, and the task with it, too": None,
+}
+MESSAGES = {
+    "reloaded (version 12)": TaskCondition.RELOADED,
+    "reloaded (version 12) (local restarts: 1)": TaskCondition.RELOADED,
+    "stopping for node shutdown": TaskCondition.STOPPING,
+    "stopped by node shutdown: restart held (exit code 1)": TaskCondition.STOPPED_BY_SHUTDOWN,
+    "started": None,
+}
+FAILURE = "due to failure or early termination of task t1"
+UPDATES = {
+    "update in progress: watching web.1 for 5 s": {UpdateCondition.MONITORING: "web.1 for 5 s"},
+    f"update paused {FAILURE}": {UpdateCondition.TASK_FAILED: "t1"},
+    f"update paused {FAILURE}: no spec to roll back to": {UpdateCondition.TASK_FAILED: "t1"},
+    f"canary failed {FAILURE}": {UpdateCondition.TASK_FAILED: "t1"},
+    "canary running on 1 replica, waiting for promotion": {},
+    "run 3 began by command": {UpdateCondition.RUN: "3 began by command"},
+    "run 3 completed after 2s": {
+        UpdateCondition.RUN: "3 completed after 2s",
+        UpdateCondition.RUN_COMPLETED: "2s",
+    },
+    "run 3 failed after 2s: the job was stopped": {
+        UpdateCondition.RUN: "3 failed after 2s: the job was stopped",
+        UpdateCondition.RUN_CANCELLED: "2s",
+    },
+    "run 3 failed after 2s: step 1 completed after 1s": {
+        UpdateCondition.RUN: "3 failed after 2s: step 1 completed after 1s"
+    },
+    "no run yet: it waits for its schedule": {},
+}
+NODES = {
+    "node is shutting down": NodeCondition.SHUTTING_DOWN,
+    "node was shut down": NodeCondition.SHUT_DOWN,
+    "waiting for swarmd to start again": NodeCondition.RESTARTING,
+    "node n is already running at h: this state directory is a copy; run": NodeCondition.CLONE,
+    "node n was removed from the swarm": NodeCondition.REMOVED,
+}
+LABELS = [
+    (TaskLabel.UPDATE, "swarmd.update", "0", 0),
+    (TaskLabel.RELOAD, "swarmd.reload", "1700000000.123456", 1700000000.123456),
+    (TaskLabel.RESTART_ATTEMPT, "swarmd.restart.attempt", "3", 3),
+    (TaskLabel.RESTART_FAILURES, "swarmd.restart.failures", "2", 2),
+    (TaskLabel.RESTART_DELAY, "swarmd.restart.delay", "1.500", 1.5),
+    (TaskLabel.RESTART_HELD, "swarmd.restart.held", "60.000", 60),
+    (TaskLabel.START_REASON, "swarmd.start-reason", "restart", StartReason.RESTART),
+    (TaskLabel.START_REASON, "swarmd.start-reason", "resume", StartReason.RESUME),
+    (TaskLabel.FAILURE_HOOK, "swarmd.aftermath", "true", True),
+    (TaskLabel.PREVIOUS_NODE, "swarmd.previous-node", "n1", "n1"),
+    (TaskLabel.SKIPPED_NODES, "swarmd.skipped-nodes", "n1,n2", frozenset({"n2", "n1"})),
+    (TaskLabel.SKIPPED, "swarmd.skipped", "true", True),
+    (TaskLabel.REPLACES, "swarmd.replaces", "t1", "t1"),
+    (TaskLabel.MOVED_FROM, "swarmd.moved-from", "t1", "t1"),
+    (TaskLabel.MOVE, "swarmd.move", "rebalance", "rebalance"),
+    (TaskLabel.MOVE_TO, "swarmd.move-to", "n1", "n1"),
+    (TaskLabel.MOVE_ERROR, "swarmd.move-error", "timed out", "timed out"),
+]
+
+
+def held(kind, status):
+    return {condition for condition in kind if condition.holds(status)}
+
+
+@pytest.mark.parametrize(("text", "condition"), ERRORS.items())
+def test_released_task_errors(text, condition):
+    assert {condition} - {None} == held(TaskCondition, api.TaskStatus(err=text))
+
+
+@pytest.mark.parametrize(("text", "condition"), MESSAGES.items())
+def test_released_task_messages(text, condition):
+    assert {condition} - {None} == held(TaskCondition, api.TaskStatus(message=text))
+
+
+@pytest.mark.parametrize(("text", "details"), UPDATES.items())
+def test_released_update_messages(text, details):
+    status = api.UpdateStatus(message=text)
+    assert details == {found: found.detail(status) for found in held(UpdateCondition, status)}
+
+
+@pytest.mark.parametrize(("text", "condition"), NODES.items())
+def test_released_node_messages(text, condition):
+    assert {condition} == held(NodeCondition, api.NodeStatus(message=text))
+
+
+@pytest.mark.parametrize(("label", "key", "text", "value"), LABELS)
+def test_released_labels(label, key, text, value):
+    task = api.Task()
+    assert (False, label.default) == (label.is_set(task), label.read(task))
+    label.write(task, value)
+    assert ({key: text}, value) == (dict(task.annotations.labels), label.read(task))
+    conditions.strip_labels(task)
+    assert (label is TaskLabel.RELOAD) == label.is_set(task)
+
+
+def test_every_condition_and_label_has_a_released_example():
+    examples = {*ERRORS.values(), *MESSAGES.values(), *NODES.values()}.union(*UPDATES.values())
+    assert {None, *TaskCondition, *UpdateCondition, *NodeCondition} == examples
+    labels = {label.key for name, label in vars(TaskLabel).items() if name.isupper()}
+    assert labels == {key for _, key, _, _ in LABELS}
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_writing_a_condition_preserves_the_others(seed):
+    """The error and the message each hold one condition, next to the count of local restarts."""
+    rng, status = Random(seed), api.TaskStatus(message="started")
+    error = message = None
+    count = 0
+    for _ in range(50):
+        match rng.randrange(4):
+            case 0:
+                error = rng.choice([condition for condition in ERRORS.values() if condition])
+                error.write(status, *(["dir"] * (error is TaskCondition.MISSING_PREREQUISITE)), "x")
+            case 1:
+                message = rng.choice([condition for condition in MESSAGES.values() if condition])
+                message.write(status, 7)
+            case 2:
+                conditions.set_local_restarts(status, count := rng.randrange(3))
+            case 3:
+                conditions.set_restart_notice(status, "held (exit code 1)")
+        assert {error, message} - {None} == held(TaskCondition, status)
+        assert count == conditions.local_restarts(status)
+        assert status.message.count(": restart ") <= 1
