@@ -34,7 +34,7 @@ from swarmd.cli.options import (
     node_options,
     source_warnings,
 )
-from swarmd.cli.service import saved_options, shutdown_deadline, timeout_option
+from swarmd.cli.time_limits import shutdown_deadline, timeout_option
 from swarmd.config import NodeConfig
 from swarmd.errors import CorruptStateError, InvalidArgumentError, UnavailableError
 from swarmd.rpc.channel import fetch_identity
@@ -80,7 +80,7 @@ def join(ctx: click.Context, /, force: bool, timeout: float, **values: Any) -> N
         preflight.warn(warning)
     with report_errors():
         settings = JoinSettings.from_config(config)
-        saved = preflight.options_to_save(saved_options(state_dir) | environment(ctx))
+        saved = preflight.options_to_save(preflight.saved_options(state_dir) | environment(ctx))
         next_config = preflight.check_start(state_dir, saved, settings)
         supervisord = sv.find_supervisord(state_dir, NodeReport.read(state_dir).facts)
         if member:

@@ -10,7 +10,7 @@ import click
 
 from swarmd.cli import supervisord as sv
 from swarmd.cli.join_settings import VARIABLES, JoinSettings, with_join_settings
-from swarmd.cli.last_options import FORCE_NEW_CLUSTER, STATE_DIR, flags
+from swarmd.cli.last_options import FORCE_NEW_CLUSTER, STATE_DIR, flags, last_options
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.options import node_config, node_options, option_name, without_options
 from swarmd.cli.systemd import find_unit
@@ -94,6 +94,11 @@ def check_listeners(config: NodeConfig, report: NodeReport, *, manager: bool) ->
 def warn(message: str) -> None:
     """Print a warning on standard error."""
     click.echo(f"Warning: {message}", err=True)
+
+
+def saved_options(state_dir: StateDir) -> dict[str, str]:
+    """Return the saved options, unless the operator's own supervisord configures the node."""
+    return last_options(state_dir) if uses_saved_options(state_dir) else {}
 
 
 def uses_saved_options(state_dir: StateDir) -> bool:

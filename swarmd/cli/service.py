@@ -3,7 +3,7 @@
 import os
 import signal
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -27,28 +27,11 @@ from swarmd.cli.options import (
 )
 from swarmd.cli.preflight import warn
 from swarmd.cli.systemd import find_unit, installed_unit
+from swarmd.cli.time_limits import shutdown_deadline, timeout_option
 from swarmd.config import NodeConfig
 from swarmd.errors import ExitStatus
 from swarmd.ipc.messages import MANAGER
 from swarmd.state.state_dir import StateDir, make_private, remove_file, supervisord_socket
-from swarmd.timeouts import Timeout
-
-
-def shutdown_deadline(timeout: float) -> float:
-    """Return the deadline for stopping tasks: none, unless --timeout was given."""
-    explicit = is_explicit(click.get_current_context(), "timeout")
-    return time.monotonic() + (timeout if explicit else lifecycle.NO_TIMEOUT)
-
-
-def timeout_option(seconds: float, condition: str) -> Callable[[Any], Any]:
-    return click.option(
-        "--timeout",
-        type=Timeout(),
-        callback=lambda _ctx, _param, value: min(lifecycle.NO_TIMEOUT, value),
-        default=seconds,
-        show_default=True,
-        help=f"Seconds, or a duration such as 5m, to wait until {condition}.",
-    )
 
 
 @click.command(short_help="Start the node under supervisord.")
@@ -89,7 +72,7 @@ def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values:
         if report.alive:
             lifecycle.wait_ready(supervisord, state_dir, timeout, begin=time.monotonic())
             return
-        previous = {} if forget_options else saved_options(state_dir)
+        previous = {} if forget_options else preflight.saved_options(state_dir)
         if kept := previous.keys() - explicit.keys():
             click.echo(f"using saved options: {flags(kept)}", err=True)
         saved = preflight.options_to_save(previous | explicit)
@@ -99,11 +82,6 @@ def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values:
             lifecycle.start_node(supervisord, state_dir, saved, timeout)
         finally:
             remove_file(state_dir.force_new_cluster)
-
-
-def saved_options(state_dir: StateDir) -> dict[str, str]:
-    """Return the saved options, unless the operator's own supervisord configures the node."""
-    return last_options(state_dir) if preflight.uses_saved_options(state_dir) else {}
 
 
 def _prepare_state_dir(config: NodeConfig, join: JoinSettings | None) -> None:
@@ -205,7 +183,7 @@ def restart(config: Path | None, state_dir: Path, timeout: float) -> None:
     with lifecycle.report_errors():
         if not supervisord.is_responding() and (report.alive or not find_unit(directory)):
             raise click.ClickException(_restart_error(report, directory))
-        saved = saved_options(directory)
+        saved = preflight.saved_options(directory)
         if preflight.uses_saved_options(directory):
             _warn_about_other_config(config, preflight.parse_options(directory, saved))
             next_config = preflight.check_start(directory, saved)
