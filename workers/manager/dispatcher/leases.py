@@ -15,12 +15,13 @@ from functools import partial
 from typing import Final
 
 from swarmd import api
-from swarmd.api import node_loss, services, tasks, times
+from swarmd.api import node_loss, tasks, times
 from swarmd.api.protos.node_loss_pb2 import Lease, RenewLeasesRequest, RenewLeasesResponse
 from swarmd.clock import Clock
 from swarmd.errors import FailedPreconditionError, NotLeaderError, SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.store import Created, Deleted, ReadTx, Select, Store, Watcher, WriteTx, by
+from swarmd.store import Created, Deleted, ReadTx, Select, Store, Watcher, WriteTx
+from workers.manager import slots
 from workers.manager.dispatcher.heartbeats import Deadlines
 from workers.manager.dispatcher.serving_clock import ServingClock
 
@@ -129,10 +130,8 @@ def build_lease(tx: ReadTx, node_id: str, task_id: str) -> Lease:
             return holder
         name = _describe(tx, holder.task_id, holder.node_id)
         raise FailedPreconditionError(f"waiting for {name} to stop or its lease to expire")
-    per_node = services.is_per_node(service)
-    for other in tx.tasks.find(by.node(node_id) if per_node else by.slot(service.id, task.slot)):
-        is_peer = other.service_id == service.id and other.id != task_id
-        if is_peer and node_loss.runs_without_lease(other, tx.nodes.get(other.node_id)):
+    for other in slots.of(tx, service, task):
+        if other.id != task_id and node_loss.runs_without_lease(other, tx.nodes.get(other.node_id)):
             name = _describe(tx, other.id, other.node_id)
             raise FailedPreconditionError(
                 f"waiting for {name} to stop, because it has no lease; if that host is"

@@ -31,14 +31,14 @@ from swarmd.store import (
     by,
     get_cluster,
 )
-from workers.manager import task_order
+from workers.manager import slots, task_order
 from workers.manager.guard import Guard
 
 log = get_logger(__name__)
 MAX_DIRTY: Final = 1000
 SWEEP_SECONDS: Final = 0.25
 
-Slot = tuple[str, int, str]  # service ID, slot number and, for global services, node ID
+Slot = tuple[str, slots.Key]  # with the service ID
 
 
 class Reaper:
@@ -152,7 +152,7 @@ def find_expired(tx: ReadTx, slot: Slot) -> tuple[list[api.Task], bool]:
     service = tx.services.get(slot[0])
     if service is None:
         return [], False
-    limit, slot_tasks = history_limit(tx, service), _find_slot_tasks(tx, service, slot)
+    limit, slot_tasks = history_limit(tx, service), slots.find(tx, *slot)
     old, slot_tasks = _split_by_run(service, slot_tasks)
     if limit < 0 or len(slot_tasks) <= limit:
         return old, False
@@ -211,14 +211,7 @@ def delete_task(tx: WriteTx, task_id: str) -> None:
 
 
 def _slot(tx: ReadTx, task: api.Task) -> Slot:
-    per_node = services.is_per_node(tx.services.get(task.service_id))
-    return task.service_id, task.slot, task.node_id if per_node else ""
-
-
-def _find_slot_tasks(tx: ReadTx, service: api.Service, slot: Slot) -> list[api.Task]:
-    if not services.is_per_node(service):
-        return tx.tasks.find(by.slot(service.id, slot[1]))
-    return [task for task in tx.tasks.find(by.node(slot[2])) if task.service_id == service.id]
+    return task.service_id, slots.key(tx.services.get(task.service_id), task)
 
 
 def _is_job_result(service: api.Service, task: api.Task) -> bool:

@@ -9,7 +9,9 @@ from swarmd.api.conditions import TaskLabel
 from swarmd.api.enums import enum_name
 from swarmd.api.words import counted
 from swarmd.store import Created, Deleted, ReadTx, Updated
+from workers.manager import slots
 from workers.manager.journal.entries import Note
+from workers.manager.placement import causes
 
 _PENDING: Final = api.TaskState.PENDING
 _ASSIGNED: Final = api.TaskState.ASSIGNED
@@ -20,8 +22,7 @@ _REMOVE: Final = api.TaskState.REMOVE
 _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
 _RECORDED_STATES: Final = frozenset({_ASSIGNED, _ORPHANED})
 _CRASH_LOOPING: Final = 3  # consecutive early failures
-
-SlotKey = tuple[str, int, str]
+_Replica = tuple[str, slots.Key]
 
 
 def is_relevant(event: Any) -> bool:
@@ -43,7 +44,9 @@ def is_relevant(event: Any) -> bool:
 def describe_transaction(changes: Sequence[Any], tx: ReadTx) -> Iterable[Note]:
     """Yield the notes for one transaction. `tx` is a view of the store after it."""
     created = {
-        _slot_key(change.object): change.object for change in changes if isinstance(change, Created)
+        _replica(tx, change.object): change.object
+        for change in changes
+        if isinstance(change, Created)
     }
     for change in changes:
         if isinstance(change, Updated):
@@ -55,17 +58,14 @@ def describe_transaction(changes: Sequence[Any], tx: ReadTx) -> Iterable[Note]:
 
 
 def _describe_update(
-    change: Updated[api.Task], created: dict[SlotKey, api.Task], tx: ReadTx
+    change: Updated[api.Task], created: dict[_Replica, api.Task], tx: ReadTx
 ) -> Iterable[Note]:
     new, old = change.object, change.old
     if count := _new_local_restarts(new, old):
         yield _note(new, "restarted", f"{counted(count, 'time')} by its node, without a manager")
     if new.desired_state > _COMPLETE >= old.desired_state:
-        successor = created.pop(_slot_key(new), None) or created.pop(
-            (*_slot_key(new)[:2], ""), None
-        )
         # A replacement that was prepared in advance is named in the event.
-        successor = successor or tx.tasks.get(change.reason)
+        successor = created.pop(_replica(tx, new), None) or tx.tasks.get(change.reason)
         if successor is not None and moves.source_id(successor) == new.id:
             yield _describe_move(new, successor)
         else:
@@ -89,7 +89,9 @@ def _describe_move(task: api.Task, successor: api.Task) -> Note:
         return _note(task, "restarted", "its node is drained", task.node_id, successor)
     if requested == moves.Reason.REBALANCE:
         return _note(task, "moved", "the service was rebalanced", successor=successor)
-    return _note(task, "restarted", "requested by user", successor=successor)
+    is_too_large = causes.of_move(task, None) is causes.Cause.MEMORY_LIMIT
+    reason = "it exceeded its memory threshold" if is_too_large else "requested by user"
+    return _note(task, "restarted", reason, successor=successor)
 
 
 def _describe_stop(task: api.Task, successor: api.Task | None, tx: ReadTx) -> Note:
@@ -201,8 +203,8 @@ def _superseded_reason(task: api.Task, service: api.Service) -> str:
     return "replaced by another task"
 
 
-def _slot_key(task: api.Task) -> SlotKey:
-    return task.service_id, task.slot, task.node_id
+def _replica(tx: ReadTx, task: api.Task) -> _Replica:
+    return task.service_id, slots.key(tx.services.get(task.service_id), task)
 
 
 def _note(

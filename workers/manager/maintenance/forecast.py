@@ -11,7 +11,7 @@ from random import Random
 from typing import Any, Final, Self
 
 from swarmd import api
-from swarmd.api import defaults, moves, node_loss, nodes, services, tasks
+from swarmd.api import node_loss, nodes, services, tasks
 from swarmd.api.protos.maintenance_pb2 import PlanRequest, PlanResponse, TaskChange
 from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError, NotFoundError
@@ -19,17 +19,19 @@ from swarmd.store import ReadTx, Store, WriteTx, by
 from swarmd.store.backend import Row
 from swarmd.store.memory import MemoryBackend
 from swarmd.store.tables import KIND_BY_NAME
+from workers.manager import slots
 from workers.manager.allocator.allocator import Allocator
 from workers.manager.ipam.address_pool import AddressPool
-from workers.manager.orchestrators import lost_tasks, replicated, restarts
+from workers.manager.orchestrators import actions, replicated, restarts
+from workers.manager.orchestrators.decision import Action
 from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.moves import begin
-from workers.manager.orchestrators.updater import shut_down
+from workers.manager.orchestrators.restarts import shut_down
 from workers.manager.scheduler.scheduler import Scheduler
 
 _KINDS: Final = ("cluster", "node", "service", "task", "network", "volume", "pin")
 _Action = TaskChange.Action
-_Replica = tuple[str, int | str]
+_Replica = tuple[str, slots.Key]
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,8 +83,8 @@ async def forecast(
         before = _current_tasks(tx)
         await _apply(store, list(_edit(request)))
         for service in filter(None, map(tx.services.get, sorted(request.replicas))):
-            slots = await replicated.classify_slots(tx.tasks.find(by.service(service.id)), service)
-            await _apply(store, list(replicated.plan(tx, service, slots, now, rng)))
+            found = await replicated.classify_slots(tx.tasks.find(by.service(service.id)), service)
+            await _apply(store, list(replicated.plan(tx, service, found, now, rng)))
         node_ids = sorted({*request.drained_node_ids, *request.lost_node_ids})
         affected = [task for node_id in node_ids for task in tx.tasks.find(by.node(node_id))]
         await _apply(store, [partial(_evict, task_id=t.id, now=now, rng=rng) for t in affected])
@@ -135,22 +137,13 @@ def _evict(tx: WriteTx, task_id: str, now: float, rng: Random) -> None:
     if services.is_per_node(service):
         shut_down(tx, task_id)
         return
-    is_draining = moves.is_draining(task, tx.nodes.get(task.node_id))
-    others = [
-        other
-        for other in restarts.slot_tasks(tx, service, task)
-        if other.id != task_id and tasks.is_wanted(other) and not tasks.is_terminal(other)
-    ]
     restarts.start(tx, task_id, now)  # a task is only replaced once it is allowed to start
-    if others:
+    if not all(map(tasks.is_terminal, actions.observe(tx, task, service).others)):
         shut_down(tx, task_id)
-    elif is_draining and defaults.restart_condition(task.spec) != api.RestartPolicy.NONE:
+        return
+    has_default_delay = node_loss.explicit_delay(service.spec) is None
+    if actions.apply(tx, task_id, now, rng, delay_passed=has_default_delay) is Action.MOVE:
         begin(tx, task_id, [task_id], now, rng, stop=True)
-    elif is_draining or services.is_job(service):
-        restarts.restart(tx, task_id, now, rng)
-    else:
-        has_default_delay = node_loss.explicit_delay(service.spec) is None
-        lost_tasks.keep_or_replace(tx, task_id, has_default_delay, now, rng)
 
 
 def _exit(tx: WriteTx, task_id: str) -> None:
@@ -173,7 +166,10 @@ def _current_tasks(tx: ReadTx) -> dict[_Replica, api.Task]:
         if task.service_id and tasks.is_wanted_job(task) and not tasks.is_terminal(task)
     )
     ordered = sorted(live, key=lambda task: task.status.state)
-    return {(task.service_id, moves.slot_of(task)): task for task in ordered}
+    return {
+        (task.service_id, slots.key(tx.services.get(task.service_id), task)): task
+        for task in ordered
+    }
 
 
 def _compare(
@@ -189,9 +185,12 @@ def _compare(
             assert old is not None
             action, reason = _without_task(tx, service, old)
         elif old is not None and old.id == new.id and new.node_id not in request.lost_node_ids:
-            if tasks.is_assigned(old) or not tasks.is_assigned(new):
+            if tasks.belongs_to_job(old) and old.node_id in request.drained_node_ids:
+                action, reason = _Action.STOP, "it runs until it completes"
+            elif tasks.is_assigned(new) and not tasks.is_assigned(old):
+                action, reason = _Action.START, "it is pending now"
+            else:
                 continue
-            action, reason = _Action.START, "it is pending now"
         elif tasks.is_assigned(new) and not _is_lost(tx, new):
             action, reason = _Action.START if old is None else _Action.MOVE, ""
         else:

@@ -5,7 +5,8 @@ from random import Random
 from swarmd import ids
 from swarmd.api import services, tasks
 from swarmd.store import WriteTx, get_cluster
-from workers.manager.orchestrators import new_task, restart_policy, restarts
+from workers.manager import slots
+from workers.manager.orchestrators import new_task, restart_policy
 
 
 def refill(tx: WriteTx, task_id: str, now: float, rng: Random) -> bool:
@@ -14,7 +15,7 @@ def refill(tx: WriteTx, task_id: str, now: float, rng: Random) -> bool:
     service = tx.services.get(task.service_id) if task is not None else None
     if task is None or service is None or services.is_job(service) or tasks.is_wanted(task):
         return False
-    history = restarts.slot_tasks(tx, service, task)
+    history = slots.of(tx, service, task)
     if [occupant.id for occupant in restart_policy.occupants(history, service)] != [task.id]:
         return False
     new_task.create(

@@ -13,7 +13,7 @@ from swarmd.api import nodes, runs, services, tasks
 from swarmd.api.conditions import TaskLabel
 from swarmd.store import WriteTx, by, get_cluster
 from workers.manager.orchestrators import new_task
-from workers.manager.orchestrators.updater import shut_down
+from workers.manager.orchestrators.restarts import shut_down
 
 FAILURE_VARIABLE: Final = "SWARMD_FAILURE"
 

@@ -22,21 +22,21 @@ from swarmd.store import (
     by,
     get_cluster,
 )
+from workers.manager import slots
 from workers.manager.orchestrators import (
+    actions,
     event_filters,
-    moves,
     new_task,
     recovery,
     restart_policy,
     restarts,
-    slots,
     start_order,
     updater,
 )
 from workers.manager.orchestrators.loop import Change, Loop
-from workers.manager.orchestrators.slots import Slot
-from workers.manager.placement import affinity, fit
+from workers.manager.placement import fit
 from workers.manager.placement.dirty import is_dirty
+from workers.manager.slots import Slot
 
 
 class GlobalServices(Loop):
@@ -77,7 +77,8 @@ class GlobalServices(Loop):
         elif isinstance(obj, api.Task) and isinstance(event, Deleted):
             self._services[obj.service_id] = None
         elif isinstance(obj, api.Task):
-            self._to_restart[obj.id] = None
+            if obj.service_id in self._global:
+                self._to_restart[obj.id] = None
         elif isinstance(event, Deleted):
             orphans = self.store.view().tasks.find(by.node(obj.id))
             self._orphaned.update(dict.fromkeys(task.id for task in orphans))
@@ -89,7 +90,7 @@ class GlobalServices(Loop):
         self._to_restart, self._services, self._nodes, self._orphaned = {}, {}, {}, {}
         to_restart, all_services, all_nodes, orphaned = pending
         await self.commit([partial(delete, task_id=task_id) for task_id in orphaned])
-        change = partial(restart_global, now=self.clock.now(), rng=self.rng)
+        change = partial(actions.apply, now=self.clock.now(), rng=self.rng)
         await self.commit([partial(change, task_id=task_id) for task_id in to_restart])
         await self._reconcile_nodes(all_nodes)
         async for service_id in iter_cooperatively(all_services, 1):
@@ -133,8 +134,10 @@ def plan_service(tx: ReadTx, service: api.Service, now: float, rng: Random) -> l
     for node in tx.nodes.find():
         node_tasks = grouped.pop(node.id, [])
         slot = restart_policy.occupants(node_tasks, service)
-        if not nodes.can_keep_tasks(node) or not fit.satisfies(service.spec.task, node):
-            changes += [partial(_evict, task_id=task.id) for task in slots.desired(slot)]
+        if not fit.satisfies(service.spec.task, node):
+            changes += _plan_shutdown(slot)
+        elif not nodes.can_keep_tasks(node):
+            changes += _plan_decisions(slot, now, rng)
         elif not slot and fit.accepts_updates(service.spec.task, node):
             changes.append(_plan_task(template, node, node_tasks, rng))
     for orphans in grouped.values():
@@ -155,7 +158,7 @@ def plan_node(
     for service in global_services:
         slot = [task for task in node_tasks if task.service_id == service.id]
         if not nodes.can_keep_tasks(node):
-            changes += [partial(_evict, task_id=task.id) for task in slots.desired(slot)]
+            changes += _plan_decisions(slot, now, rng)
         elif fit.accepts_updates(service.spec.task, node):
             clean, superseded = _partition(
                 tx, restart_policy.occupants(slot, service), service, node
@@ -180,21 +183,6 @@ def add_unless_replaced(
     if any(tasks.is_wanted(task) and task.id not in known for task in slot):
         return None
     return add(tx)
-
-
-def restart_global(tx: WriteTx, task_id: str, now: float, rng: Random) -> api.Task | None:
-    """Restart a global task, or shut it down if its node is no longer eligible."""
-    task = tx.tasks.get(task_id)
-    service = tx.services.get(task.service_id) if task is not None else None
-    if task is None or service is None or not services.is_global(service):
-        return None
-    if not recovery.needs_restart(tx, task) or affinity.keep_for_node(tx, task):
-        return None
-    if moves.handle_exit(tx, task, now, rng):
-        return None
-    if not fit.accepts_updates(service.spec.task, tx.nodes.get(task.node_id)):
-        return updater.shut_down(tx, task_id)
-    return restarts.restart(tx, task_id, now, rng)
 
 
 def delete(tx: WriteTx, task_id: str) -> None:
@@ -233,11 +221,11 @@ def _plan_task(template: api.Task, node: api.Node, history: Slot, rng: Random) -
     )
 
 
-def _evict(tx: WriteTx, task_id: str) -> None:
-    task = tx.tasks.get(task_id)
-    if task is not None and not affinity.keep_for_node(tx, task):
-        updater.shut_down(tx, task_id)
+def _plan_decisions(slot: Slot, now: float, rng: Random) -> list[Change]:
+    return [
+        partial(actions.apply, task_id=task.id, now=now, rng=rng) for task in slots.desired(slot)
+    ]
 
 
 def _plan_shutdown(slot: Collection[api.Task]) -> list[Change]:
-    return [partial(updater.shut_down, task_id=task.id) for task in slot if tasks.is_wanted(task)]
+    return [partial(restarts.shut_down, task_id=task.id) for task in slot if tasks.is_wanted(task)]

@@ -13,9 +13,10 @@ from typing import Final
 from swarmd import api
 from swarmd.api import nodes, runs, services, tasks
 from swarmd.store import ReadTable
-from workers.manager.orchestrators import restart_policy, slots
-from workers.manager.orchestrators.slots import Slot
+from workers.manager import slots
+from workers.manager.orchestrators import restart_policy
 from workers.manager.placement import fit
+from workers.manager.slots import Slot
 
 INTERRUPTED: Final = "interrupted by a node shutdown"
 _MAX_ERROR_CHARS: Final = 200

@@ -14,20 +14,19 @@ from swarmd import api, ids
 from swarmd.api import labels, runs, services, tasks
 from swarmd.clock import Clock
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, by, get_cluster
+from workers.manager import slots
 from workers.manager.orchestrators import (
+    actions,
     event_filters,
     job_plan,
-    lost_tasks,
     new_task,
     restarts,
-    slots,
-    updater,
 )
 from workers.manager.orchestrators.batch_loop import BatchLoop
 from workers.manager.orchestrators.job_plan import JobPlan
 from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.removals import remove
-from workers.manager.placement import loss_policy
+from workers.manager.placement import affinity
 
 
 class Jobs(BatchLoop):
@@ -83,15 +82,14 @@ def plan_changes(tx: ReadTx, service: api.Service, now: float, rng: Random) -> I
         return
     iteration = services.job_iteration(service)
     current = (task for task in job_tasks if task.job_iteration.index == iteration)
-    kept = dict.fromkeys(task.id for task in current if loss_policy.job_wait_message(tx, task))
-    keep = partial(lost_tasks.keep_or_replace, delay_passed=False, now=now, rng=rng)
-    yield from (partial(keep, task_id=task_id) for task_id in kept)
+    kept = dict.fromkeys(task.id for task in current if affinity.wait_message(tx, task))
+    decide = partial(actions.apply, now=now, rng=rng)
+    yield from (partial(decide, task_id=task_id) for task_id in kept)
     plan = job_plan.plan(service, job_tasks, tx.nodes, kept)
     template = new_task.template(service, get_cluster(tx), now)
-    restart = partial(restarts.restart, now=now, rng=rng)
     yield from _plan_new_tasks(plan, template, job_tasks, rng)
     yield from map(_shut_down, plan.shut_down)
-    yield from (partial(restart, task_id=task.id) for task in plan.restart)
+    yield from (partial(decide, task_id=task.id) for task in plan.restart)
     yield from (partial(remove, task_id=task.id) for task in plan.remove)
 
 
@@ -105,7 +103,7 @@ def _frees_slot(event: Any) -> bool:
 
 
 def _shut_down(task: api.Task) -> Change:
-    return partial(updater.shut_down, task_id=task.id)
+    return partial(restarts.shut_down, task_id=task.id)
 
 
 def _plan_new_tasks(

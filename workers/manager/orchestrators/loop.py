@@ -7,10 +7,14 @@ the watch. The loop resyncs if the watch queue overflows, and after a backoff if
 """
 
 import asyncio
+import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
+from itertools import takewhile
 from random import Random
 from typing import Any, Final
+
+from sortedcontainers import SortedList
 
 from swarmd.clock import Clock, wait_event
 from swarmd.errors import SwarmError
@@ -96,12 +100,44 @@ def _needs_retry(result: object) -> bool:
     return isinstance(result, SwarmError) and not isinstance(result, SkippedError)
 
 
+class Deadlines:
+    """At most one deadline for each key, in the order of time."""
+
+    def __init__(self) -> None:
+        self._by_key: dict[str, float] = {}
+        self._ordered = SortedList()
+
+    def __contains__(self, key: str) -> bool:
+        return key in self._by_key
+
+    @property
+    def first(self) -> float | None:
+        return self._ordered[0][0] if self._ordered else None
+
+    def set(self, key: str, moment: float | None) -> None:
+        """Replace the key's deadline. None removes it."""
+        if key in self._by_key:
+            self._ordered.remove((self._by_key.pop(key), key))
+        if moment is not None:
+            self._by_key[key] = moment
+            self._ordered.add((moment, key))
+
+    def take(self, until: float) -> list[str]:
+        """Remove the deadlines up to a time, and return their keys."""
+        keys = [key for _, key in takewhile(lambda entry: entry[0] <= until, self._ordered)]
+        for key in keys:
+            self.set(key, None)
+        return keys
+
+
 class TimedLoop(Loop):
-    """A loop that also reconciles at scheduled times."""
+    """A loop that also reconciles at its `deadlines`, which are wall-clock times."""
 
     def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         super().__init__(store, clock, rng)
         self.due = asyncio.Event()
+        self.deadlines = Deadlines()
+        self.clock_jump = 0.0
         self._clock_offset = clock.now() - clock.monotonic()
 
     async def run(self) -> None:
@@ -128,6 +164,11 @@ class TimedLoop(Loop):
             moment = min(max(0.0, moment - self.clock.now()), _MAX_SLEEP_SECONDS)
         await wait_event(self.due, self.clock, moment)
 
+    def take_due(self, now: float) -> list[str]:
+        """Remove and return the keys that are due. After a `clock_jump`, that is all of them."""
+        self.clock_jump = self.detect_clock_jump()
+        return self.deadlines.take(math.inf if self.clock_jump else now)
+
     def detect_clock_jump(self) -> float:
         """Return how many seconds the wall clock jumped since the last call, or 0.
 
@@ -143,6 +184,6 @@ class TimedLoop(Loop):
             self.due.clear()
             await self.reconcile()
 
-    @abstractmethod
     async def wait_due(self) -> None:
         """Wait until `due` is set or the next deadline arrives."""
+        await self.wait_until(self.deadlines.first)

@@ -1,9 +1,8 @@
 """Replacement of the tasks that were kept on a down node, once their delay or a pause ends.
 
-`affinity.waits_for_node` and `loss_policy.job_wait_message` make the other orchestrators keep them.
+Unlike those of other loops, the deadlines are monotonic times.
 """
 
-import heapq
 from collections.abc import Iterable, Sequence
 from functools import partial
 from random import Random
@@ -14,17 +13,13 @@ from swarmd.api import nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.clock import Clock, wait_event
-from swarmd.store import Committed, Deleted, Event, Select, Store, Updated, WriteTx, by
+from swarmd.store import Committed, Deleted, Event, Select, Store, Updated, by
 from workers.manager.orchestrators import (
+    actions,
     event_filters,
-    job_plan,
-    moves,
-    recovery,
-    restarts,
-    updater,
 )
 from workers.manager.orchestrators.loop import TimedLoop
-from workers.manager.placement import affinity, loss_policy
+from workers.manager.placement import loss_policy
 
 
 class LostTasks(TimedLoop):
@@ -34,8 +29,6 @@ class LostTasks(TimedLoop):
         super().__init__(store, clock, rng)
         self._down_since: dict[str, float] = {}  # monotonic times, by node
         self._to_check: dict[str, None] = {}
-        self._timers: list[tuple[float, str]] = []  # a heap of monotonic times and nodes
-        self._scheduled: set[tuple[float, str]] = set()
 
     def selects(self) -> Sequence[Select[Any]]:
         return (
@@ -76,23 +69,21 @@ class LostTasks(TimedLoop):
             self._down_since.pop(obj.id, None)
 
     async def wait_due(self) -> None:
-        seconds = max(0.0, self._timers[0][0] - self.clock.monotonic()) if self._timers else None
+        first = self.deadlines.first
+        seconds = None if first is None else max(0.0, first - self.clock.monotonic())
         await wait_event(self.due, self.clock, seconds)
 
     async def reconcile(self) -> None:
         now = self.clock.monotonic()
-        while self._timers and self._timers[0][0] <= now:
-            self._scheduled.remove(timer := heapq.heappop(self._timers))
-            self._check_nodes([timer[1]])
+        due_tasks = filter(None, map(self.store.view().tasks.get, self.deadlines.take(now)))
+        self._check_nodes(dict.fromkeys(task.node_id for task in due_tasks))
         to_check, self._to_check = self._to_check, {}
-        change = partial(keep_or_replace, now=self.clock.now(), rng=self.rng)
+        change = partial(actions.apply, now=self.clock.now(), rng=self.rng)
         changes = []
         for task in filter(None, map(self.store.view().tasks.get, to_check)):
             if (due := self._due_time(task)) is None:
                 continue
-            if due > now and (due, task.node_id) not in self._scheduled:
-                self._scheduled.add((due, task.node_id))
-                heapq.heappush(self._timers, (due, task.node_id))
+            self.deadlines.set(task.id, due if due > now else None)
             changes.append(partial(change, task_id=task.id, delay_passed=due <= now))
         await self.commit(changes)
 
@@ -125,36 +116,3 @@ def _is_kept(task: api.Task) -> bool:
 
 def _changes_loss(event: Any) -> bool:
     return isinstance(event, Deleted) or nodes.is_down(event.object) != nodes.is_down(event.old)
-
-
-def keep_or_replace(tx: WriteTx, task_id: str, delay_passed: bool, now: float, rng: Random) -> None:
-    """Replace a task, unless its node has returned or there is still a reason to keep it."""
-    task = tx.tasks.get(task_id)
-    if task is not None and tasks.belongs_to_job(task):
-        _keep_or_replace_job_task(tx, task, delay_passed, now, rng)
-        return
-    if task is None or not recovery.needs_restart(tx, task):
-        return
-    if affinity.keep_for_node(tx, task, delay_passed=delay_passed):
-        return
-    if not moves.handle_exit(tx, task, now, rng):
-        restarts.restart(tx, task_id, now, rng)
-
-
-def _keep_or_replace_job_task(
-    tx: WriteTx, task: api.Task, delay_passed: bool, now: float, rng: Random
-) -> None:
-    node = tx.nodes.get(task.node_id)
-    if not (nodes.is_down(node) and tasks.is_wanted_job(task) and tasks.is_assigned(task)):
-        return
-    error = loss_policy.job_wait_message(tx, task, delay_passed=delay_passed)
-    if error != task.status.err:
-        task = tx.tasks.copy(task.id)
-        task.status.err = error
-        tx.tasks.update(task)
-    if error:
-        return
-    if not services.is_per_node(tx.services.get(task.service_id)):
-        restarts.restart(tx, task.id, now, rng)
-    elif not job_plan.resumes_on(node):
-        updater.shut_down(tx, task.id)

@@ -24,13 +24,15 @@ from swarmd.api import (
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.moves import Reason
 from swarmd.store import ReadTx, by
-from workers.manager.orchestrators import recovery, slots, update_plan
-from workers.manager.orchestrators.slots import Slot
+from workers.manager import slots
+from workers.manager.orchestrators import recovery, update_plan
+from workers.manager.orchestrators.actions import observe
+from workers.manager.orchestrators.decision import Action, decide
 from workers.manager.placement import affinity, fit
+from workers.manager.slots import Slot
 
 TIMEOUT_SECONDS: Final = 600.0
 """The time without progress after which a restart or rebalance is cancelled."""
-_NONE: Final = api.RestartPolicy.RestartCondition.NONE
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,10 +63,8 @@ class Step:
 
 def wanted_slots(tx: ReadTx, service: api.Service) -> list[Slot]:
     """Return the tasks that should run, grouped by slot in a deterministic order."""
-    grouped: dict[update_plan.Key, Slot] = {}
-    for task in filter(tasks.is_wanted, tx.tasks.find(by.service(service.id))):
-        grouped.setdefault(moves.slot_of(task), []).append(task)
-    return [grouped[key] for key in update_plan.sort_keys(grouped)]
+    wanted = slots.desired(tx.tasks.find(by.service(service.id)))
+    return list(slots.group(service, wanted).values())
 
 
 def find_moves(tx: ReadTx, service_slots: Iterable[Slot]) -> list[Move]:
@@ -101,13 +101,15 @@ class Planner:
             gives_up = self._timed_out(move) or (is_drain and not can_leave)
             if (other := move.other) is not None:
                 self._continue(step, move, other, gives_up=gives_up)
-            elif is_drain and defaults.restart_condition(move.old.spec) == _NONE:
+                continue
+            action = decide(observe(self.tx, move.old, self.service))
+            if is_drain and action is Action.RETIRE:
                 step.drop.append(move)
             elif gives_up and is_drain:
                 step.evict.append(move)
             elif gives_up:
                 step.cancel.append((move.old, "timed out waiting for the service's other tasks"))
-            elif not recovery.needs_restart(self.tx, move.old):
+            elif action is Action.MOVE:
                 queued.append(move)
         step.begin += self._choose_batch(queued, service_slots) if queued else []
         return step
@@ -121,7 +123,7 @@ class Planner:
         if moves.source_id(new) != old.id:
             self._wait_for_update(step, move, new, gives_up=gives_up, no_room=no_room)
         elif recovery.needs_restart(self.tx, new) and not gives_up:
-            return  # see moves.handle_exit
+            return  # the orchestrators retry or cancel the move
         elif move.reason is Reason.REBALANCE and new.node_id == old.node_id:
             step.cancel.append((old, "no other node has room for it"))
         elif tasks.is_terminal(new) and is_drain:

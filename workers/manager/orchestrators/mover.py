@@ -12,7 +12,7 @@ from swarmd.api.conditions import TaskLabel
 from swarmd.api.moves import source_id
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.store import Created, Deleted, Event, Select, Store, Updated, by
-from workers.manager.orchestrators import event_filters, move_plan, moves, restarts
+from workers.manager.orchestrators import actions, event_filters, move_plan, moves
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.move_plan import Step
 
@@ -131,7 +131,7 @@ class Mover(TimedLoop):
             for move in batch
         ]
         changes += [
-            partial(restarts.restart, task_id=move.old.id, now=now, rng=rng) for move in step.drop
+            partial(actions.apply, task_id=move.old.id, now=now, rng=rng) for move in step.drop
         ]
         changes += [
             partial(moves.finish, old_id=old.id, replacement=new) for old, new in step.finish

@@ -13,8 +13,9 @@ from swarmd.api.conditions import TaskLabel
 from swarmd.api.moves import Reason
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import ReadTx, WriteTx
-from workers.manager.orchestrators import new_task, restart_policy, restarts, slots, update_plan
-from workers.manager.orchestrators.updater import shut_down
+from workers.manager import slots
+from workers.manager.orchestrators import new_task, restart_policy, restarts, update_plan
+from workers.manager.orchestrators.restarts import shut_down
 from workers.manager.placement import affinity
 from workers.manager.placement.dirty import is_dirty
 
@@ -34,7 +35,7 @@ def request(tx: WriteTx, task_id: str, reason: Reason, node_id: str = "") -> Non
         problem = "it has been shut down"
     elif nodes.is_down(tx.nodes.get(task.node_id)):
         problem = "its node is down"
-    elif task != slots.oldest_first(slots.desired(restarts.slot_tasks(tx, service, task)))[0]:
+    elif task != slots.oldest_first(slots.desired(slots.of(tx, service, task)))[0]:
         problem = "it is still taking over from an older task"
     if problem:
         raise FailedPreconditionError(f"cannot replace task {tasks.name(task)}: {problem}")
@@ -59,7 +60,7 @@ def begin(
     service = tx.services.get(old.service_id) if old is not None else None
     if old is None or service is None or moves.reason(old, tx.nodes.get(old.node_id)) is None:
         return
-    wanted = [task.id for task in slots.desired(restarts.slot_tasks(tx, service, old))]
+    wanted = [task.id for task in slots.desired(slots.of(tx, service, old))]
     if set(wanted) != set(known) or nodes.is_down(tx.nodes.get(old.node_id)):
         return
     replacement = _build(tx, old, service, now, rng)
@@ -75,13 +76,9 @@ def begin(
 
 def finish(tx: WriteTx, old_id: str, replacement: api.Task) -> None:
     """Stop the old task, unless the state of its replacement has changed in the meantime."""
-    old, new = tx.tasks.get(old_id), tx.tasks.get(replacement.id)
-    if old is None or new is None or not tasks.is_wanted(old):
-        return
-    if tasks.is_wanted(new) and new.status.state == replacement.status.state:
-        old = tx.tasks.copy(old_id)
-        old.desired_state = api.TaskState.SHUTDOWN
-        tx.tasks.update(old, reason=new.id)  # the journal names the replacement
+    new = tx.tasks.get(replacement.id)
+    if new is not None and tasks.is_wanted(new) and new.status.state == replacement.status.state:
+        shut_down(tx, old_id, new.id)
 
 
 def cancel(tx: WriteTx, task_id: str, error: str) -> None:
@@ -90,7 +87,7 @@ def cancel(tx: WriteTx, task_id: str, error: str) -> None:
     service = tx.services.get(old.service_id) if old is not None else None
     if old is None or service is None or not tasks.is_wanted(old):
         return
-    if pair := moves.find_pair(restarts.slot_tasks(tx, service, old)):
+    if pair := moves.find_pair(slots.of(tx, service, old)):
         shut_down(tx, pair[1].id)
     old = tx.tasks.copy(task_id)
     TaskLabel.MOVE.clear(old)
@@ -99,36 +96,10 @@ def cancel(tx: WriteTx, task_id: str, error: str) -> None:
     tx.tasks.update(old)
 
 
-def is_taking_over(tx: ReadTx, task: api.Task) -> bool:
-    """Return whether the task is a replacement whose predecessor still fills the slot."""
-    old = tx.tasks.get(moves.source_id(task))
-    return old is not None and tasks.is_wanted(old)
-
-
-def handle_exit(tx: WriteTx, task: api.Task, now: float, rng: Random) -> bool:
-    """Handle a task that exited or lost its node during a move. Return False for other tasks.
-
-    The restart policy does not apply, because the other task of the move fills the slot.
-    """
-    service = tx.services.get(task.service_id)
-    if service is None or task.desired_state == api.TaskState.READY:
-        return False
-    pair = moves.find_pair(restarts.slot_tasks(tx, service, task))
-    if pair is None:
-        return False
-    old, new = pair
-    if task.id == old.id:
-        shut_down(tx, old.id)
-    elif moves.is_draining(old, tx.nodes.get(old.node_id)):
-        _retry(tx, pair, service, now, rng)
-    else:
-        cancel(tx, old.id, f"its replacement failed: {moves.describe_failure(new)}")
-    return True
-
-
-def _retry(
+def retry(
     tx: WriteTx, pair: tuple[api.Task, api.Task], service: api.Service, now: float, rng: Random
 ) -> None:
+    """Create another replacement. The restart policy does not apply, since the old task runs."""
     old, failed = pair
     replacement = _build(tx, old, service, now, rng)
     if tasks.was_skipped(failed):

@@ -11,7 +11,8 @@ from swarmd import api
 from swarmd.api import breakers, canaries, services, tasks, times
 from swarmd.api.conditions import TaskLabel
 from swarmd.store import ReadTx, WriteTx, get_cluster
-from workers.manager.orchestrators import slots, start_order
+from workers.manager import slots
+from workers.manager.orchestrators import start_order
 from workers.manager.placement import affinity
 from workers.manager.task_order import MAX_SKEW_SECONDS
 

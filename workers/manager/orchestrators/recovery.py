@@ -8,9 +8,10 @@ recovers updates in progress.
 from collections.abc import Callable
 
 from swarmd import api
-from swarmd.api import moves, nodes, tasks
+from swarmd.api import tasks
 from swarmd.clock import iter_cooperatively
 from swarmd.store import ReadTx
+from workers.manager.placement import causes
 
 ServiceFilter = Callable[[api.Service | None], bool]
 
@@ -38,11 +39,6 @@ async def find_missed_restarts(tx: ReadTx, matches: ServiceFilter) -> list[api.T
 
 def needs_restart(tx: ReadTx, task: api.Task) -> bool:
     """Return whether the task should run, but has exited or lost its node."""
-    if not tasks.is_wanted(task):
-        return False
-    if tasks.is_terminal(task):
-        return True
-    node = tx.nodes.get(task.node_id)
-    if not task.node_id or nodes.can_keep_tasks(node):
-        return False
-    return not moves.is_draining(task, node)  # the mover replaces those
+    return tasks.is_wanted(task) and (
+        tasks.is_terminal(task) or causes.has_lost_node(task, tx.nodes.get(task.node_id))
+    )

@@ -22,21 +22,20 @@ from swarmd.store import (
     by,
     get_cluster,
 )
+from workers.manager import slots
 from workers.manager.orchestrators import (
+    actions,
     event_filters,
-    moves,
     new_task,
     recovery,
     restart_policy,
-    restarts,
-    slots,
 )
 from workers.manager.orchestrators.batch_loop import BatchLoop
 from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.removals import remove
-from workers.manager.orchestrators.slots import Slot
 from workers.manager.orchestrators.updater import Updater
 from workers.manager.placement import affinity
+from workers.manager.slots import Slot
 
 log = get_logger(__name__)
 
@@ -81,8 +80,8 @@ class Replicated(BatchLoop):
             self._handle_node(self.store.view(), obj.id)
         elif isinstance(event, Deleted):
             self._to_reconcile[obj.service_id] = None
-        elif recovery.needs_restart(self.store.view(), obj):
-            self._to_restart[obj.id] = None
+        else:
+            self._check(self.store.view(), obj)
 
     async def reconcile(self) -> None:
         await self._restart()
@@ -95,8 +94,7 @@ class Replicated(BatchLoop):
     async def _restart(self) -> None:
         to_restart, self._to_restart = self._to_restart, {}
         if to_restart:
-            now = self.clock.now()
-            change = partial(restart_replicated, now=now, rng=self.rng)
+            change = partial(actions.apply, now=self.clock.now(), rng=self.rng)
             await self.commit([partial(change, task_id=task_id) for task_id in to_restart])
             tx = self.store.view()
             for task in filter(None, map(tx.tasks.get, to_restart)):
@@ -123,8 +121,13 @@ class Replicated(BatchLoop):
         if nodes.can_keep_tasks(tx.nodes.get(node_id)):
             return
         for task in tx.tasks.find(by.node(node_id)):
-            if recovery.needs_restart(tx, task):
-                self._to_restart[task.id] = None
+            self._check(tx, task)
+
+    def _check(self, tx: ReadTx, task: api.Task) -> None:
+        if recovery.needs_restart(tx, task) and services.is_replicated(
+            tx.services.get(task.service_id)
+        ):
+            self._to_restart[task.id] = None
 
     def _is_relevant(self, event: Any) -> bool:
         if isinstance(event, Deleted):
@@ -172,20 +175,6 @@ def _surplus(service: api.Service, filled: Mapping[int, Slot]) -> list[Slot]:
     if affinity.has_pins(service) or (numbered and images.is_host(container.image)):
         return [filled[number] for number in sorted(filled)[replicas:]]
     return slots.surplus(list(filled.values()), replicas)
-
-
-def restart_replicated(tx: WriteTx, task_id: str, now: float, rng: Random) -> Any:
-    """Restart a task if it belongs to a replicated service and still needs a restart."""
-    task = tx.tasks.get(task_id)
-    if task is None or not services.is_replicated(tx.services.get(task.service_id)):
-        return None
-    if not recovery.needs_restart(tx, task):
-        return None
-    if not moves.is_taking_over(tx, task) and affinity.keep_for_node(tx, task):
-        return None
-    if moves.handle_exit(tx, task, now, rng):
-        return None
-    return restarts.restart(tx, task_id, now, rng)
 
 
 def delete_when_stopped(tx: WriteTx, task_id: str) -> None:

@@ -23,6 +23,7 @@ from swarmd.api import defaults, options, restarts, services, tasks
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.backoff import Backoff
+from workers.manager.slots import Key, key
 
 FAILURE_THRESHOLD: Final = 5
 WINDOW_SECONDS: Final = 900.0  # the failures must fall within this window
@@ -35,7 +36,6 @@ _VARYING: Final = re.compile(r"[0-9a-z]{12,}|\d+")  # IDs, ports and addresses i
 _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
 
 State = Breaker.State
-SlotKey = int | str
 
 
 class Event(Enum):
@@ -73,7 +73,7 @@ def next_state(state: State.ValueType, event: Event) -> State.ValueType:
 class Failure:
     """A task that failed soon after its start."""
 
-    slot: SlotKey
+    slot: Key
     node_id: str
     signature: str  # see failure_signature
     at: float
@@ -88,7 +88,7 @@ class Streak:
     signature: str = ""
     count: int = 0
     longest_seconds: float = 0.0
-    slots: set[SlotKey] = field(default_factory=set)
+    slots: set[Key] = field(default_factory=set)
     nodes: set[str] = field(default_factory=set)
     _times: deque[float] = field(default_factory=lambda: deque(maxlen=FAILURE_THRESHOLD))
 
@@ -167,11 +167,7 @@ def early_failure(task: api.Task, service: api.Service) -> Failure | None:
     if restarts.was_stable(task, uptime, TaskLabel.RESTART_DELAY.read(task)):
         return None
     signature = failure_signature(task.status)
-    return Failure(slot_key(task, service), task.node_id, signature, tasks.since(task), uptime)
-
-
-def slot_key(task: api.Task, service: api.Service) -> SlotKey:
-    return task.node_id if services.is_per_node(service) else task.slot
+    return Failure(key(service, task), task.node_id, signature, tasks.since(task), uptime)
 
 
 def failure_signature(status: api.TaskStatus) -> str:

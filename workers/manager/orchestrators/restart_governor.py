@@ -18,6 +18,7 @@ from swarmd.api.restarts import max_delay
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, WriteTx, by
+from workers.manager import slots
 from workers.manager.orchestrators import event_filters, restart_breaker, restarts
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.restart_breaker import State, Streak
@@ -48,7 +49,6 @@ class RestartGovernor(TimedLoop):
         super().__init__(store, clock, rng)
         self._streaks: dict[str, Streak] = {}
         self._dirty: dict[str, None] = {}
-        self._wake_at: dict[str, float] = {}
         self._probe_since: dict[str, float] = {}  # by service
         self._open: set[str] = set()  # services with an open breaker, as of the last event
 
@@ -98,18 +98,13 @@ class RestartGovernor(TimedLoop):
             streak = self._streaks[service.id] = Streak(service.spec_version.index)
         restart_breaker.record_failure(streak, task, service)
 
-    async def wait_due(self) -> None:
-        await self.wait_until(min(self._wake_at.values(), default=None))
-
     async def reconcile(self) -> None:
         now = self.clock.now()
         dirty, self._dirty = self._dirty, {}
-        clock_changed = self.detect_clock_jump()
-        due = [key for key, wake_at in self._wake_at.items() if wake_at <= now or clock_changed]
         tx = self.store.view()
         changes: list[Change] = []
-        for service_id in dict.fromkeys([*dirty, *due]):
-            self._wake_at.pop(service_id, None)
+        for service_id in dict.fromkeys([*dirty, *self.take_due(now)]):
+            self.deadlines.set(service_id, None)
             with self.guard:
                 changes += self._evaluate(tx, service_id, now)
         if changes:
@@ -168,7 +163,7 @@ class RestartGovernor(TimedLoop):
     ) -> list[Change]:
         held_until = times.seconds(breaker.next_at)
         if now < held_until <= now + max_delay(service):  # otherwise expired, or clock set back
-            self._wake_at[breaker.id] = held_until
+            self.deadlines.set(breaker.id, held_until)
             return []
         summary = summarize_tasks(tx, service, now)
         if summary.oldest_seconds >= breaker.proof_seconds:
@@ -178,11 +173,11 @@ class RestartGovernor(TimedLoop):
         first = next(free, None)
         if first is None:
             # No task can be probed yet. Poll, because a task that keeps running emits no event.
-            self._wake_at[breaker.id] = now + breaker.proof_seconds
+            self.deadlines.set(breaker.id, now + breaker.proof_seconds)
             return []
         due, delay = tasks.start_time(first), TaskLabel.RESTART_DELAY.read(first)
         if now < due <= now + delay + max_delay(service):
-            self._wake_at[breaker.id] = due
+            self.deadlines.set(breaker.id, due)
             return []
         log.info("circuit breaker is starting a probe task", extra=fields(service=breaker.id))
         return [partial(probe, breaker=breaker, task_id=first.id, now=now)]
@@ -207,7 +202,7 @@ class RestartGovernor(TimedLoop):
         proven_at = since + breaker.proof_seconds
         if proven_at <= now:
             return [_plan_close(breaker, RECOVERED, now, _BreakerEvent.RECOVERED)]
-        self._wake_at[breaker.id] = proven_at
+        self.deadlines.set(breaker.id, proven_at)
         return []
 
     def _rebuild_streak(self, tx: ReadTx, service_id: str) -> None:
@@ -227,7 +222,7 @@ class RestartGovernor(TimedLoop):
 
 def _needs_node(tx: ReadTx, task: api.Task) -> bool:
     """Return whether the task is unscheduled, or pinned to a node that is down."""
-    return task.status.state < api.TaskState.ASSIGNED or affinity.waits_for_node(tx, task)
+    return task.status.state < api.TaskState.ASSIGNED or bool(affinity.wait_message(tx, task))
 
 
 def _has_changed(event: Any) -> bool:
@@ -236,11 +231,11 @@ def _has_changed(event: Any) -> bool:
 
 def summarize_tasks(tx: ReadTx, service: api.Service, now: float) -> TaskSummary:
     """Summarize a service's tasks in one pass."""
-    slot_keys, oldest, waiting = set[restart_breaker.SlotKey](), 0.0, list[api.Task]()
+    slot_keys, oldest, waiting = set[slots.Key](), 0.0, list[api.Task]()
     for task in tx.tasks.find(by.service(service.id)):
         if not tasks.is_wanted(task):
             continue
-        slot_keys.add(restart_breaker.slot_key(task, service))
+        slot_keys.add(slots.key(service, task))
         if task.status.state == _RUNNING:
             oldest = max(oldest, now - tasks.since(task))
         elif task.desired_state == _READY:

@@ -10,7 +10,7 @@ from random import Random
 from swarmd import api
 from swarmd.api import conditions, nodes, restarts, services, tasks, times
 from swarmd.api.conditions import TaskLabel
-from workers.manager.orchestrators import slots
+from workers.manager import slots
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,6 @@ A replacement is created immediately in desired state READY. It is scheduled and
 waits for the restart delay to pass and for the previous task to stop.
 """
 
-import heapq
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from functools import partial
@@ -14,7 +13,6 @@ from typing import Any, Final
 from swarmd import api, ids
 from swarmd.api import (
     breakers,
-    canaries,
     conditions,
     defaults,
     nodes,
@@ -38,6 +36,7 @@ from swarmd.store import (
     by,
     get_cluster,
 )
+from workers.manager import slots
 from workers.manager.orchestrators import new_task, recovery, restart_policy, start_order
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.placement import affinity
@@ -45,42 +44,28 @@ from workers.manager.placement.dirty import is_dirty
 
 STOP_TIMEOUT_SECONDS: Final = 60.0  # how long to wait for an old task after its grace period
 _READY: Final = api.TaskState.READY
-SlotKey = tuple[str, int]
 
 
-def slot_tasks(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Task]:
-    """Return all tasks in the task's slot, including the task itself and the history."""
-    if services.is_per_node(service):
-        return [
-            other
-            for other in tx.tasks.find(by.node(task.node_id))
-            if other.service_id == service.id
-        ]
-    return tx.tasks.find(by.slot(service.id, task.slot))
+def shut_down(tx: WriteTx, task_id: str, successor_id: str = "") -> api.Task | None:
+    """Set a task's desired state to SHUTDOWN. Return None if it is missing or already stopping.
 
-
-def restart(tx: WriteTx, task_id: str, now: float, rng: Random) -> api.Task | None:
-    """Shut down a task and, if its restart policy allows, create a replacement.
-
-    Tasks that are already shut down are ignored. So are tasks in desired state READY, which would
-    otherwise be restarted in a tight loop.
+    The journal names the successor, if it was created in an earlier transaction.
     """
     task = tx.tasks.get(task_id)
-    service = tx.services.get(task.service_id) if task is not None else None
-    if task is None or service is None or task.desired_state == _READY:
+    if task is None or not tasks.is_wanted_job(task):
         return None
-    if task.desired_state > new_task.target_state(service):
-        return None
-    node = tx.nodes.get(task.node_id)
-    slot = slot_tasks(tx, service, task)
-    if not restart_policy.should_restart(task, slot) or _is_superseded(task, service, slot):
-        _retire(tx, task, None, "")
-        return None
+    updated = tx.tasks.copy(task_id)
+    updated.desired_state = api.TaskState.SHUTDOWN
+    return tx.tasks.update(updated, reason=successor_id)
+
+
+def replace(tx: WriteTx, task: api.Task, service: api.Service, now: float, rng: Random) -> None:
+    """Shut down a task that has ended, and create its replacement."""
     replacement = build_replacement(tx, task, service, now, rng)
-    details = restart_policy.next_restart(task, replacement, node, rng)
+    details = restart_policy.next_restart(task, replacement, tx.nodes.get(task.node_id), rng)
     breaker = tx.breakers.get(service.id)
     hold_reason = breaker.reason if breaker and breakers.suspends(breaker, service) else ""
-    _retire(tx, task, details, hold_reason)
+    retire(tx, task, details, hold_reason)
     if tasks.was_skipped(task) and new_task.belongs_to_update(task, service):
         new_task.mark_update(replacement, service)
     if (old := _still_to_replace(tx, task)) is not None:
@@ -94,17 +79,7 @@ def restart(tx: WriteTx, task_id: str, now: float, rng: Random) -> api.Task | No
         or stopping_tasks(tx, service, replacement)
     ):
         replacement.desired_state = _READY
-    return new_task.put(tx, replacement, service)
-
-
-def _is_superseded(task: api.Task, service: api.Service, slot: Iterable[api.Task]) -> bool:
-    """Return whether another task fills the slot: its replacement, or any in a paused update."""
-    others = [other for other in slot if other.id != task.id and tasks.is_wanted(other)]
-    if any(TaskLabel.REPLACES.read(other) == task.id for other in others):
-        return True
-    if not canaries.excludes(service, task):  # a canary update only looks paused
-        service = canaries.as_update(service)
-    return services.update_paused(service) and not all(map(tasks.is_terminal, others))
+    new_task.put(tx, replacement, service)
 
 
 def _still_to_replace(tx: ReadTx, task: api.Task) -> api.Task | None:
@@ -121,19 +96,21 @@ def _stop_replaced(tx: WriteTx, task_id: str) -> None:
         return
     old = _still_to_replace(tx, task)
     if old is not None and not is_dirty(service, task, tx.nodes.get(task.node_id)):
-        old = tx.tasks.copy(old.id)
-        old.desired_state = api.TaskState.SHUTDOWN
-        tx.tasks.update(old, reason=task.id)  # the journal names the replacement
+        shut_down(tx, old.id, task.id)
 
 
 def _cannot_start(tx: ReadTx, task: api.Task) -> bool:
     """Return whether a waiting task will be replaced as soon as it stops waiting."""
-    return recovery.needs_restart(tx, task) and not affinity.waits_for_node(tx, task)
+    return recovery.needs_restart(tx, task) and not affinity.wait_message(tx, task)
 
 
-def _retire(
-    tx: WriteTx, task: api.Task, details: restart_policy.Restart | None, hold_reason: str
+def retire(
+    tx: WriteTx,
+    task: api.Task,
+    details: restart_policy.Restart | None = None,
+    hold_reason: str = "",
 ) -> None:
+    """Shut down a task that no longer waits for its node, and describe its restart, if any."""
     old = tx.tasks.copy(task.id)
     old.desired_state = api.TaskState.SHUTDOWN
     if conditions.waits_for_node(old.status):
@@ -163,11 +140,9 @@ class DelayedStarts(TimedLoop):
     def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         super().__init__(store, clock, rng)
         self._to_check: set[str] = set()
-        self._delayed: list[tuple[float, str]] = []
         self._blocked_until: dict[str, float] = {}  # deadlines for old tasks to stop, by new task
-        self._blocked_by_slot: defaultdict[SlotKey, set[str]] = defaultdict(set)
         self._dependents: defaultdict[str, set[str]] = defaultdict(set)  # tasks by dependency
-        self._replacing: dict[str, str] = {}  # waiting tasks, by the running task they replace
+        self._successors: defaultdict[str, set[str]] = defaultdict(set)  # tasks by older task
         self._prepared: list[str] = []
 
     def selects(self) -> Sequence[Select[Any]]:
@@ -179,11 +154,9 @@ class DelayedStarts(TimedLoop):
         )
 
     async def resync(self) -> None:
-        self._delayed.clear()
         self._blocked_until.clear()
-        self._blocked_by_slot.clear()
         self._dependents.clear()
-        self._replacing.clear()
+        self._successors.clear()
         self._to_check = {
             task.id for task in self.store.view().tasks.find(by.desired_state(_READY))
         }
@@ -194,9 +167,7 @@ class DelayedStarts(TimedLoop):
         if isinstance(event.object, Breaker):
             self._to_check.update(_ready_task_ids(self.store.view(), event.object.id))
         elif isinstance(event.object, api.Node):
-            self._to_check.update(
-                self._blocked_until, self._replacing.values(), *self._dependents.values()
-            )
+            self._to_check.update(*self._successors.values(), *self._dependents.values())
         elif isinstance(event.object, api.Service):
             self._to_check.update(self._dependents.pop(event.object.spec.annotations.name, ()))
             self._to_check.update(_ready_task_ids(self.store.view(), event.object.id))
@@ -205,27 +176,18 @@ class DelayedStarts(TimedLoop):
 
     def _handle_task(self, task: api.Task) -> None:
         self._to_check.update(self._dependents.pop(task.service_annotations.name, ()))
-        if task.id in self._replacing:
-            self._to_check.add(self._replacing.pop(task.id))
+        self._to_check.update(self._successors.pop(task.id, ()))
         if task.desired_state == _READY:
             self._to_check.add(task.id)
-        else:
-            self._to_check.update(self._blocked_by_slot.get(_slot_key(task), ()))
-
-    async def wait_due(self) -> None:
-        await self.wait_until(self._delayed[0][0] if self._delayed else None)
 
     async def reconcile(self) -> None:
         now = self.clock.now()
-        if self.detect_clock_jump():  # recompute all deadlines
-            self._to_check.update(task_id for _, task_id in self._delayed)
-            self._delayed.clear()
+        self._to_check.update(self.take_due(now))
+        if self.clock_jump:
             self._blocked_until.clear()
-        while self._delayed and self._delayed[0][0] <= now:
-            self._to_check.add(heapq.heappop(self._delayed)[1])
         checked, self._to_check = self._to_check, set()
         is_due = partial(self._is_due, now=now)
-        due = [task_id for task_id in checked if self.guard.test(is_due, task_id)]
+        due = [task_id for task_id in sorted(checked) if self.guard.test(is_due, task_id)]
         prepared, self._prepared = self._prepared, []
         changes: list[Change] = [partial(_stop_replaced, task_id=task_id) for task_id in prepared]
         changes += [partial(start_unless_held, task_id=task_id, now=now) for task_id in due]
@@ -236,12 +198,12 @@ class DelayedStarts(TimedLoop):
 
     def _is_relevant(self, event: Any) -> bool:
         task: api.Task = event.object
-        if task.service_annotations.name in self._dependents or task.id in self._replacing:
+        if task.service_annotations.name in self._dependents or task.id in self._successors:
             return True
-        if task.desired_state == _READY:
-            is_new = not (isinstance(event, Updated) and event.old.desired_state == _READY)
-            return is_new or task.status.state >= _READY
-        return bool(self._blocked_until) and _slot_key(task) in self._blocked_by_slot
+        if task.desired_state != _READY:
+            return False
+        is_new = not (isinstance(event, Updated) and event.old.desired_state == _READY)
+        return is_new or task.status.state >= _READY
 
     def _affects_waiting_tasks(self, event: Any) -> bool:
         """Return whether others wait for the service, or its own waiting tasks are affected."""
@@ -273,40 +235,36 @@ class DelayedStarts(TimedLoop):
         )
         wait_seconds = min(remaining, delay)
         if wait_seconds > 0 and remaining <= delay + max_delay(service):
-            heapq.heappush(self._delayed, (now + wait_seconds, task_id))
+            self.deadlines.set(task_id, now + wait_seconds)
             return False
         return self._slot_is_free(tx, service, task, now)
 
     def _slot_is_free(self, tx: ReadTx, service: api.Service, task: api.Task, now: float) -> bool:
         old = _still_to_replace(tx, task)
         if old is not None and not _cannot_start(tx, task):
-            self._replacing[old.id] = task.id
+            self._successors[old.id].add(task.id)
             if task.status.state >= _READY:
                 self._prepared.append(task.id)
             return False
         stopping = stopping_tasks(tx, service, task)
         if not stopping or self._stop_timed_out(task, stopping, now):
             self._blocked_until.pop(task.id, None)
-            self._blocked_by_slot[_slot_key(task)].discard(task.id)
             return True
+        for other in stopping:
+            self._successors[other.id].add(task.id)
+        self.deadlines.set(task.id, self._blocked_until[task.id])
         return False
 
     def _stop_timed_out(self, task: api.Task, stopping: Iterable[api.Task], now: float) -> bool:
         if task.id not in self._blocked_until:
             grace = max(defaults.stop_grace(other.spec) for other in stopping)
             self._blocked_until[task.id] = now + grace + STOP_TIMEOUT_SECONDS
-            self._blocked_by_slot[_slot_key(task)].add(task.id)
-            heapq.heappush(self._delayed, (self._blocked_until[task.id], task.id))
         return self._blocked_until[task.id] <= now
 
 
 def _ready_task_ids(tx: ReadTx, service_id: str) -> list[str]:
     ready = tx.tasks.find(by.all_of(by.desired_state(_READY), by.service(service_id)))
     return [task.id for task in ready]
-
-
-def _slot_key(task: api.Task) -> SlotKey:
-    return task.service_id, task.slot
 
 
 def slot_is_free(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
@@ -321,7 +279,7 @@ def stopping_tasks(tx: ReadTx, service: api.Service, task: api.Task) -> list[api
     """
     return [
         other
-        for other in slot_tasks(tx, service, task)
+        for other in slots.of(tx, service, task)
         if other.id != task.id
         and not tasks.is_wanted_job(other)
         and (other.job_iteration == task.job_iteration or runs.has_schedule(service))

@@ -3,11 +3,11 @@
 from collections.abc import Iterable
 
 from swarmd import api
-from swarmd.api import canaries, dependencies, nodes, options, services, tasks
+from swarmd.api import canaries, dependencies, nodes, services, tasks
 from swarmd.api.conditions import StartReason, TaskLabel
 from swarmd.api.dependencies import Condition
 from swarmd.store import ReadTx, by
-from workers.manager.placement import dirty
+from workers.manager.placement import causes, dirty
 
 
 def unmet_dependencies(tx: ReadTx, service: api.Service) -> dict[str, Condition]:
@@ -41,9 +41,13 @@ def mark_start_reason(task: api.Task, previous: api.Task, service: api.Service) 
     """Label a new task if its version has run before, which relaxes its dependencies."""
     if not dependencies.read(service.spec):
         return
-    if _returns_to_older_version(service):
+    if causes.returns_to_older_version(service):
         TaskLabel.START_REASON.write(task, StartReason.RESTART)
-    elif task.job_iteration == previous.job_iteration and _has_run(_version(task), previous):
+    elif (
+        task.job_iteration == previous.job_iteration
+        and _is_proven(previous)
+        and causes.has_release(previous, causes.release_of(task))
+    ):
         exited = tasks.has_started(previous) and not tasks.was_interrupted(previous)
         TaskLabel.START_REASON.write(task, StartReason.RESTART if exited else StartReason.RESUME)
 
@@ -51,11 +55,14 @@ def mark_start_reason(task: api.Task, previous: api.Task, service: api.Service) 
 def may_update(tx: ReadTx, service: api.Service, replaced: Iterable[api.Task]) -> bool:
     """Return whether an update may replace these tasks; dependencies are updated first."""
     names = dependencies.read(service.spec)
-    if not names or _returns_to_older_version(service):
+    if not names or causes.returns_to_older_version(service):
         return True
     others = [other for name in names if (other := _find_service(tx, name)) is not None]
     if unmet_dependencies(tx, service):
-        return all(_is_forced_restart(service, task) for task in replaced)
+        return all(
+            _is_proven(task) and causes.of_update(task, service) is causes.Cause.RESTART
+            for task in replaced
+        )
     return not any(_is_updating(tx, other) for other in others)
 
 
@@ -86,43 +93,9 @@ def outlasts_failed_update(tx: ReadTx, service: api.Service, task: api.Task) -> 
     )
 
 
-def _is_forced_restart(service: api.Service, task: api.Task) -> bool:
-    spec = service.spec
-    return spec.task.force_update != task.spec.force_update and _has_run(spec, task)
-
-
 def _is_proven(task: api.Task) -> bool:
     """Return whether the task, or an earlier one of the same version, has started."""
     return tasks.has_started(task) or TaskLabel.START_REASON.is_set(task)
-
-
-def _version(task: api.Task) -> api.ServiceSpec:
-    """Return the parts of the service's spec that the task was created from."""
-    return api.ServiceSpec(
-        annotations=task.service_annotations, task=task.spec, endpoint=task.endpoint.spec
-    )
-
-
-def _has_run(spec: api.ServiceSpec, task: api.Task) -> bool:
-    """Return whether the task shows that this spec has run, ignoring `service restart`."""
-    # A change to an option, such as the artifact, raises `force_update` just as a restart does.
-    if not _is_proven(task) or options.task_settings(spec) != options.task_settings(_version(task)):
-        return False
-    comparable = api.TaskSpec()
-    comparable.CopyFrom(spec.task)
-    comparable.force_update = task.spec.force_update
-    comparable.ClearField("placement")
-    if task.spec.HasField("placement"):
-        comparable.placement.CopyFrom(task.spec.placement)
-    return comparable == task.spec
-
-
-def _returns_to_older_version(service: api.Service) -> bool:
-    """Return whether a rollback is in progress, except for one that undoes a rollback."""
-    return services.rolling_back(service) and (
-        not service.HasField("previous_spec")
-        or service.spec_version.index < service.previous_spec_version.index
-    )
 
 
 def _is_starting(tx: ReadTx, name: str) -> bool:

@@ -12,7 +12,7 @@ update delay. TRANSITIONS lists all automatic status changes; only a user can le
 """
 
 import ctypes
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final
@@ -22,10 +22,9 @@ from swarmd.api import defaults, moves, node_loss, reloads, services, tasks, tim
 from swarmd.api.conditions import TaskLabel, UpdateCondition
 from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.new_task import belongs_to_update
-from workers.manager.orchestrators.slots import Slot
 from workers.manager.placement.dirty import is_dirty
+from workers.manager.slots import Key, Slot
 
-Key = int | str  # a slot number or node ID
 NodeLookup = Callable[[str], api.Node | None]
 UpdateState = api.UpdateStatus.UpdateState
 Action = api.UpdateConfig.FailureAction
@@ -312,11 +311,6 @@ def starts_first(service: api.Service) -> bool:
     """Return whether the new task starts before the old one stops."""
     is_configured = active_config(service).order == api.UpdateConfig.UpdateOrder.START_FIRST
     return is_configured and not node_loss.is_at_most_one(service.spec)
-
-
-def sort_keys(keys: Iterable[Key]) -> list[Key]:
-    """Sort slot numbers or node IDs so that the update order is deterministic."""
-    return sorted(keys, key=lambda key: (isinstance(key, str), key))
 
 
 def _was_cancelled(task: api.Task) -> bool:

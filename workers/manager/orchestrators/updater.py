@@ -18,20 +18,15 @@ from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.logs import fields, get_logger
 from swarmd.store import Event, ReadTx, Select, Store, WriteTx, by
+from workers.manager import slots
 from workers.manager.guard import SkippedError
 from workers.manager.history import record_update
-from workers.manager.orchestrators import (
-    new_task,
-    reloads,
-    slots,
-    start_order,
-    update_plan,
-)
+from workers.manager.orchestrators import new_task, reloads, start_order, update_plan
 from workers.manager.orchestrators.loop import Change, TimedLoop
-from workers.manager.orchestrators.restarts import build_replacement, slot_tasks
-from workers.manager.orchestrators.slots import Slot
-from workers.manager.orchestrators.update_plan import Key, Rollout, Step, UpdateState, Verdict
+from workers.manager.orchestrators.restarts import build_replacement, shut_down
+from workers.manager.orchestrators.update_plan import Rollout, Step, UpdateState, Verdict
 from workers.manager.placement import affinity, fit
+from workers.manager.slots import Key, Slot
 
 log = get_logger(__name__)
 _DEPENDENCY_POLL_SECONDS: Final = 1.0
@@ -47,7 +42,6 @@ class Updater(TimedLoop):
         self._requested: set[str] = set()
         self._abandoned: set[str] = set()
         self._touched: dict[str, set[Key]] = {}
-        self._wake_at: dict[str, float] = {}
         self._observing_since = 0.0
 
     def request(self, service_id: str) -> None:
@@ -71,15 +65,12 @@ class Updater(TimedLoop):
         task = getattr(event, "object", None)
         rollout = self._rollouts.get(task.service_id) if isinstance(task, api.Task) else None
         if task is not None and rollout is not None:
-            key = _key(rollout.service, task)
+            key = slots.key(rollout.service, task)
             self._touched.setdefault(task.service_id, set()).add(key)
-
-    async def wait_due(self) -> None:
-        await self.wait_until(min(self._wake_at.values(), default=None))
 
     async def reconcile(self) -> None:
         now = self.clock.now()
-        for service_id in await self._refresh_rollouts(now):
+        for service_id in sorted(await self._refresh_rollouts(now)):
             rollout = self._rollouts.get(service_id)
             if rollout is not None:
                 with self._abandon_on_fault(service_id):
@@ -95,58 +86,54 @@ class Updater(TimedLoop):
 
     def _abandon(self, service_id: str) -> None:
         self._rollouts.pop(service_id, None)
-        self._wake_at.pop(service_id, None)
+        self.deadlines.set(service_id, None)
         self._abandoned.add(service_id)
 
     async def _refresh_rollouts(self, now: float) -> set[str]:
         tx = self.store.view()
         requested, self._requested = self._requested, set()
         touched, self._touched = self._touched, {}
-        async for service_id in iter_cooperatively(requested, 1):
+        async for service_id in iter_cooperatively(sorted(requested), 1):
             with self._abandon_on_fault(service_id):
                 await self._load_rollout(tx, service_id)
         for service_id in touched.keys() - requested:
             with self._abandon_on_fault(service_id):
                 self._observe_slots(tx, service_id, touched[service_id])
-        clock_jump = self.detect_clock_jump()
-        woken = {service_id for service_id, at in self._wake_at.items() if at <= now or clock_jump}
-        return requested | touched.keys() | woken
+        return requested.union(touched, self.take_due(now))
 
     async def _load_rollout(self, tx: ReadTx, service_id: str) -> None:
         service = tx.services.get(service_id)
-        self._wake_at.pop(service_id, None)
+        self.deadlines.set(service_id, None)
         old = self._rollouts.pop(service_id, None)
         if service is None or services.is_job(service):
             return
         rollout = Rollout(canaries.as_update(service), old, self._observing_since)
         self._rollouts[service_id] = rollout
-        by_slot = _group_by_slot(tx, service)
+        by_slot = slots.group(service, tx.tasks.find(by.service(service_id)))
         # Changes that arrive during this scan are queued as events.
-        async for key in iter_cooperatively(update_plan.sort_keys(by_slot)):
-            _observe_slot(tx, rollout, key, by_slot[key], self.clock.now())
+        async for key, slot in iter_cooperatively(by_slot.items()):
+            _observe_slot(tx, rollout, key, slot, self.clock.now())
 
     def _observe_slots(self, tx: ReadTx, service_id: str, keys: set[Key]) -> None:
         rollout = self._rollouts.get(service_id)
         if rollout is None:
             return
-        for key in update_plan.sort_keys(keys):
-            _observe_slot(tx, rollout, key, _slot(tx, rollout.service, key), self.clock.now())
+        for key in sorted(keys):
+            _observe_slot(tx, rollout, key, slots.find(tx, service_id, key), self.clock.now())
 
     async def _advance(self, rollout: Rollout, now: float) -> None:
         service = rollout.service
         step = rollout.step(now)
         replaced = [task for slot in step.replace for task in slot]
         if replaced and not start_order.may_update(self.store.view(), service, replaced):
-            self._wake_at[service.id] = now + _DEPENDENCY_POLL_SECONDS
+            self.deadlines.set(service.id, now + _DEPENDENCY_POLL_SECONDS)
             return
         changes = self._plan_changes(service, step, now)
         if changes:
             self._requeue(service, step, await self.commit(changes))
         elif rollout.is_finished:
             self._rollouts.pop(service.id, None)
-        self._wake_at.pop(service.id, None)
-        if step.wake_at is not None and service.id in self._rollouts:
-            self._wake_at[service.id] = step.wake_at
+        self.deadlines.set(service.id, step.wake_at if service.id in self._rollouts else None)
 
     def _plan_changes(self, service: api.Service, step: Step, now: float) -> list[Change]:
         changes: list[Change] = []
@@ -171,8 +158,8 @@ class Updater(TimedLoop):
         if step.verdict is not None or None in results:  # the service changed
             self.request(service.id)
             return
-        keys = {_key(service, slot[0]) for slot in step.replace}
-        keys |= {_key(service, task) for task in step.shut_down}
+        keys = {slots.key(service, slot[0]) for slot in step.replace}
+        keys |= {slots.key(service, task) for task in step.shut_down}
         self._touched.setdefault(service.id, set()).update(keys)
         self.wake()
 
@@ -212,7 +199,7 @@ def _delete_pending_restarts(tx: WriteTx, service: api.Service) -> None:
         if TaskLabel.RESTART_ATTEMPT.read(task)
         and task.spec_version == service.spec_version
         and task.status.state < api.TaskState.ASSIGNED
-        and len(slots.desired(slot_tasks(tx, service, task))) > 1
+        and len(slots.desired(slots.of(tx, service, task))) > 1
     )
     for task_id in list(islice(task_ids, _MAX_DELETED_RESTARTS)):
         tx.tasks.delete(task_id)
@@ -226,7 +213,7 @@ def replace(
     if current is None or current.spec_version != service.spec_version:
         return None
     desired = {task.id for task in slots.desired(slot)}
-    if desired != {task.id for task in slots.desired(slot_tasks(tx, service, slot[0]))}:
+    if desired != {task.id for task in slots.desired(slots.of(tx, service, slot[0]))}:
         return None  # it was restarted, scaled away or updated meanwhile
     old = tx.tasks.get(_task_to_keep(slot)) or slot[0]
     if start_order.keeps_version(tx, service, old):
@@ -271,16 +258,6 @@ def _task_to_keep(slot: Slot) -> str:
     )
 
 
-def shut_down(tx: WriteTx, task_id: str) -> api.Task | None:
-    """Set a task's desired state to SHUTDOWN. Return None if it is missing or already stopping."""
-    task = tx.tasks.get(task_id)
-    if task is None or not tasks.is_wanted_job(task):
-        return None
-    updated = tx.tasks.copy(task_id)
-    updated.desired_state = api.TaskState.SHUTDOWN
-    return tx.tasks.update(updated)
-
-
 def _restore_previous_spec(service: api.Service) -> None:
     service.spec.CopyFrom(stopping.started(service.previous_spec))
     service.ClearField("canary")
@@ -301,24 +278,6 @@ def _is_unchanged(tx: ReadTx, service: api.Service) -> bool:
         and current.HasField("update_status") == service.HasField("update_status")
         and current.update_status.state == service.update_status.state
     )
-
-
-def _group_by_slot(tx: ReadTx, service: api.Service) -> dict[Key, Slot]:
-    service_tasks = tx.tasks.find(by.service(service.id))
-    grouped: dict[Key, Slot] = {}
-    for task in service_tasks:
-        grouped.setdefault(_key(service, task), []).append(task)
-    return grouped
-
-
-def _slot(tx: ReadTx, service: api.Service, key: Key) -> Slot:
-    if services.is_global(service):
-        return [task for task in tx.tasks.find(by.node(str(key))) if task.service_id == service.id]
-    return tx.tasks.find(by.slot(service.id, int(key)))
-
-
-def _key(service: api.Service, task: api.Task) -> Key:
-    return task.node_id if services.is_global(service) else task.slot
 
 
 def _observe_slot(tx: ReadTx, rollout: Rollout, key: Key, slot: Slot, now: float) -> None:

@@ -12,7 +12,7 @@ from swarmd import api
 from swarmd.api import node_problems, nodes, options, runs, services, tasks
 from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.engines import engine_of
-from swarmd.store import ReadTx, WriteTx
+from swarmd.store import ReadTx
 from workers.manager.placement import fit, loss_policy
 
 MAX_SKIPPED_NODES: Final = 16
@@ -99,37 +99,21 @@ def can_skip_node(tx: ReadTx, task: api.Task) -> bool:
     return _has_other_node(tx, task.spec, affinity.skipped | {task.node_id})
 
 
-def waits_for_node(tx: ReadTx, task: api.Task) -> bool:
-    """Return whether the task's node is down and its replica may not move, at least for now.
+def wait_message(tx: ReadTx, task: api.Task, *, delay_passed: bool = False) -> str:
+    """Return why a task whose node is down may not be replaced yet, or "" for any other task.
 
-    Such a task is not replaced: it may still be running, and it continues when the node returns.
+    Such a task may still be running, and it continues when the node returns.
     """
-    return bool(_wait_message(tx, task, delay_passed=False))
-
-
-def keep_for_node(tx: WriteTx, task: api.Task, *, delay_passed: bool = False) -> bool:
-    """Return whether the task `waits_for_node`, and if so explain that in its status.
-
-    The agent overwrites the explanation when it reconnects.
-    """
-    error = _wait_message(tx, task, delay_passed=delay_passed) if tasks.is_wanted(task) else ""
-    if error and task.status.err != error:
-        task = tx.tasks.copy(task.id)
-        task.status.err = error
-        tx.tasks.update(task)
-    return bool(error)
-
-
-def _wait_message(tx: ReadTx, task: api.Task, *, delay_passed: bool) -> str:
     node, service = tx.nodes.get(task.node_id), tx.services.get(task.service_id)
-    if node is None or service is None or services.is_job(service):
+    if node is None or service is None or not nodes.is_down(node) or nodes.is_drained(node):
         return ""
-    if not nodes.is_down(node) or nodes.is_drained(node) or not tasks.is_assigned(task):
+    if not (tasks.is_wanted_job(task) and tasks.is_assigned(task)):
         return ""
-    if not fit.satisfies(service.spec.task, node):
-        return ""
-    if _is_tied_to(tx, service, task, node):
-        return pin_message(tx, task, node.id)
+    if not services.is_job(service):
+        if not fit.satisfies(service.spec.task, node):
+            return ""
+        if _is_tied_to(tx, service, task, node):
+            return pin_message(tx, task, node.id)
     reason = loss_policy.reason_to_keep(tx, service, task, delay_passed=delay_passed)
     return reason and TaskCondition.KEPT.text(
         f"{node.description.hostname or node.id} (down){reason}"

@@ -5,7 +5,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import node_loss, nodes, options, services, tasks, times
-from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.option_types import NodeLoss
 from swarmd.store import ReadTx, get_cluster
 
@@ -40,19 +40,6 @@ def reason_to_keep(
     elif node_loss.is_at_most_one(service.spec):
         return " because it has no lease and may still be running"
     return "" if services.is_global(service) else _reason_to_wait(tx, service, task, delay_passed)
-
-
-def job_wait_message(tx: ReadTx, task: api.Task, *, delay_passed: bool = False) -> str:
-    """Return the explanation for keeping a job's task on a down node, or "" if it is not kept."""
-    node, service = tx.nodes.get(task.node_id), tx.services.get(task.service_id)
-    if node is None or service is None or not nodes.is_down(node) or nodes.is_drained(node):
-        return ""
-    if not (tasks.is_wanted_job(task) and tasks.is_assigned(task)):
-        return ""
-    reason = reason_to_keep(tx, service, task, delay_passed=delay_passed)
-    return reason and TaskCondition.KEPT.text(
-        f"{node.description.hostname or node.id} (down){reason}"
-    )
 
 
 def _reason_to_wait(tx: ReadTx, service: api.Service, task: api.Task, delay_passed: bool) -> str:

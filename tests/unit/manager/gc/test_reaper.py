@@ -250,7 +250,7 @@ def test_oldest_finished_tasks_expire_first(states, limit):
             with_timestamp(builders.task(web, state=state), n) for n, state in enumerate(states)
         ]
         async with open_store(web, *tasks, history=limit) as (store, _):
-            removed, _ = find_expired(store.view(), (web.id, 1, ""))
+            removed, _ = find_expired(store.view(), (web.id, 1))
             finished = [task for task in tasks if task.status.state != State.RUNNING]
             surplus = max(0, len(tasks) - limit) if limit >= 0 else 0
             assert ids(finished[:surplus]) == ids(removed)

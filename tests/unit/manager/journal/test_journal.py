@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import restarts, times
+from swarmd.api import memory_restarts, restarts, times
 from swarmd.api.protos.journal_pb2 import ListJournalRequest, WatchJournalRequest
 from swarmd.store import WriteTx
 from tests.support import builders
@@ -148,6 +148,17 @@ async def test_update_records_replacements_and_outcome(web):
         assert f"updated: to version {version}: env" in lines
         assert 2 == lines.count(f"1 replaced: update to version {version}")
         assert "update: update completed" == lines[-1]
+
+
+async def test_restart_for_memory_is_not_attributed_to_user(web):
+    def exceed_threshold(task):
+        task.status.err = memory_restarts.request(2, 1)
+
+    async with start_cluster(web) as cluster:
+        await cluster.change(cluster.running(web)[0], exceed_threshold)
+        await cluster.advance(10)
+        lines = await cluster.read_journal(service_id=web.id)
+        assert "1 restarted: it exceeded its memory threshold" in lines
 
 
 async def test_deleted_task_is_attributed_to_user(web):

@@ -2,10 +2,10 @@
 
 import pytest
 
-from swarmd.api import services
+from swarmd.api import services, tasks
 from swarmd.api.protos.maintenance_pb2 import PlanRequest, TaskChange
 from swarmd.errors import InvalidArgumentError, NotFoundError
-from tests.unit.manager.control_plane import service
+from tests.unit.manager.control_plane import job, service
 from tests.unit.manager.maintenance.cluster import web
 
 
@@ -72,3 +72,27 @@ async def test_invalid_requests_are_rejected(plane):
         await plan(plane, replicas={everywhere.id: 2})
     with pytest.raises(InvalidArgumentError, match="the limit is"):
         await plan(plane, replicas={svc.id: services.MAX_TASKS + 1})
+
+
+@pytest.mark.parametrize(
+    ("field", "labels", "action", "reason"),
+    [
+        ("drained_node_ids", {}, "STOP", "it runs until it completes"),
+        ("lost_node_ids", {"swarmd.node-loss": "never"}, "UNAVAILABLE", "kept on a (down)"),
+        ("lost_node_ids", {}, "MOVE", ""),
+    ],
+)
+async def test_plan_matches_what_happens_to_a_job(plane, field, labels, action, reason):
+    batch = job()
+    batch.spec.task.ClearField("restart")
+    batch.spec.annotations.labels.update(labels)
+    await plane.deploy(batch)
+    await plane.connect("b")
+    (change,) = (await plan(plane, **{field: ["a"]})).changes
+    assert (action, reason) == (TaskChange.Action.Name(change.action), change.reason[: len(reason)])
+    await (
+        plane.disconnect("a") if field == "lost_node_ids" else plane.set_availability("a", "DRAIN")
+    )
+    await plane.wait(30)
+    live = [task for task in plane.store.view().tasks.find() if tasks.is_wanted_job(task)]
+    assert [change.to_node_id or "a"] == [task.node_id for task in live]

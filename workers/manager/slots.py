@@ -10,10 +10,38 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import count, islice
 
 from swarmd import api
-from swarmd.api import conditions, tasks
+from swarmd.api import conditions, services, tasks
+from swarmd.store import ReadTx, by
 from workers.manager import task_order
 
 Slot = list[api.Task]
+Key = int | str
+"""A slot number, or the node ID of a global task."""
+
+
+def key(service: api.Service | None, task: api.Task) -> Key:
+    """Return the key of the task's slot. Only the slots of a replicated job start at 0."""
+    return task.slot if task.slot or services.is_replicated_job(service) else task.node_id
+
+
+def find(tx: ReadTx, service_id: str, slot_key: Key) -> Slot:
+    """Return all tasks of a slot, including its history."""
+    if isinstance(slot_key, int):
+        return tx.tasks.find(by.slot(service_id, slot_key))
+    return [task for task in tx.tasks.find(by.node(slot_key)) if task.service_id == service_id]
+
+
+def of(tx: ReadTx, service: api.Service, task: api.Task) -> Slot:
+    """Return all tasks of the task's slot."""
+    return find(tx, service.id, key(service, task))
+
+
+def group(service: api.Service, service_tasks: Iterable[api.Task]) -> dict[Key, Slot]:
+    """Group a service's tasks by slot, in the order of the keys."""
+    grouped: defaultdict[Key, Slot] = defaultdict(list)
+    for task in service_tasks:
+        grouped[key(service, task)].append(task)
+    return dict(sorted(grouped.items()))
 
 
 def by_number(all_tasks: Iterable[api.Task]) -> dict[int, Slot]:
