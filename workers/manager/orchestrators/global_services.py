@@ -6,7 +6,7 @@ from random import Random
 from typing import Any
 
 from swarmd import api, ids
-from swarmd.api import nodes, options, services, tasks
+from swarmd.api import canaries, nodes, options, services, tasks
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.moves import find_pair
 from swarmd.clock import Clock, iter_cooperatively
@@ -196,10 +196,12 @@ def _partition(
     tx: ReadTx, occupants: Slot, service: api.Service, node: api.Node
 ) -> tuple[Slot, Slot]:
     """Split a slot into the up-to-date task to keep, if any, and the tasks to shut down."""
+    is_paused = services.update_paused(canaries.as_update(service))
     dirty = [
         task
         for task in occupants
-        if is_dirty(service, task, node) and not start_order.keeps_version(tx, service, task)
+        if is_dirty(service, task, node)
+        and not (is_paused or start_order.keeps_version(tx, service, task))
     ]
     if (pair := find_pair(occupants)) and pair[1] not in dirty:
         return occupants, []  # the mover stops the old task

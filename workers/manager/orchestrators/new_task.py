@@ -13,7 +13,7 @@ from swarmd.api.conditions import TaskLabel
 from swarmd.store import ReadTx, WriteTx, get_cluster
 from workers.manager import slots
 from workers.manager.orchestrators import start_order
-from workers.manager.placement import affinity
+from workers.manager.placement import affinity, unfinished_updates
 from workers.manager.task_order import MAX_SKEW_SECONDS
 
 CREATED: Final = "created"
@@ -72,8 +72,8 @@ def create(
     if service is None:
         return None
     task = from_template(template, task_id, slot=slot, node_id=node_id)
-    if canaries.excludes(service, task):
-        task = _with_previous_spec(tx, task, service)
+    if services.update_paused(service):
+        task = _with_held_version(tx, task, service)
     if history:
         inherit(tx, task, _predecessor(tx, service, history), service)
     # Read them again, because the scheduler may have assigned one since the caller saw it.
@@ -83,10 +83,16 @@ def create(
     return put(tx, task, service)
 
 
-def _with_previous_spec(tx: ReadTx, task: api.Task, service: api.Service) -> api.Task:
-    """Rebuild a new task with the spec from before the service's canary update."""
-    now = times.seconds(task.status.timestamp)
-    previous = template(canaries.as_before(service), get_cluster(tx), now)
+def _with_held_version(tx: ReadTx, task: api.Task, service: api.Service) -> api.Task:
+    """Rebuild a new task with the spec of the replicas that a canary or paused update spares."""
+    now, node = times.seconds(task.status.timestamp), tx.nodes.get(task.node_id)
+    if not canaries.is_active(service):
+        version = unfinished_updates.version_for_new_replica(tx, service, node, now)
+    else:
+        version = canaries.as_before(service) if canaries.excludes(service, task) else service
+    if version is service:
+        return task
+    previous = template(version, get_cluster(tx), now)
     return from_template(previous, task.id, slot=task.slot, node_id=task.node_id)
 
 
