@@ -1,0 +1,70 @@
+"""The delay before a restart, and the count of failures that determines it."""
+
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+
+from swarmd import api
+from swarmd.api import restarts, tasks
+from tests.support import builders
+
+State = api.TaskState
+
+
+def exited(state=State.FAILED, image="host", **restart):
+    task = builders.task(state=state)
+    task.spec.container.image = image
+    task.spec.restart.CopyFrom(api.RestartPolicy(condition="ANY", **restart))
+    return task
+
+
+@pytest.mark.parametrize(
+    ("fields", "last_delay", "seconds"),
+    [
+        ({}, 100, 5),
+        ({"delay": {}}, 0, 60),
+        ({"image": "nginx"}, 0, 60),
+        ({"image": "nginx"}, 100, 100),
+    ],
+)
+def test_task_is_stable_after(fields, last_delay, seconds):
+    task = exited(**fields)
+    assert 4 == restarts.count_failures(task, 3, seconds - 0.1, last_delay)
+    assert 0 == restarts.count_failures(task, 3, seconds, last_delay)
+
+
+@pytest.mark.parametrize(
+    ("fields", "failures", "uptime", "expected"),
+    [
+        ({}, 2, 0, 0),
+        ({"state": State.COMPLETE}, 0, 1, 0),
+        ({"state": State.COMPLETE}, 0, 0.9, 5),
+        ({"max_attempts": 1}, 1, 0, 0),
+        ({"max_attempts": 1}, 2, 0, 5),
+        ({"image": "nginx"}, 2, 0, 5),
+        ({"delay": {"seconds": 7}, "max_attempts": 9}, 8, 0, 7),
+    ],
+)
+def test_delay_without_backoff(fields, failures, uptime, expected):
+    assert expected == restarts.delay(exited(**fields), failures, uptime, Random(0))
+
+
+@pytest.mark.parametrize(
+    ("fields", "limits"),
+    [
+        ({}, [2, 4, 8, 16, 30, 30]),
+        ({"image": "nginx"}, [10, 20, 40, 80, 160, 300]),
+    ],
+)
+def test_backoff_doubles_from_the_third_failure(fields, limits):
+    longest = SimpleNamespace(uniform=max, random=lambda: 1.0)
+    assert limits == [
+        restarts.delay(exited(**fields), failures, 0, longest) for failures in range(3, 9)
+    ]
+
+
+def test_task_that_its_node_stopped_restarts_at_once():
+    task = exited(delay={"seconds": 7})
+    tasks.mark_stopped_by_shutdown(task.status, task.id)
+    assert 0 == restarts.delay(task, 5, 0, Random(0))
