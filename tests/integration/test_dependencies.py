@@ -64,3 +64,13 @@ def test_tasks_wait_for_their_dependencies_and_are_restarted_with_them(node: Rea
     wait_printed(node, "one\none\ntwo\none\n")
     removed = node.ctl("stack", "rm", "--detach=false", "shop").stdout.splitlines()
     assert ["shop_web", "shop_migrate", "shop_db"] == [line.split()[-1] for line in removed]
+
+
+def test_update_to_a_missing_executable_keeps_a_dependent_task_running(node: RealNode):
+    create = ("service", "create", "-q", "--update-monitor", "100ms", "--name")
+    assert 0 == node.ctl(*create, "db", "host", "sleep", "1000").returncode
+    assert 0 == node.ctl(*create, "web", "--depends-on", "db", "host", "sleep", "1000").returncode
+    running = ("service", "ps", "-q", "--filter", "desired-state=running", "web")
+    (task_id,) = node.ctl(*running).stdout.split()
+    assert 1 == node.ctl("service", "update", "--command", "/no/such/file", "web").returncode
+    assert task_id in node.ctl(*running).stdout.split()

@@ -7,7 +7,7 @@ those of task and node network attachments, and the payload of a generic runtime
 from typing import Final
 
 from swarmd import api
-from swarmd.api import conditions, networks
+from swarmd.api import conditions, networks, tasks
 from swarmd.api.conditions import TaskLabel
 from swarmd.rpc.sockets import join_host_port, split_host_port
 from swarmd.security.identity import Caller
@@ -38,15 +38,16 @@ def session_message(
 
 def tasks_message(view: ReadTx, node_id: str) -> api.TasksMessage:
     """Build a message with all tasks that are assigned to the node."""
-    tasks = view.tasks.find(by.node(node_id))
-    assigned = [prepare_task(task) for task in tasks if task.status.state >= api.TaskState.ASSIGNED]
+    found = view.tasks.find(by.node(node_id))
+    assigned = [prepare_task(task) for task in found if task.status.state >= api.TaskState.ASSIGNED]
     return api.TasksMessage(tasks=assigned)
 
 
 def prepare_task(task: api.Task, *, restarts_locally: bool = False) -> api.Task:
     """Fill in the fields that Docker Engine requires and remove internal labels.
 
-    An agent that `restarts_locally` also receives the restart counters.
+    An agent that `restarts_locally` also receives the restart counters. A host process keeps the
+    label that makes its agent reject it before the task that it replaces has stopped.
     """
     is_generic = task.spec.HasField("generic")
     if not (task.networks or is_generic or task.annotations.labels):
@@ -54,6 +55,8 @@ def prepare_task(task: api.Task, *, restarts_locally: bool = False) -> api.Task:
     copy = api.Task()
     copy.CopyFrom(task)
     conditions.strip_labels(copy)
+    if tasks.is_host_process(task):
+        TaskLabel.REPLACES.copy(task, copy)
     if restarts_locally:
         for label in (
             TaskLabel.RESTART_ATTEMPT,
