@@ -120,6 +120,8 @@ class RestartGovernor(TimedLoop):
             return [partial(delete_breaker, service_id=service_id)] if breaker is not None else []
         if breaker is None or not breakers.is_open(breaker):
             return self._evaluate_closed(tx, service, now)
+        # The breaker may close and be checked again before its event arrives.
+        self._streaks.pop(service_id, None)
         if breaker.spec_version != service.spec_version.index or restart_breaker.is_exempt(service):
             return [_plan_close(breaker, UPDATED, now, _BreakerEvent.RESET)]
         if breaker.state == State.PROBING:
