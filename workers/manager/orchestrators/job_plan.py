@@ -32,6 +32,8 @@ class JobPlan:
     restart: list[api.Task] = field(default_factory=list)
     remove: list[api.Task] = field(default_factory=list)
     shut_down: list[api.Task] = field(default_factory=list)
+    drained: set[str] = field(default_factory=set)
+    """The nodes of a global job that are up and drained."""
 
 
 def plan_replicated(
@@ -73,6 +75,8 @@ def plan_global(
             plan.new_nodes.append(node.id)
         if not nodes.can_keep_tasks(node) and not resumes_on(node):
             _shut_down_slot(plan, grouped.get(node.id, []))
+        if nodes.is_drained(node) and not nodes.is_down(node):
+            plan.drained.add(node.id)
     return plan
 
 
@@ -122,14 +126,14 @@ def result(service: api.Service, job_tasks: Sequence[api.Task], pending: JobPlan
         return None
     grouped = slots.by_node(current) if services.is_per_node(service) else slots.by_number(current)
     unfinished = [slot for slot in grouped.values() if not _is_done(slot)]
-    return next(filter(None, map(_failure_reason, unfinished)), "")
+    return next(filter(None, (_failure_reason(slot, pending.drained) for slot in unfinished)), "")
 
 
 def _is_done(slot: Slot) -> bool:
     return any(tasks.has_completed(task) for task in slot)
 
 
-def _failure_reason(slot: Slot) -> str:
+def _failure_reason(slot: Slot, drained: Collection[str]) -> str:
     task = slots.newest(slot)
     if task.status.state in _OUTCOMES:
         exit_code = task.status.container.exit_code
@@ -137,8 +141,8 @@ def _failure_reason(slot: Slot) -> str:
         return f"exit code {exit_code}" if exit_code else error or "no reason given"
     if any(map(tasks.was_stopped_by_shutdown, slot)):
         return INTERRUPTED
-    # A task that was stopped by a node drain does not count as a failure.
-    return "" if tasks.is_terminal(task) else "its node is lost"
+    # A task that a node drain stops does not count as a failure.
+    return "" if tasks.is_terminal(task) or task.node_id in drained else "its node is lost"
 
 
 def _split_iterations(service: api.Service, job_tasks: Sequence[api.Task]) -> tuple[Slot, JobPlan]:
