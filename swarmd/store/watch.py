@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
+from itertools import groupby
 from types import TracebackType
 from typing import Any, Final, Generic, Self
 
@@ -18,6 +19,7 @@ from swarmd.store.tables import M
 MAX_QUEUE_EVENTS: Final = 20_000
 MAX_QUEUE_BYTES: Final = 64 << 20
 _EventKey = tuple[type, type]
+_Runs = list[tuple[_EventKey, list[AnyChange]]]
 
 
 class WatchOverflowError(SwarmError):
@@ -36,6 +38,8 @@ class Select(Generic[M]):
     kind: type[M] | type[Committed]
     actions: AbstractSet[type] = CHANGES
     where: Callable[[Change[M]], bool] | None = None
+    skips_error: Callable[[Exception], bool] | None = None
+    """Returns whether to skip an event on which `where` raised, instead of failing the watcher."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,9 +51,10 @@ class Transaction:
     size: int
     time: float = 0.0
 
-    def keyed_events(self) -> list[tuple[_EventKey, AnyChange]]:
-        """Return each event with its object's kind and its action."""
-        return [((type(event.object), type(event)), event) for event in self.events]
+    def runs(self) -> _Runs:
+        """Group consecutive events by kind and action, so that a watcher can skip whole groups."""
+        groups = groupby(self.events, lambda event: (type(event.object), type(event)))
+        return [(key, list(events)) for key, events in groups]
 
 
 class Watcher:
@@ -61,11 +66,11 @@ class Watcher:
         self._watchers = watchers
         self._replay = replay
         self.kinds: set[type] = set()
-        self._filters: dict[_EventKey, list[Callable[[AnyChange], bool] | None]] = {}
+        self._selects: dict[_EventKey, list[Select[Any]]] = {}
         for select in selects:
             self.kinds.add(select.kind)
             for action in select.actions:
-                self._filters.setdefault((select.kind, action), []).append(select.where)
+                self._selects.setdefault((select.kind, action), []).append(select)
         self._events: list[Event] = []
         self._bytes = 0  # the approximate size of the queued events
         self._error: Exception | None = None
@@ -74,7 +79,7 @@ class Watcher:
     async def __aenter__(self) -> Self:
         # This must not await, or a commit could occur between the caller's view and the watch.
         for transaction in self._replay:
-            self.offer(transaction, transaction.keyed_events())
+            self.offer(transaction, transaction.runs())
         self._replay = ()
         self._watchers.add(self)
         return self
@@ -114,30 +119,38 @@ class Watcher:
         events, self._events, self._bytes = self._events, [], 0
         return events
 
-    def offer(self, transaction: Transaction, events: list[tuple[_EventKey, AnyChange]]) -> None:
+    def offer(self, transaction: Transaction, runs: _Runs) -> None:
         """Queue the transaction's matching events and `Committed`, and wake the reader."""
         if self._error is not None:
             return
         try:
-            matches = self._match(events)
+            matches = self._match(runs)
         except Exception as error:  # noqa: BLE001 - a broken filter fails only its own watcher
             self.fail(error)
             return
         if matches or Committed in self.kinds:
             self._events += matches
             self._events.append(Committed(transaction.version, transaction.time))
-            self._bytes += transaction.size * len(matches) // max(1, len(events))
+            self._bytes += transaction.size * len(matches) // max(1, len(transaction.events))
             if len(self._events) > MAX_QUEUE_EVENTS or self._bytes > MAX_QUEUE_BYTES:
                 self.fail(WatchOverflowError())
             self._wake()
 
-    def _match(self, events: list[tuple[_EventKey, AnyChange]]) -> list[AnyChange]:
+    def _match(self, runs: _Runs) -> list[AnyChange]:
         matches = []
-        for key, event in events:
-            for where in self._filters.get(key, ()):
-                if where is None or where(event):
-                    matches.append(event)
-                    break
+        for key, events in runs:
+            if key not in self._selects:
+                continue
+            selects = self._selects[key]
+            for event in events:
+                for select in selects:
+                    try:
+                        if select.where is None or select.where(event):
+                            matches.append(event)
+                            break
+                    except Exception as error:
+                        if select.skips_error is None or not select.skips_error(error):
+                            raise
         return matches
 
     def fail(self, error: Exception) -> None:
@@ -169,12 +182,12 @@ class Watchers:
             self._by_kind.get(kind, {}).pop(watcher, None)
 
     def publish(self, transaction: Transaction) -> None:
-        events = transaction.keyed_events()
+        runs = transaction.runs()
         watchers = dict(self._by_kind.get(Committed, {}))
-        for kind in dict.fromkeys(kind for (kind, _), _ in events):
+        for kind in {kind: None for (kind, _), _ in runs}:
             watchers |= self._by_kind.get(kind, {})
         for watcher in watchers:
-            watcher.offer(transaction, events)
+            watcher.offer(transaction, runs)
 
     def close(self) -> None:
         """Fail all current and future watchers with UnavailableError."""

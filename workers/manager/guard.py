@@ -63,7 +63,11 @@ class Guard:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> bool:
-        if error is None or not is_fault(error):
+        return error is not None and self._contain(error)
+
+    def _contain(self, error: BaseException) -> bool:
+        """Report the error if it is a fault, and return whether it is."""
+        if not is_fault(error):
             return False
         self.report(error)
         return True
@@ -83,7 +87,7 @@ class Guard:
 
     def select(self, select: Select[Any]) -> Select[Any]:
         """Return a selector that skips the events on which its filter fails."""
-        return replace(select, where=partial(self.test, select.where)) if select.where else select
+        return replace(select, skips_error=self._contain)
 
     async def batch(self, changes: Sequence[Callable[[WriteTx], T]]) -> list[T | SwarmError]:
         """Commit changes like `Store.batch`. The result of a faulty one is a SkippedError."""
