@@ -61,6 +61,8 @@ class WriteBehind(Generic[V]):
         self._unspilled: dict[str, V] | None = None  # None while the spill is not in use
         self._puts = self._saved_puts = self._attempts = 0
         self._is_slow = False
+        self._started_at = 0.0  # of the last attempt
+        self._saving = asyncio.Event()
         self._wake = asyncio.Event()
         self._retry = asyncio.Event()
         self._progress = asyncio.Event()  # replaced each time it is set
@@ -108,14 +110,18 @@ class WriteBehind(Generic[V]):
 
     async def run(self) -> None:
         """Save changes until cancelled."""
-        while True:
-            await self._wake.wait()
-            self._wake.clear()
-            await self._attempt()
-            if self.problem:
-                await wait_event(self._retry, self._clock, RETRY_SECONDS)
-                self._retry.clear()
-                self._wake.set()
+        monitor = asyncio.create_task(self._monitor())
+        try:
+            while True:
+                await self._wake.wait()
+                self._wake.clear()
+                await self._attempt()
+                if self.problem:
+                    await wait_event(self._retry, self._clock, RETRY_SECONDS)
+                    self._retry.clear()
+                    self._wake.set()
+        finally:
+            monitor.cancel()
 
     async def close(self) -> None:
         """Make a last attempt to save, after `run` has been cancelled."""
@@ -126,8 +132,8 @@ class WriteBehind(Generic[V]):
                     await self._attempt()
 
     async def _attempt(self) -> None:
-        batch, puts, started_at = dict(self._unsaved), self._puts, self._clock.monotonic()
-        monitor = asyncio.create_task(self._monitor_attempt())
+        batch, puts, self._started_at = dict(self._unsaved), self._puts, self._clock.monotonic()
+        self._saving.set()
         try:
             await self._save(batch)
         except SwarmError as error:
@@ -143,8 +149,8 @@ class WriteBehind(Generic[V]):
             if not self._unsaved:
                 self._clear_spill()
         finally:
-            monitor.cancel()
-        seconds = self._clock.monotonic() - started_at
+            self._saving.clear()
+        seconds = self._clock.monotonic() - self._started_at
         self._is_slow = seconds >= SLOW_SECONDS
         if self._is_slow and self._unsaved:
             self._write_spill()
@@ -153,15 +159,27 @@ class WriteBehind(Generic[V]):
             self._set_problem(str(self.error or ""))
         self._notify()
 
-    async def _monitor_attempt(self) -> None:
-        await self._clock.sleep(SLOW_SECONDS)
+    async def _monitor(self) -> None:
+        """Detect slow attempts. One timer serves all attempts that start while it runs."""
+        while True:
+            await self._saving.wait()
+            attempts = self._attempts
+            await self._clock.sleep(self._started_at + SLOW_SECONDS - self._clock.monotonic())
+            if self._attempts == attempts and self._saving.is_set():
+                await self._monitor_slow_attempt()
+
+    async def _monitor_slow_attempt(self) -> None:
+        attempts = self._attempts
         self._is_slow = True
         self._write_spill()
         self._notify()
-        await self._clock.sleep(STALL_SECONDS - SLOW_SECONDS)
+        await wait_event(self._progress, self._clock, STALL_SECONDS - SLOW_SECONDS)
+        if self._attempts > attempts:
+            return
         seconds = f"{STALL_SECONDS:g} s"
         self._set_problem(f"a write to {self._location} takes more than {seconds}: check the disk")
         self._notify()
+        await self._progress.wait()
 
     def _write_spill(self) -> None:
         if self._unspilled is None:
