@@ -54,7 +54,8 @@ class Kind(Generic[M]):
     message: type[M]
     indexes: Mapping[str, Callable[[M], Keys]]
     unique: str | None = "name"  # the index whose keys must be unique
-    spec_indexes: AbstractSet[str] = frozenset()  # indexes that depend only on the spec
+    stable_fields: Callable[[M], object] | None = None  # fields that updates rarely change
+    stable_indexes: AbstractSet[str] = frozenset()  # indexes that depend only on those
 
 
 def task_name(task: api.Task) -> str:
@@ -63,6 +64,11 @@ def task_name(task: api.Task) -> str:
     if name:
         return name
     return f"{task.service_annotations.name}.{task.slot or task.node_id}.{task.id}"
+
+
+def _stable_task_fields(task: api.Task) -> object:
+    names = task.annotations.name, task.service_annotations.name
+    return task.spec, task.service_id, task.slot or task.node_id, names
 
 
 def _name_keys(annotations: api.Annotations) -> Keys:
@@ -131,7 +137,7 @@ _TASK_INDEXES: Final[Mapping[str, Callable[[api.Task], Keys]]] = {
     "volume": _volume_keys,
     "address": network_addresses.of_task,
 }
-_TASK_SPEC_INDEXES: Final = frozenset({"runtime", "network", "secret", "config"})
+_STABLE_TASK_INDEXES: Final = {"name", "service", "slot", "runtime", "network", "secret", "config"}
 _VOLUME_INDEXES: Final[Mapping[str, Callable[[api.Volume], Keys]]] = {
     **_BY_SPEC,
     "group": lambda volume: (volume.spec.group,),
@@ -166,7 +172,7 @@ KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("cluster", "clusters", api.Cluster, _BY_SPEC),
     Kind("node", "nodes", api.Node, _NODE_INDEXES, unique=None),
     Kind("service", "services", api.Service, _SERVICE_INDEXES),
-    Kind("task", "tasks", api.Task, _TASK_INDEXES, None, _TASK_SPEC_INDEXES),
+    Kind("task", "tasks", api.Task, _TASK_INDEXES, None, _stable_task_fields, _STABLE_TASK_INDEXES),
     Kind("network", "networks", api.Network, _BY_SPEC),
     Kind("secret", "secrets", api.Secret, _BY_SPEC),
     Kind("config", "configs", api.Config, _BY_SPEC),
@@ -192,6 +198,7 @@ SWARMD_KINDS: Final[tuple[Kind[Any], ...]] = (
 )
 ALL_KINDS: Final = (*KINDS, *SWARMD_KINDS)
 KIND_BY_NAME: Final[Mapping[str, Kind[Any]]] = {kind.name: kind for kind in ALL_KINDS}
+KIND_BY_TABLE: Final[Mapping[str, Kind[Any]]] = {kind.table: kind for kind in ALL_KINDS}
 _KEYS_PER_BATCH: Final = 5_000
 
 
@@ -281,24 +288,21 @@ class Table(Generic[M]):
 
     def put(self, new: M) -> None:
         """Insert an object, or replace the one with the same ID."""
-        old = self.objects.get(new.id)
-        self.objects[new.id] = new
+        object_id, stable_fields = new.id, self.kind.stable_fields
+        old = self.objects.get(object_id)
+        self.objects[object_id] = new
+        unchanged: AbstractSet[str] = frozenset()
         if old is None:
-            self._ids.add(new.id)
-        unchanged = self._unchanged_indexes(new, old)
+            self._ids.add(object_id)
+        elif stable_fields and stable_fields(new) == stable_fields(old):
+            unchanged = self.kind.stable_indexes
         for name, get_keys in self.kind.indexes.items():
             if name in unchanged:
                 continue
             before = () if old is None else get_keys(old)
             after = get_keys(new)
             if before != after:
-                self._reindex(self._indexes[name], new.id, before, after)
-
-    def _unchanged_indexes(self, new: Any, old: Any) -> AbstractSet[str]:
-        """Return the indexes to skip. Tasks are updated often, but their specs never change."""
-        if old is not None and self.kind.spec_indexes and new.spec == old.spec:
-            return self.kind.spec_indexes
-        return frozenset()
+                self._reindex(self._indexes[name], object_id, before, after)
 
     def remove(self, object_id: str) -> None:
         old = self.objects.pop(object_id)

@@ -34,7 +34,7 @@ from swarmd.store.backend import Row
 from swarmd.store.events import AnyChange, Created, Deleted, Updated
 from swarmd.store.queries import Equals, Query
 from swarmd.store.quota import UNLIMITED, QuotaUsage
-from swarmd.store.tables import Key, Kind, M, Table
+from swarmd.store.tables import KIND_BY_TABLE, Key, Kind, M, Table
 
 MAX_BYTES: Final = 1_572_864  # 1.5 MiB, SwarmKit's transaction limit
 T = TypeVar("T")
@@ -263,11 +263,10 @@ class ReadTx:
 
         def __getattr__(self, name: str) -> ReadTable[Any]:
             """Wrap a table on first use, because most transactions need only a few."""
-            for table in self._tables.values():
-                if table.kind.table == name:
-                    setattr(self, name, wrapped := self._wrap_table(table))
-                    return wrapped
-            raise AttributeError(name)
+            if name not in KIND_BY_TABLE:
+                raise AttributeError(name)
+            setattr(self, name, wrapped := self._wrap_table(self._tables[KIND_BY_TABLE[name].name]))
+            return wrapped
 
     def _wrap_table(self, table: Table[Any]) -> ReadTable[Any]:
         return ReadTable(table)
@@ -339,13 +338,16 @@ class WriteTx(ReadTx):
                 self._quota_usage.check(self.events[event_count:])
             if self.check is not None:
                 self.check(self.events[event_count:], self)
-            rows = self._serialize_changes()
+            rows, size = self._serialize_changes()
         except BaseException:
             self._roll_back(event_count)
             raise
         finally:
             self._running = False
-        self._merge(rows)
+        self.objects |= self._touched
+        self.rows |= rows
+        self.size += size
+        self.writes += len(rows)
         return result
 
     def stamp(self, meta: api.Meta, *, created: bool) -> None:
@@ -375,23 +377,16 @@ class WriteTx(ReadTx):
         self._touched[kind, object_id] = new
         self.events.append(event)
 
-    def _serialize_changes(self) -> list[Row]:
-        rows = [
-            Row(kind, object_id, self.version, None if obj is None else obj.SerializeToString())
-            for (kind, object_id), obj in self._touched.items()
-        ]
-        size = sum(len(row.data) for row in rows if row.data is not None)
+    def _serialize_changes(self) -> tuple[dict[tuple[str, str], Row], int]:
+        rows, size = {}, 0
+        for key, obj in self._touched.items():
+            data = None if obj is None else obj.SerializeToString()
+            rows[key] = Row(*key, self.version, data)
+            size += len(data or b"")
         if size > MAX_BYTES:
             message = f"a change of {size} bytes is too large: the limit is {MAX_BYTES}"
             raise TooLargeError(message)
-        return rows
-
-    def _merge(self, rows: list[Row]) -> None:
-        self.objects.update(self._touched)
-        for row in rows:
-            self.rows[row.kind, row.id] = row
-            self.size += len(row.data or b"")
-        self.writes += len(rows)
+        return rows, size
 
     def _roll_back(self, event_count: int) -> None:
         for mapping, key, value in reversed(self._undo):
@@ -405,7 +400,7 @@ class WriteTx(ReadTx):
 def get_cluster(tx: ReadTx) -> api.Cluster | None:
     """Return the cluster object, or None if the first manager has not created it yet."""
     # This runs on every API call. There is only one cluster, so a scan is faster than a query.
-    name = defaults.CLUSTER_NAME
-    return next(
-        (cluster for cluster in tx.clusters.find() if cluster.spec.annotations.name == name), None
-    )
+    for cluster in tx.clusters.find():
+        if cluster.spec.annotations.name == defaults.CLUSTER_NAME:
+            return cluster
+    return None

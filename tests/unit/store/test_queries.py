@@ -6,9 +6,11 @@ import pytest
 
 from swarmd import api
 from swarmd.store import MemoryBackend, Store, WriteTx, by
-from swarmd.store.queries import Query
+from swarmd.store.queries import Equals, Query
+from swarmd.store.tables import KIND_BY_NAME
 from tests.fakes.clock import FakeClock
 from tests.support import builders
+from tests.support.store_helpers import add, edit
 
 
 def make_spec(secret: str, config: str, network: str) -> api.TaskSpec:
@@ -117,3 +119,25 @@ async def test_count_intersects_two_queries(store):
     is_running = by.task_state(api.TaskState.RUNNING)
     assert 1 == store.view().tasks.count(by.service("s1"), is_running)
     assert 0 == store.view().tasks.count(by.service("s2"), is_running)
+
+
+@pytest.mark.parametrize("slot", [0, 1])
+@pytest.mark.parametrize(
+    "change",
+    [
+        api.Task(slot=2),
+        api.Task(node_id="n2"),
+        api.Task(service_id="s2"),
+        api.Task(annotations=api.Annotations(name="renamed")),
+        api.Task(service_annotations=api.Annotations(name="renamed")),
+        api.Task(spec=make_spec("sec", "cfg", "net")),
+    ],
+    ids=["slot", "node", "service", "name", "service name", "spec"],
+)
+async def test_updated_task_is_found_by_every_index(store: Store, slot: int, change: api.Task):
+    task = builders.task(slot=slot, node_id="n1")
+    await add(store, task)
+    task = await edit(store, task, lambda copy: copy.MergeFrom(change))
+    for index, get_keys in KIND_BY_NAME["task"].indexes.items():
+        for key in get_keys(task):
+            assert task in store.view().tasks.find(Equals(index, key)), index

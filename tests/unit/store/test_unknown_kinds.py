@@ -13,7 +13,7 @@ from swarmd.store import MemoryBackend, Row, Store, WriteTx, backup
 from swarmd.store.backend import Backend, Change, Snapshot
 from swarmd.store.consistency import decode_objects, find_inconsistencies
 from swarmd.store.rows import Contents
-from swarmd.store.tables import KIND_BY_NAME, Kind, Table
+from swarmd.store.tables import KIND_BY_NAME, KIND_BY_TABLE, Kind, Table
 from swarmd.store.takeover import take_over
 from tests.fakes.clock import FakeClock
 from tests.support import builders
@@ -110,17 +110,20 @@ def manager(name: str, *supported_kinds: str) -> api.Node:
     return node
 
 
+SIDECAR_KIND = Kind("sidecar", "sidecars", api.Config, {}, unique=None)
+
+
 @pytest.fixture
 def sidecar(monkeypatch: pytest.MonkeyPatch) -> str:
     """Register a kind that was introduced in a later release."""
     monkeypatch.setitem(kinds.SINCE, "sidecar", "0.2.0")
+    monkeypatch.setitem(KIND_BY_TABLE, SIDECAR_KIND.table, SIDECAR_KIND)
     return "sidecar"
 
 
 def make_transaction(*managers: api.Node) -> WriteTx:
     """Return a transaction on a store that also has a sidecar table."""
-    kind = Kind("sidecar", "sidecars", api.Config, {}, unique=None)
-    tables: dict[str, Table[Any]] = {**Contents().tables, kind.name: Table(kind)}
+    tables: dict[str, Table[Any]] = {**Contents().tables, "sidecar": Table(SIDECAR_KIND)}
     for node in managers:
         tables["node"].put(node)
     return WriteTx(tables, api.Meta())

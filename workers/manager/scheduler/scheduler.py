@@ -223,6 +223,8 @@ class Scheduler:
 
     def _observe(self, event: Event) -> None:
         match event:
+            case Updated(api.Task() as task) | Created(api.Task() as task):  # the most frequent
+                self._observe_task(task)
             case Deleted(api.Task() as task):
                 self._remove_task(task)
             case Deleted(api.Node() as node):
@@ -235,8 +237,6 @@ class Scheduler:
             case Created(api.Volume() as volume) | Updated(api.Volume() as volume):
                 self._nodes.volumes.put(volume)
                 self._retry_all()
-            case Created(api.Task() as task) | Updated(api.Task() as task):
-                self._observe_task(task)
             case Created(api.Node() as node) | Updated(api.Node() as node):
                 self._observe_node(node)
             case _:
