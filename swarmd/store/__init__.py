@@ -32,7 +32,7 @@ several. This package also implements backup, restore and consistency checks.
 
 from swarmd.store import queries as by
 from swarmd.store.backend import AlwaysHeld, Backend, Lease, Row, Snapshot
-from swarmd.store.events import Committed, Created, Deleted, Event, Updated
+from swarmd.store.events import AnyChange, Committed, Created, Deleted, Event, Updated
 from swarmd.store.memory import MemoryBackend
 from swarmd.store.sqlite import SqliteBackend
 from swarmd.store.store import Store
@@ -42,6 +42,7 @@ from swarmd.store.watch import Select, Watcher, WatchOverflowError
 
 __all__ = [
     "AlwaysHeld",
+    "AnyChange",
     "Backend",
     "Committed",
     "Created",

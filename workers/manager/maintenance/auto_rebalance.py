@@ -4,18 +4,18 @@ A service is rebalanced once after a change to a node or to its own spec, and ne
 its tasks. A failing destination therefore cannot make tasks move back and forth.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from random import Random
 from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import options
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.store import Created, Deleted, Event, Select, Store, Updated
+from swarmd.store import AnyChange, Created, Deleted, Select, Store, Updated
 from workers.manager.maintenance import rebalance
-from workers.manager.orchestrators.loop import TimedLoop
+from workers.manager.orchestrators.loop import MonotonicLoop
 
 log = get_logger(__name__)
 QUIET_SECONDS: Final = 30.0
@@ -23,13 +23,12 @@ QUIET_SECONDS: Final = 30.0
 _LABEL: Final = options.OPTIONS["auto_rebalance"].label
 
 
-class AutoRebalance(TimedLoop):
+class AutoRebalance(MonotonicLoop):
     """The leader component that rebalances services once the cluster has been quiet."""
 
     def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         super().__init__(store, clock, rng)
         self._enabled: set[str] = set()
-        self._due_at: dict[str, float] = {}
 
     def selects(self) -> Sequence[Select[Any]]:
         return (
@@ -39,31 +38,22 @@ class AutoRebalance(TimedLoop):
 
     async def resync(self) -> None:
         self._enabled = {s.id for s in self.store.view().services.find() if _is_enabled(s)}
-        self._due_at = dict.fromkeys(self._enabled, self._deadline())
+        self._postpone(self._enabled)
 
-    def handle_event(self, event: Event) -> None:
-        if not isinstance(event, Created | Updated | Deleted):
-            return
+    def handle_event(self, event: AnyChange) -> None:
         obj = event.object
         if isinstance(obj, api.Node):
-            self._due_at = dict.fromkeys(self._enabled, self._deadline())
+            self._postpone(self._enabled)
         elif not isinstance(event, Deleted) and _is_enabled(obj):
             self._enabled.add(obj.id)
-            self._due_at[obj.id] = self._deadline()
+            self._postpone([obj.id])
         else:
             self._enabled.discard(obj.id)
-            self._due_at.pop(obj.id, None)
-
-    async def wait_due(self) -> None:
-        first = min(self._due_at.values(), default=None)
-        seconds = None if first is None else max(0.0, first - self.clock.monotonic())
-        await wait_event(self.due, self.clock, seconds)
+            self.deadlines.set(obj.id, None)
 
     async def reconcile(self) -> None:
         now, tx = self.clock.monotonic(), self.store.view()
-        due = sorted(service_id for service_id, at in self._due_at.items() if at <= now)
-        for service_id in due:
-            del self._due_at[service_id]
+        due = sorted(self.deadlines.take(now))
         selected = [
             service
             for service in filter(None, map(tx.services.get, due))
@@ -76,11 +66,12 @@ class AutoRebalance(TimedLoop):
             unfinished = selected
         else:
             unfinished = [s for s in selected if s.spec.annotations.name in response.skipped]
-        for service in unfinished:
-            self._due_at.setdefault(service.id, self._deadline())
+        self._postpone(service.id for service in unfinished if service.id not in self.deadlines)
 
-    def _deadline(self) -> float:
-        return self.clock.monotonic() + QUIET_SECONDS
+    def _postpone(self, service_ids: Iterable[str]) -> None:
+        deadline = self.clock.monotonic() + QUIET_SECONDS
+        for service_id in service_ids:
+            self.deadlines.set(service_id, deadline)
 
     def _is_relevant(self, event: Any) -> bool:
         service: api.Service = event.object

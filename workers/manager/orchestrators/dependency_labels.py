@@ -12,7 +12,7 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import labels, options, tasks
 from swarmd.clock import Clock, iter_cooperatively
-from swarmd.store import Created, Event, ReadTx, Select, Store, Updated, WriteTx, by
+from swarmd.store import AnyChange, Created, ReadTx, Select, Store, Updated, WriteTx, by
 from workers.manager.orchestrators.loop import Loop
 
 _LABELS: Final = (
@@ -40,10 +40,10 @@ class DependencyLabels(Loop):
     async def resync(self) -> None:
         self._to_check = list(self.store.view().tasks.find())
 
-    def handle_event(self, event: Event) -> None:
+    def handle_event(self, event: AnyChange) -> None:
         if isinstance(event, Created):
             self._to_check.append(event.object)
-        elif isinstance(event, Updated):
+        else:
             self._to_check += self.store.view().tasks.find(by.service(event.object.id))
 
     async def reconcile(self) -> None:

@@ -29,14 +29,16 @@ def service_filter(has_mode: Callable[[api.Service], bool]) -> Callable[[Any], b
     return lambda event: has_mode(event.object) and is_service_change(event)
 
 
-def may_need_restart(event: Any) -> bool:
-    """Return whether a task event might require a restart. Most do not."""
+def may_empty_slot(event: Any) -> bool:
+    """Return whether a task event might require a new task. Most do not."""
     task: api.Task = event.object
     if not tasks.is_wanted(task):
         return False
     state = task.status.state
     # A node may go down just as the scheduler assigns a task to it.
-    return state > _RUNNING or state == _ASSIGNED or _just_started(event)
+    if state > _RUNNING or state == _ASSIGNED or isinstance(event, Deleted):
+        return True
+    return isinstance(event, Updated) and event.old.desired_state != task.desired_state
 
 
 def is_job_task_exit(event: Any) -> bool:
@@ -55,10 +57,6 @@ def is_job_task_exit(event: Any) -> bool:
 def is_node_lost(event: Any) -> bool:
     """Return whether the update marked the node as down."""
     return nodes.is_down(event.object) and not nodes.is_down(event.old)
-
-
-def _just_started(event: Any) -> bool:
-    return isinstance(event, Updated) and event.old.desired_state != event.object.desired_state
 
 
 def is_node_change(event: Any) -> bool:

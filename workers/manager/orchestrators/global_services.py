@@ -11,13 +11,11 @@ from swarmd.api.conditions import TaskLabel
 from swarmd.api.moves import find_pair
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.store import (
-    Created,
+    AnyChange,
     Deleted,
-    Event,
     ReadTx,
     Select,
     Store,
-    Updated,
     WriteTx,
     by,
     get_cluster,
@@ -54,21 +52,18 @@ class GlobalServices(Loop):
     def selects(self) -> Sequence[Select[Any]]:
         return (
             Select(api.Service, where=event_filters.service_filter(services.is_global)),
-            Select(api.Task, where=self._is_relevant),
+            Select(api.Task, where=event_filters.may_empty_slot),
             Select(api.Node, where=event_filters.is_node_change),
         )
 
     async def resync(self) -> None:
         tx = self.store.view()
-        unfinished = await recovery.find_missed_restarts(tx, services.is_global)
-        self._to_restart.update(dict.fromkeys(task.id for task in unfinished))
+        self._to_restart |= await recovery.find_missed_restarts(tx, services.is_global)
         service_ids = [service.id for service in tx.services.find() if services.is_global(service)]
         self._global = dict.fromkeys(service_ids)
         self._services.update(self._global)
 
-    def handle_event(self, event: Event) -> None:
-        if not isinstance(event, Created | Updated | Deleted):
-            return
+    def handle_event(self, event: AnyChange) -> None:
         obj = event.object
         if isinstance(obj, api.Service):
             self._services[obj.id] = self._global[obj.id] = None
@@ -119,11 +114,6 @@ class GlobalServices(Loop):
         for service in global_services:
             if options.of_service(service.spec).depends_on:  # it may have resumed an old version
                 self._updates.request(service.id)
-
-    def _is_relevant(self, event: Any) -> bool:
-        if isinstance(event, Deleted):
-            return tasks.is_wanted(event.object)
-        return event_filters.may_need_restart(event)
 
 
 def plan_service(tx: ReadTx, service: api.Service, now: float, rng: Random) -> list[Change]:

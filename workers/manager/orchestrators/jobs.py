@@ -12,16 +12,16 @@ from typing import Any
 
 from swarmd import api, ids
 from swarmd.api import labels, runs, services, tasks
-from swarmd.clock import Clock
-from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, by, get_cluster
-from workers.manager import slots
-from workers.manager.orchestrators import (
-    actions,
-    event_filters,
-    job_plan,
-    new_task,
-    restarts,
+from swarmd.store import (
+    AnyChange,
+    ReadTx,
+    Select,
+    Updated,
+    by,
+    get_cluster,
 )
+from workers.manager import slots
+from workers.manager.orchestrators import actions, event_filters, job_plan, new_task, restarts
 from workers.manager.orchestrators.batch_loop import BatchLoop
 from workers.manager.orchestrators.job_plan import JobPlan
 from workers.manager.orchestrators.loop import Change
@@ -32,10 +32,6 @@ from workers.manager.placement import affinity
 class Jobs(BatchLoop):
     """The loop that creates and restarts job tasks and removes those of old iterations."""
 
-    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
-        super().__init__(store, clock, rng)
-        self._to_reconcile: dict[str, None] = {}
-
     def selects(self) -> Sequence[Select[Any]]:
         return (
             Select(api.Service, where=event_filters.service_filter(services.is_job)),
@@ -44,24 +40,18 @@ class Jobs(BatchLoop):
         )
 
     async def resync(self) -> None:
-        jobs = [
-            service for service in self.store.view().services.find() if services.is_job(service)
-        ]
-        self._to_reconcile.update(dict.fromkeys(service.id for service in jobs))
+        self.queue(*(job.id for job in filter(services.is_job, self.store.view().services.find())))
 
-    def handle_event(self, event: Event) -> None:
-        if not isinstance(event, Created | Updated | Deleted):
-            return
+    def handle_event(self, event: AnyChange) -> None:
         obj = event.object
         if isinstance(obj, api.Node):
             node_tasks = self.store.view().tasks.find(by.node(obj.id))
-            self._to_reconcile.update((task.service_id, None) for task in node_tasks)
+            self.queue(*(task.service_id for task in node_tasks))
         else:
-            self._to_reconcile[obj.id if isinstance(obj, api.Service) else obj.service_id] = None
+            self.queue(obj.id if isinstance(obj, api.Service) else obj.service_id)
 
     async def reconcile(self) -> None:
-        to_reconcile, self._to_reconcile = self._to_reconcile, {}
-        for service_id in to_reconcile:
+        for service_id in self.take_queued():
             tx = self.store.view()
             service = tx.services.get(service_id)
             if service is not None and services.is_job(service):

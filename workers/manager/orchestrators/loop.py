@@ -9,7 +9,7 @@ the watch. The loop resyncs if the watch queue overflows, and after a backoff if
 import asyncio
 import math
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import takewhile
 from random import Random
 from typing import Any, Final
@@ -18,7 +18,7 @@ from sortedcontainers import SortedList
 
 from swarmd.clock import Clock, wait_event
 from swarmd.errors import SwarmError
-from swarmd.store import Event, Select, Store, Watcher, WriteTx
+from swarmd.store import AnyChange, Committed, Event, Select, Store, Watcher, WriteTx
 from workers.manager.guard import Guard, SkippedError, is_fault
 from workers.manager.write_retry import WriteRetry
 
@@ -37,6 +37,7 @@ class Loop(ABC):
         self._retry = WriteRetry(self, clock, rng)
         self.guard = Guard(str(self), store)
         self._woken = False
+        self._queued: dict[str, None] = {}
 
     async def run(self) -> None:
         """Watch the store and reconcile until cancelled."""
@@ -50,11 +51,23 @@ class Loop(ABC):
         self.wake()
         while True:
             if watcher.has_pending or not self._woken:
-                for event in await watcher.next():
-                    with self.guard:
-                        self.handle_event(event)
+                self._handle_events(await watcher.next())
             self._woken = False
             await self.reconcile()
+
+    def _handle_events(self, events: Iterable[Event]) -> None:
+        for event in events:
+            if not isinstance(event, Committed):
+                with self.guard:
+                    self.handle_event(event)
+
+    def queue(self, *object_ids: str) -> None:
+        """Queue objects for the next reconciliation, each at most once."""
+        self._queued.update(dict.fromkeys(object_ids))
+
+    def take_queued(self) -> list[str]:
+        queued, self._queued = self._queued, {}
+        return list(queued)
 
     async def commit(self, changes: Sequence[Change]) -> list[Any]:
         """Commit changes and return their results. If any fails, back off and resync.
@@ -85,7 +98,7 @@ class Loop(ABC):
         """Queue all outstanding work from the store. Concurrent changes arrive as events."""
 
     @abstractmethod
-    def handle_event(self, event: Event) -> None:
+    def handle_event(self, event: AnyChange) -> None:
         """Queue the work that an event requires."""
 
     @abstractmethod
@@ -149,9 +162,7 @@ class TimedLoop(Loop):
     async def serve(self, watcher: Watcher) -> None:
         self.wake()
         async for events in watcher:
-            for event in events:
-                with self.guard:
-                    self.handle_event(event)
+            self._handle_events(events)
             self.wake()
 
     def wake(self) -> None:
@@ -187,3 +198,12 @@ class TimedLoop(Loop):
     async def wait_due(self) -> None:
         """Wait until `due` is set or the next deadline arrives."""
         await self.wait_until(self.deadlines.first)
+
+
+class MonotonicLoop(TimedLoop):
+    """A loop whose `deadlines` are monotonic times, which a clock jump does not affect."""
+
+    async def wait_due(self) -> None:
+        first = self.deadlines.first
+        seconds = None if first is None else max(0.0, first - self.clock.monotonic())
+        await wait_event(self.due, self.clock, seconds)

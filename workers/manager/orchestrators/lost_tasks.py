@@ -1,7 +1,4 @@
-"""Replacement of the tasks that were kept on a down node, once their delay or a pause ends.
-
-Unlike those of other loops, the deadlines are monotonic times.
-"""
+"""Replacement of the tasks kept on a down node, once their delay or a pause ends."""
 
 from collections.abc import Iterable, Sequence
 from functools import partial
@@ -12,23 +9,19 @@ from swarmd import api
 from swarmd.api import nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.node_loss_pb2 import Pause
-from swarmd.clock import Clock, wait_event
-from swarmd.store import Committed, Deleted, Event, Select, Store, Updated, by
-from workers.manager.orchestrators import (
-    actions,
-    event_filters,
-)
-from workers.manager.orchestrators.loop import TimedLoop
+from swarmd.clock import Clock
+from swarmd.store import AnyChange, Deleted, Select, Store, Updated, by
+from workers.manager.orchestrators import actions, event_filters
+from workers.manager.orchestrators.loop import MonotonicLoop
 from workers.manager.placement import loss_policy
 
 
-class LostTasks(TimedLoop):
+class LostTasks(MonotonicLoop):
     """The loop that times `swarmd.node-loss.delay` and reacts to the end of a pause."""
 
     def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         super().__init__(store, clock, rng)
         self._down_since: dict[str, float] = {}  # monotonic times, by node
-        self._to_check: dict[str, None] = {}
 
     def selects(self) -> Sequence[Select[Any]]:
         return (
@@ -49,17 +42,13 @@ class LostTasks(TimedLoop):
         }
         self._check_nodes(self._down_since)
 
-    def handle_event(self, event: Event) -> None:
-        if isinstance(event, Committed):
-            return
+    def handle_event(self, event: AnyChange) -> None:
         obj = event.object
         if isinstance(obj, api.Task):
-            self._to_check[obj.id] = None
+            self.queue(obj.id)
         elif isinstance(obj, api.Service):
             service_tasks = self.store.view().tasks.find(by.service(obj.id))
-            self._to_check |= {
-                task.id: None for task in service_tasks if task.node_id in self._down_since
-            }
+            self.queue(*(task.id for task in service_tasks if task.node_id in self._down_since))
         elif isinstance(obj, Pause):
             self._check_nodes(self._down_since)
         elif isinstance(event, Updated) and nodes.is_down(obj):
@@ -68,19 +57,13 @@ class LostTasks(TimedLoop):
         else:
             self._down_since.pop(obj.id, None)
 
-    async def wait_due(self) -> None:
-        first = self.deadlines.first
-        seconds = None if first is None else max(0.0, first - self.clock.monotonic())
-        await wait_event(self.due, self.clock, seconds)
-
     async def reconcile(self) -> None:
         now = self.clock.monotonic()
         due_tasks = filter(None, map(self.store.view().tasks.get, self.deadlines.take(now)))
         self._check_nodes(dict.fromkeys(task.node_id for task in due_tasks))
-        to_check, self._to_check = self._to_check, {}
         change = partial(actions.apply, now=self.clock.now(), rng=self.rng)
         changes = []
-        for task in filter(None, map(self.store.view().tasks.get, to_check)):
+        for task in filter(None, map(self.store.view().tasks.get, self.take_queued())):
             if (due := self._due_time(task)) is None:
                 continue
             self.deadlines.set(task.id, due if due > now else None)
@@ -101,7 +84,7 @@ class LostTasks(TimedLoop):
         tx = self.store.view()
         for node_id in node_ids:
             kept = filter(_is_kept, tx.tasks.find(by.node(node_id)))
-            self._to_check |= {task.id: None for task in kept}
+            self.queue(*(task.id for task in kept))
 
     def _may_release_tasks(self, event: Any) -> bool:
         return bool(self._down_since) and event_filters.is_service_change(event)

@@ -2,17 +2,16 @@
 
 from collections.abc import Sequence
 from functools import partial
-from random import Random
 from typing import Any
 
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.moves import Reason
-from swarmd.clock import Clock, iter_cooperatively
+from swarmd.clock import iter_cooperatively
 from swarmd.errors import FailedPreconditionError
 from swarmd.logs import fields, get_logger
-from swarmd.store import Event, Select, Store, Updated, WriteTx, by
+from swarmd.store import AnyChange, Select, Updated, WriteTx, by
 from workers.manager.orchestrators import moves
 from workers.manager.orchestrators.loop import Loop
 
@@ -22,10 +21,6 @@ log = get_logger(__name__)
 class MemoryRestarts(Loop):
     """Turns each request into a move, which follows the service's update settings."""
 
-    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
-        super().__init__(store, clock, rng)
-        self._requested: dict[str, None] = {}
-
     def selects(self) -> Sequence[Select[Any]]:
         return (Select(api.Task, {Updated}, _is_new_request),)
 
@@ -33,15 +28,13 @@ class MemoryRestarts(Loop):
         running = self.store.view().tasks.find(by.task_state(api.TaskState.RUNNING))
         async for task in iter_cooperatively(running):
             if TaskCondition.MEMORY_EXCEEDED.holds(task.status):
-                self._requested[task.id] = None
+                self.queue(task.id)
 
-    def handle_event(self, event: Event) -> None:
-        if isinstance(event, Updated):
-            self._requested[event.object.id] = None
+    def handle_event(self, event: AnyChange) -> None:
+        self.queue(event.object.id)
 
     async def reconcile(self) -> None:
-        requested, self._requested = self._requested, {}
-        await self.commit([partial(_restart, task_id=task_id) for task_id in requested])
+        await self.commit([partial(_restart, task_id=task_id) for task_id in self.take_queued()])
 
 
 def _is_new_request(event: Any) -> bool:

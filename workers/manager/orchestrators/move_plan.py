@@ -10,17 +10,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from swarmd import api
-from swarmd.api import (
-    breakers,
-    canaries,
-    defaults,
-    moves,
-    nodes,
-    options,
-    services,
-    tasks,
-    times,
-)
+from swarmd.api import breakers, canaries, defaults, moves, nodes, options, services, tasks, times
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.moves import Reason
 from swarmd.store import ReadTx, by

@@ -11,7 +11,7 @@ from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.moves import source_id
 from swarmd.clock import Clock, iter_cooperatively
-from swarmd.store import Created, Deleted, Event, Select, Store, Updated, by
+from swarmd.store import AnyChange, Select, Store, by
 from workers.manager.orchestrators import actions, event_filters, move_plan, moves
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.move_plan import Step
@@ -50,9 +50,7 @@ class Mover(TimedLoop):
             if has_labels or nodes.is_drained(tx.nodes.get(task.node_id)):
                 self._activate([task])
 
-    def handle_event(self, event: Event) -> None:
-        if not isinstance(event, Created | Updated | Deleted):
-            return
+    def handle_event(self, event: AnyChange) -> None:
         if isinstance(event.object, api.Task):
             self._activate([event.object])
             return

@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.api import kinds, options, runs, tasks
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.clock import Clock
-from swarmd.store import Created, Deleted, Event, Select, Store, Updated, WriteTx, by
+from swarmd.store import AnyChange, Deleted, Select, Store, Updated, WriteTx, by
 from workers.manager.orchestrators.loop import Change, Loop
 from workers.manager.placement import affinity
 
@@ -34,9 +34,7 @@ class Pins(Loop):
     async def resync(self) -> None:
         self._plan_all()
 
-    def handle_event(self, event: Event) -> None:
-        if not isinstance(event, Created | Updated | Deleted):
-            return
+    def handle_event(self, event: AnyChange) -> None:
         if isinstance(event.object, api.Task):
             self._changes.append(partial(_store_pin, task=event.object))
             self._changes.append(partial(_sync_label, task_id=event.object.id))

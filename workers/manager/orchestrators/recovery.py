@@ -27,14 +27,14 @@ async def find_abandoned(tx: ReadTx) -> list[api.Task]:
     ]
 
 
-async def find_missed_restarts(tx: ReadTx, matches: ServiceFilter) -> list[api.Task]:
-    """Return the tasks of matching services that need a restart."""
+async def find_missed_restarts(tx: ReadTx, matches: ServiceFilter) -> dict[str, None]:
+    """Return the IDs of the tasks of matching services that need a restart, as an ordered set."""
     service_ids = {service.id for service in tx.services.find() if matches(service)}
-    return [
-        task
+    return {
+        task.id: None
         async for task in iter_cooperatively(tx.tasks.find() if service_ids else ())
         if task.service_id in service_ids and needs_restart(tx, task)
-    ]
+    }
 
 
 def needs_restart(tx: ReadTx, task: api.Task) -> bool:

@@ -11,25 +11,17 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.logs import fields, get_logger
 from swarmd.store import (
-    Created,
+    AnyChange,
     Deleted,
-    Event,
     ReadTx,
     Select,
     Store,
-    Updated,
     WriteTx,
     by,
     get_cluster,
 )
 from workers.manager import slots
-from workers.manager.orchestrators import (
-    actions,
-    event_filters,
-    new_task,
-    recovery,
-    restart_policy,
-)
+from workers.manager.orchestrators import actions, event_filters, new_task, recovery, restart_policy
 from workers.manager.orchestrators.batch_loop import BatchLoop
 from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.removals import remove
@@ -47,46 +39,38 @@ class Replicated(BatchLoop):
         super().__init__(store, clock, rng)
         self._updater = updater
         self._to_restart: dict[str, None] = {}
-        self._to_reconcile: dict[str, None] = {}
         self._pinned: dict[str, None] = {}  # tasks that wait for a node that is down
 
     def selects(self) -> Sequence[Select[Any]]:
         return (
             Select(api.Service, where=event_filters.service_filter(services.is_replicated)),
-            Select(api.Task, where=self._is_relevant),
+            Select(api.Task, where=event_filters.may_empty_slot),
             Select(api.Node, where=_affects_tasks),
         )
 
     async def resync(self) -> None:
         tx = self.store.view()
-        unfinished = await recovery.find_missed_restarts(tx, services.is_replicated)
-        self._to_restart.update(dict.fromkeys(task.id for task in unfinished))
-        service_ids = [
-            service.id for service in tx.services.find() if services.is_replicated(service)
-        ]
-        self._to_reconcile.update(dict.fromkeys(service_ids))
+        self._to_restart |= await recovery.find_missed_restarts(tx, services.is_replicated)
+        self.queue(*(service.id for service in filter(services.is_replicated, tx.services.find())))
 
-    def handle_event(self, event: Event) -> None:
-        if not isinstance(event, Created | Updated | Deleted):
-            return
+    def handle_event(self, event: AnyChange) -> None:
         obj = event.object
         # A changed service or another node that is up may release them.
         if isinstance(obj, api.Service) or (isinstance(obj, api.Node) and not nodes.is_down(obj)):
             self._to_restart.update(self._pinned)
             self._pinned.clear()
         if isinstance(obj, api.Service):
-            self._to_reconcile[obj.id] = None
+            self.queue(obj.id)
         elif isinstance(obj, api.Node):
             self._handle_node(self.store.view(), obj.id)
         elif isinstance(event, Deleted):
-            self._to_reconcile[obj.service_id] = None
+            self.queue(obj.service_id)
         else:
             self._check(self.store.view(), obj)
 
     async def reconcile(self) -> None:
         await self._restart()
-        to_reconcile, self._to_reconcile = self._to_reconcile, {}
-        async for service_id in iter_cooperatively(to_reconcile, 1):
+        async for service_id in iter_cooperatively(self.take_queued(), 1):
             with self.guard:
                 await self._reconcile_service(service_id)
         await self.commit_batches()
@@ -128,11 +112,6 @@ class Replicated(BatchLoop):
             tx.services.get(task.service_id)
         ):
             self._to_restart[task.id] = None
-
-    def _is_relevant(self, event: Any) -> bool:
-        if isinstance(event, Deleted):
-            return tasks.is_wanted(event.object)
-        return event_filters.may_need_restart(event)
 
 
 class ServiceSlots(NamedTuple):

@@ -17,7 +17,17 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.restarts import max_delay
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
-from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, WriteTx, by
+from swarmd.store import (
+    AnyChange,
+    Created,
+    Deleted,
+    ReadTx,
+    Select,
+    Store,
+    Updated,
+    WriteTx,
+    by,
+)
 from workers.manager import slots
 from workers.manager.orchestrators import event_filters, restart_breaker, restarts
 from workers.manager.orchestrators.loop import Change, TimedLoop
@@ -72,9 +82,7 @@ class RestartGovernor(TimedLoop):
         self._open = {breaker.id for breaker in tx.breakers.find() if breakers.is_open(breaker)}
         self._dirty.update(dict.fromkeys(self._open))
 
-    def handle_event(self, event: Event) -> None:
-        if not isinstance(event, Created | Updated | Deleted):
-            return
+    def handle_event(self, event: AnyChange) -> None:
         obj = event.object
         if isinstance(obj, api.Task):
             self._dirty[obj.service_id] = None

@@ -11,23 +11,14 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import (
-    breakers,
-    conditions,
-    defaults,
-    nodes,
-    runs,
-    services,
-    tasks,
-)
+from swarmd.api import breakers, conditions, defaults, nodes, runs, services, tasks
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.restarts import max_delay
 from swarmd.clock import Clock
 from swarmd.store import (
-    Created,
+    AnyChange,
     Deleted,
-    Event,
     ReadTx,
     Select,
     Store,
@@ -161,9 +152,7 @@ class DelayedStarts(TimedLoop):
             task.id for task in self.store.view().tasks.find(by.desired_state(_READY))
         }
 
-    def handle_event(self, event: Event) -> None:
-        if not isinstance(event, Created | Updated | Deleted):
-            return
+    def handle_event(self, event: AnyChange) -> None:
         if isinstance(event.object, Breaker):
             self._to_check.update(_ready_task_ids(self.store.view(), event.object.id))
         elif isinstance(event.object, api.Node):

@@ -17,7 +17,7 @@ from swarmd.api.conditions import TaskLabel
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.logs import fields, get_logger
-from swarmd.store import Event, ReadTx, Select, Store, WriteTx, by
+from swarmd.store import AnyChange, ReadTx, Select, Store, WriteTx, by
 from workers.manager import slots
 from workers.manager.guard import SkippedError
 from workers.manager.history import record_update
@@ -61,12 +61,10 @@ class Updater(TimedLoop):
         self._abandoned.clear()
         self._observing_since = self.clock.now()
 
-    def handle_event(self, event: Event) -> None:
-        task = getattr(event, "object", None)
-        rollout = self._rollouts.get(task.service_id) if isinstance(task, api.Task) else None
-        if task is not None and rollout is not None:
-            key = slots.key(rollout.service, task)
-            self._touched.setdefault(task.service_id, set()).add(key)
+    def handle_event(self, event: AnyChange) -> None:
+        task = event.object
+        if rollout := self._rollouts.get(task.service_id):
+            self._touched.setdefault(task.service_id, set()).add(slots.key(rollout.service, task))
 
     async def reconcile(self) -> None:
         now = self.clock.now()

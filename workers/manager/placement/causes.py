@@ -6,7 +6,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import moves, nodes, options, services, tasks
 from swarmd.api.conditions import TaskCondition
-from workers.manager.placement.dirty import is_dirty
+from workers.manager.placement.dirty import is_dirty, with_placement_of
 
 
 class Cause(Enum):
@@ -83,12 +83,8 @@ def has_release(task: api.Task, spec: api.ServiceSpec) -> bool:
     """Return whether the task runs this spec, apart from its placement and from restarts."""
     if options.task_settings(spec) != options.task_settings(release_of(task)):
         return False
-    comparable = api.TaskSpec()
-    comparable.CopyFrom(spec.task)
+    comparable = with_placement_of(spec.task, task.spec)
     comparable.force_update = task.spec.force_update
-    comparable.ClearField("placement")
-    if task.spec.HasField("placement"):
-        comparable.placement.CopyFrom(task.spec.placement)
     return comparable == task.spec
 
 

@@ -22,21 +22,18 @@ def is_dirty(service: api.Service, task: api.Task, node: api.Node | None) -> boo
     return desired != task.spec or _endpoint_differs(service, task)
 
 
+def with_placement_of(spec: api.TaskSpec, other: api.TaskSpec) -> api.TaskSpec:
+    """Return a copy of a spec that has the placement of another."""
+    copy = api.TaskSpec()
+    copy.CopyFrom(spec)
+    copy.ClearField("placement")
+    if other.HasField("placement"):
+        copy.placement.CopyFrom(other.placement)
+    return copy
+
+
 def _differs_only_in_placement(desired: api.TaskSpec, spec: api.TaskSpec) -> bool:
-    if _same_placement(desired, spec):
-        return False
-    comparable = api.TaskSpec()
-    comparable.CopyFrom(desired)
-    comparable.ClearField("placement")
-    if spec.HasField("placement"):
-        comparable.placement.CopyFrom(spec.placement)
-    return comparable == spec
-
-
-def _same_placement(first: api.TaskSpec, second: api.TaskSpec) -> bool:
-    return first.HasField("placement") == second.HasField("placement") and (
-        first.placement == second.placement
-    )
+    return desired != spec and with_placement_of(desired, spec) == spec
 
 
 def _has_pulled(task: api.Task) -> bool:
