@@ -3,15 +3,17 @@
 import ast
 import importlib
 import inspect
+import pkgutil
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from swarmd.api import host_tasks
+from tests.support.paths import ROOT
 from tests.support.releases import check_out
 
-RELEASES = {"0.1.0": "c9c789f", "0.2.0": "1ac778c"}
+RELEASES = {"0.1.0": "c9c789f", "0.2.0": "1ac778c", "0.3.0": "824e1bbc"}
 # The .pyi stubs list the names that the generated protobuf modules create at run time.
 PUBLIC_FILES = ("__init__.py", "config.py", "node/**/*.py", "api/**/*.py", "api/**/*_pb2.pyi")
 
@@ -68,6 +70,9 @@ def test_released_api_is_still_available(version, tmp_path):
     assert not missing, "\n".join(missing)
 
 
-def test_released_label_parsers():
-    assert [host_tasks.umask(text) for text in ("", "027")] == [0o22, 0o27]
-    assert [host_tasks.exit_codes(text) for text in ("", "0, 2")] == [{0}, {0, 2}]
+def test_documented_functions_exist():
+    manual = (ROOT / "docs/reference/python-api.md").read_text()
+    rows = re.findall(r"^\| `(swarmd[.\w]+)` \| (.+?) \|", manual, re.MULTILINE)
+    names = [f"{module}:{name}" for module, cell in rows for name in re.findall(r"`(\w+)`", cell)]
+    assert "swarmd.api.tasks:is_running" in names
+    assert all(callable(pkgutil.resolve_name(name)) for name in names)

@@ -1,6 +1,5 @@
 """Calls that programs written for the Python API of an earlier release can make."""
 
-import importlib
 import pickle
 import pkgutil
 import subprocess
@@ -12,23 +11,10 @@ import pytest
 from swarmd.state_dir import StateDir
 
 from swarmd import api, released
-from swarmd.api import labels, listening
+from swarmd.api import host_tasks, labels, listening
 from swarmd.node.node import Means
 from swarmd.supervision.restarts import Limits, RestartTracker
 from tests.support.paths import ROOT
-
-LINES = Path(__file__).with_name("released_names.txt").read_text().splitlines()
-RELEASED = [line.split() for line in LINES if line.startswith("swarmd")]
-
-
-def test_every_released_name_can_be_imported():
-    missing = [
-        f"{module}.{name}"
-        for module, *names in RELEASED
-        for name in ("__name__", *names)
-        if not hasattr(importlib.import_module(module), name)
-    ]
-    assert [] == missing
 
 
 @pytest.mark.parametrize("old", released.LOCATIONS)
@@ -61,6 +47,11 @@ def test_value_pickled_under_a_released_name_loads():
 def test_unknown_name_is_an_error():
     with pytest.raises(AttributeError, match="has no attribute 'NO_SUCH_LABEL'"):
         _ = labels.NO_SUCH_LABEL
+
+
+def test_label_parsers():
+    assert [host_tasks.umask(text) for text in ("", "027")] == [0o22, 0o27]
+    assert [host_tasks.exit_codes(text) for text in ("", "0, 2")] == [{0}, {0, 2}]
 
 
 def test_set_on_removes_unpublished_ports():
