@@ -281,3 +281,47 @@ async def test_list_has_the_open_breakers_of_the_requested_services(cluster):
         request = ListBreakersRequest(service_ids=requested)
         response = await GovernorApi(cluster.store, cluster.clock).ListBreakers(request, None)
         assert list(expected) == [listed.id for listed in response.breakers]
+
+
+async def test_breaker_of_a_global_service_counts_nodes(cluster):
+    await cluster.add_nodes("b", "c")
+    await cluster.behave(a=State.FAILED, b=State.FAILED, c=State.STARTING)
+    web = await cluster.deploy(web_service(replicas=None))
+    await cluster.advance(5)
+    assert CLOSED == breaker(cluster, web).state
+    await cluster.behave(web=State.FAILED)
+    stored = breaker(cluster, web)
+    assert (OPEN, 3, 3) == (stored.state, stored.slots, stored.nodes)
+
+
+async def test_probe_needs_only_an_assigned_task(cluster):
+    web = await cluster.deploy(web_service())
+    await fail(cluster, web, 4)
+    await cluster.advance(5)
+    await cluster.behave(web=State.ASSIGNED)
+    await fail(cluster, web)
+    await start_probe(cluster, web)
+
+
+async def test_replica_that_keeps_running_closes_the_breaker_without_a_probe(cluster):
+    web = await cluster.deploy(web_service(replicas=4))
+    await cluster.stop()
+    await cluster.create(Breaker(id=web.id, state=OPEN, spec_version=1, proof_seconds=5))
+    await cluster.start_leader()
+    await cluster.advance(4.5)
+    assert OPEN == breaker(cluster, web).state
+    await cluster.advance(1)
+    assert (CLOSED, 4) == (breaker(cluster, web).state, len(cluster.tasks(web)))
+
+
+async def test_stop_first_drain_keeps_the_old_task_while_the_breaker_is_open(cluster):
+    web = await cluster.deploy(web_service(update=config()))
+    await cluster.add_nodes("b")
+    next_at = times.timestamp(cluster.clock.now() + 20)
+    await cluster.create(Breaker(id=web.id, state=OPEN, spec_version=1, next_at=next_at))
+    await cluster.set_node("a", availability="DRAIN")
+    await cluster.advance(2)
+    assert ["a"] == cluster.locations(web)
+    await resume(cluster, web.id)
+    await cluster.advance(1)
+    assert ["b"] == cluster.locations(web)

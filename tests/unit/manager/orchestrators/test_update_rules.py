@@ -255,3 +255,53 @@ async def test_update_keeps_the_restart_count_of_no_earlier_version(cluster):
     assert ["v2"] == cluster.versions(web)
     await cluster.crash(web)
     assert [] == cluster.desired(web)
+
+
+@pytest.mark.parametrize(("host_seconds", "state"), [(0.5, Update.PAUSED), (0, Update.UPDATING)])
+async def test_late_report_of_an_early_exit_counts_by_the_clock_of_the_host(
+    cluster, host_seconds, state
+):
+    web = await cluster.deploy(container(replicas=2, update=config(monitor=5)))
+    cluster.behaviour = lambda task: State.STARTING if task.slot == 2 else State.RUNNING
+    await cluster.update(web, version("v2"))
+    await cluster.advance(30)
+    (new,) = cluster.running(web)
+
+    def fail(task):
+        task.status.state = State.FAILED
+        task.status.applied_at.CopyFrom(times.timestamp(cluster.clock.now()))
+        task.status.timestamp.nanos += int(host_seconds * 1e9)
+
+    await cluster.change(new, fail)
+    assert state == cluster.update_state(web)
+
+
+async def test_slot_that_completed_before_the_update_may_complete_again(cluster):
+    web = container(replicas=2, update=config(monitor=5), restart=policy(delay=0, max_attempts=1))
+    await cluster.behave(a=State.COMPLETE)
+    await cluster.deploy(web)
+    await cluster.update(web, version("v2"))
+    await cluster.advance(6)
+    assert Update.COMPLETED == cluster.update_state(web)
+
+
+async def test_update_counts_its_tasks_after_the_clock_is_set_back(cluster):
+    web = await cluster.deploy(container(replicas=3, update=config(monitor=5, delay=1)))
+    await cluster.update(web, version("v2"))
+    cluster.clock.set(seconds=-3600)
+    await cluster.behave(v2=State.FAILED)
+    await cluster.advance(30)
+    assert Update.PAUSED == cluster.update_state(web)
+
+
+async def test_failures_of_the_earlier_update_to_a_version_do_not_count_in_its_rollback(cluster):
+    update = config(monitor=5, failure_action="ROLLBACK")
+    web = await cluster.deploy(container(update=update, restart=policy(delay=0)))
+    await cluster.update(web, version("v2"))
+    await cluster.advance(6)
+    await cluster.crash(web)
+    await cluster.advance(1)
+    await cluster.behave(v3=State.FAILED)
+    await cluster.update(web, version("v3"))
+    await cluster.advance(6)
+    assert (Update.ROLLBACK_COMPLETED, ["v2"]) == (cluster.update_state(web), cluster.versions(web))
