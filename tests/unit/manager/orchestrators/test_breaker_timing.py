@@ -325,3 +325,9 @@ async def test_stop_first_drain_keeps_the_old_task_while_the_breaker_is_open(clu
     await resume(cluster, web.id)
     await cluster.advance(1)
     assert ["b"] == cluster.locations(web)
+
+
+async def test_probe_that_completes_closes_the_breaker(cluster):
+    web = await open_breaker(cluster)
+    await cluster.report(await start_probe(cluster, web), State.COMPLETE)
+    assert CLOSED == breaker(cluster, web).state

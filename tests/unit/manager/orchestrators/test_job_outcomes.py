@@ -87,13 +87,11 @@ async def test_global_run_fails_if_one_node_fails(cluster):
     [({"availability": "DRAIN"}, "completed after 20s"), ({"state": "DOWN"}, "its node is lost")],
 )
 async def test_global_run_fails_for_a_lost_node_but_not_for_a_drained_one(cluster, change, ending):
-    await cluster.add_nodes("b", "c")
+    await cluster.add_nodes("b")
     backup = await start_run(cluster, per_node=True)
     await cluster.set_node("b", **change)
     await cluster.advance(20)
-    first, _, last = cluster.running(backup)
-    for task in (first, last):
-        await end(cluster, task, state=State.COMPLETE)
+    await end(cluster, cluster.running(backup)[0], state=State.COMPLETE)
     assert message(cluster, backup).endswith(ending)
 
 
