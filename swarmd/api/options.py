@@ -495,6 +495,8 @@ class ServiceOptions:
 
     invalid: Mapping[Option, str]
     """Stored label values that cannot be parsed. Older releases did not validate all options."""
+    used: tuple[Option, ...] = ()
+    """The options that are invalid or differ from their defaults."""
 
 
 OPTIONS: Final[Mapping[str, Option]] = {
@@ -539,7 +541,12 @@ def _parse(texts: frozenset[tuple[str, str]]) -> ServiceOptions:
             if option.if_invalid is not None:
                 values[option.name] = option.if_invalid
     values["pin"] |= values["data_directory"]
-    return ServiceOptions(**values, invalid=invalid)
+    used = tuple(
+        option
+        for name, option in OPTIONS.items()
+        if values[name] != DEFAULTS[name] or option in invalid
+    )
+    return ServiceOptions(**values, invalid=invalid, used=used)
 
 
 def set_option(spec: api.ServiceSpec, option: Option, text: str) -> None:
@@ -558,7 +565,8 @@ def set_option(spec: api.ServiceSpec, option: Option, text: str) -> None:
 def errors(spec: api.ServiceSpec) -> Iterator[InvalidOptionError]:
     """Yield an error for each label with an invalid value."""
     service, container = dict(spec.annotations.labels), dict(spec.task.container.labels)
-    for label, option in BY_LABEL.items():
+    for label in filter({*service, *container}.__contains__, BY_LABEL):
+        option = BY_LABEL[label]
         for source in (service, container) if option.scope is Scope.PROCESS else (service,):
             if label in source:
                 try:
@@ -596,11 +604,7 @@ def check_task(task: api.Task) -> None:
 
 def in_use(values: ServiceOptions) -> list[Option]:
     """Return the options that are invalid or differ from their defaults."""
-    return [
-        option
-        for name, option in OPTIONS.items()
-        if getattr(values, name) != DEFAULTS[name] or option in values.invalid
-    ]
+    return list(values.used)
 
 
 def node_requirements(task: api.Task) -> list[Option]:
