@@ -268,7 +268,7 @@ class Feeds:
     """The open streams, by node."""
 
     def __init__(self) -> None:
-        self._feeds: dict[str, set[Feed]] = {}
+        self._feeds: dict[str, list[Feed]] = {}
 
     def __contains__(self, node_id: str) -> bool:
         return node_id in self._feeds
@@ -277,11 +277,11 @@ class Feeds:
     def open(self, node_id: str) -> Iterator[Feed]:
         """Register a feed for the lifetime of a stream."""
         feed = Feed()
-        self._feeds.setdefault(node_id, set()).add(feed)
+        self._feeds.setdefault(node_id, []).append(feed)
         try:
             yield feed
         finally:
-            self._feeds[node_id].discard(feed)
+            self._feeds[node_id].remove(feed)
             if not self._feeds[node_id]:
                 del self._feeds[node_id]
 
