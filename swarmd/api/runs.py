@@ -12,6 +12,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import labels, options, services, stopping, times
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.schedules import Missed, Overlap, Schedule
 
 LATE_SECONDS: Final = 60.0
@@ -65,7 +66,7 @@ def is_running(service: api.Service) -> bool:
 
 def is_failure_hook(task: api.Task) -> bool:
     """Return whether the task runs the job's on-failure command."""
-    return labels.FAILURE_HOOK in task.annotations.labels
+    return TaskLabel.FAILURE_HOOK.is_set(task)
 
 
 def has_failed(service: api.Service) -> bool:

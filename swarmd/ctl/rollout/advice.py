@@ -7,8 +7,9 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import artifacts, canaries, labels, listening, services
+from swarmd.api import canaries, labels, listening, services
 from swarmd.api import tasks as api_tasks
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.placement_keys import unmet
 from swarmd.api.protos.explain_pb2 import ExplainServiceRequest, NodeVerdict, Placement
 from swarmd.api.words import counted
@@ -70,7 +71,7 @@ async def explain_wait(control: Control, service: api.Service, progress: Progres
 
 def explain_placement(name: str, placement: Placement) -> str:
     """Explain why no node accepts the service's tasks, and suggest a command."""
-    if placement.reason.startswith(api_tasks.PINNED_TO):
+    if TaskCondition.PINNED.is_text(placement.reason):
         return placement.reason
     if not placement.nodes:
         return f"{placement.reason} (swarmctl explain {name})"
@@ -174,7 +175,7 @@ async def _fetch_log_tail(control: Control, task: api.Task) -> list[str]:
     """Fetch the task's last log lines, giving up on an error or timeout."""
     from grpc import aio  # noqa: PLC0415 - deferred for startup time
 
-    has_setup_output = task.status.err.startswith(artifacts.SETUP_ERROR)
+    has_setup_output = TaskCondition.SETUP_FAILED.holds(task.status)
     if task.status.state == api.TaskState.REJECTED and not has_setup_output:
         return []  # the task never started
     request = api.SubscribeLogsRequest(

@@ -21,7 +21,8 @@ from itertools import takewhile
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, labels, networks, runs, services, tasks
+from swarmd.api import defaults, runs, services, tasks
+from swarmd.api.conditions import TaskCondition, TaskLabel
 
 CRASH_LOOP_THRESHOLD: Final = 3
 """The number of consecutive short-lived tasks in a slot that indicates a crash loop."""
@@ -204,7 +205,7 @@ def _evaluate_slot(
 def _is_unsupported(task: api.Task) -> bool:
     """Return whether the task can never start because it needs an unsupported network feature."""
     is_new = task.status.state == _State.NEW
-    return is_new and task.status.err.startswith(networks.UNAVAILABLE)
+    return is_new and TaskCondition.NO_NETWORK_SUPPORT.holds(task.status)
 
 
 def _outcome(service: api.Service, last: api.Task) -> _Slot | None:
@@ -232,7 +233,7 @@ def _is_crash_loop(service: api.Service, exited: Sequence[api.Task], successor: 
     )
     count = len(short_lived)
     if current and count == len(current):
-        count = max(count, int(successor.annotations.labels.get(labels.RESTART_ATTEMPT, 0)))
+        count = max(count, TaskLabel.RESTART_ATTEMPT.read(successor))
     allowed = min(service.spec.task.restart.max_attempts, _MAX_ATTEMPTS)
     return count >= max(CRASH_LOOP_THRESHOLD, allowed + 1)
 

@@ -30,39 +30,29 @@ class CronJobs(TimedLoop):
 
     def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         super().__init__(store, clock, rng)
-        self._wake_at: dict[str, float] = {}
         self._last_checked: dict[str, tuple[str, float]] = {}  # schedule text and time, by service
 
     def selects(self) -> Sequence[Select[Any]]:
         return (Select(api.Service, where=_is_relevant),)
 
     async def resync(self) -> None:
-        service_ids = (
-            service.id
-            for service in self.store.view().services.find()
-            if is_for_swarm_cronjob(service)
-        )
-        self._wake_at = dict.fromkeys(service_ids, 0.0)
+        for service in filter(is_for_swarm_cronjob, self.store.view().services.find()):
+            self.deadlines.set(service.id, 0.0)
 
     def handle_event(self, event: Event) -> None:
         if isinstance(event, Created | Updated | Deleted):
-            self._wake_at[event.object.id] = 0.0
-
-    async def wait_due(self) -> None:
-        await self.wait_until(min(self._wake_at.values(), default=None))
+            self.deadlines.set(event.object.id, 0.0)
 
     async def reconcile(self) -> None:
         now = self.clock.now()
         to_run: list[Change] = []
-        clock_jump = self.detect_clock_jump()
-        for service_id in [key for key, at in self._wake_at.items() if at <= now or clock_jump]:
+        for service_id in self.take_due(now):
             with self.guard:
                 to_run += self._check(service_id, now)
         await self.commit(to_run)
 
     def _check(self, service_id: str, now: float) -> list[Change]:
         """Return the change that starts a run if one is due, and schedule the next check."""
-        del self._wake_at[service_id]
         service = self.store.view().services.get(service_id)
         schedule = _read_schedule(service)
         if service is None or schedule is None:
@@ -70,8 +60,7 @@ class CronJobs(TimedLoop):
             return []
         is_due = self._is_due(service, schedule, now)
         self._last_checked[service_id] = schedule.text, now
-        next_run = schedule.next_after(now)
-        self._wake_at[service_id] = float("inf") if next_run is None else next_run
+        self.deadlines.set(service_id, schedule.next_after(now))
         run = partial(trigger_run, service_id=service_id, replicas=schedule.replicas)
         return [run] if is_due else []
 
