@@ -1,143 +1,386 @@
-"""The simulation detects injected bugs within a few seeds and names the violated invariant."""
+"""Every invariant detects a deliberate error in the product.
 
-from itertools import count
+Each error has a seed that detects it. Other changes to the product shift what a seed does, so the
+following seeds are tried too. If a test becomes slow, store the seed that `pytest -s` shows.
+"""
 
-from swarmd.api import breakers, runs
+from collections.abc import Callable
+from typing import NamedTuple
+
+import pytest
+
+from swarmd import api
+from swarmd.api import breakers, calendars, node_loss, runs, tasks
+from swarmd.api.conditions import StartReason, TaskLabel
+from swarmd.store import WriteTx
 from workers.agent.tasks.local_restarts import LocalRestarts
 from workers.agent.tasks.task_manager import TaskManager
+from workers.manager.control import service_writes
 from workers.manager.dispatcher import assignments, status_updates
-from workers.manager.ipam import address_pool
+from workers.manager.gc import reaper
+from workers.manager.ipam import address_pool, subnets
+from workers.manager.maintenance import forecast, rebalance
 from workers.manager.orchestrators import (
     job_plan,
+    move_plan,
+    new_task,
+    reloads,
     restart_breaker,
     restart_governor,
+    restart_policy,
     run_plan,
     start_order,
     update_plan,
 )
-from workers.manager.placement import affinity
+from workers.manager.placement import affinity, loss_policy, unfinished_updates
 from workers.manager.scheduler import filters
-from workers.simulation.disk import SimulatedBackend
+from workers.simulation import node_loss as simulated
+from workers.simulation import specs
+from workers.simulation.guard import SimulatedGuard
+from workers.simulation.invariants import DESCRIPTIONS
 from workers.simulation.scenario import Plan, Scenario
+from workers.simulation.user import User
 
-MAX_SEEDS = 60
-
-
-def first_violation(plan=Plan(), first=0):  # noqa: B008  Plan is frozen
-    """Return the first violated invariant. `first` skips seeds that are known to find nothing."""
-    for seed in range(first, first + MAX_SEEDS):
-        violation = Scenario(seed, plan).run().violation
-        if violation is not None:
-            return violation.invariant
-    return "none"
+MAX_SEEDS = 200
+Update = api.UpdateStatus.UpdateState
 
 
-def test_scheduler_that_ignores_reservations(monkeypatch):
-    monkeypatch.setattr(filters, "_resources", lambda demand: None)
-    assert "room" == first_violation(first=11)
+class Bug(NamedTuple):
+    invariant: str
+    inject: Callable[[pytest.MonkeyPatch], None]
+    plan: Plan
+    seed: int
 
 
-def test_scheduler_that_ignores_constraints(monkeypatch):
-    monkeypatch.setattr(filters, "_constraints", lambda task: None)
-    assert "placed" == first_violation()
+BUGS = []
 
 
-def test_restart_that_does_not_wait_for_old_task(monkeypatch):
-    monkeypatch.setattr(start_order, "may_be_running", lambda tx, task: False)
-    assert "one-per-slot" == first_violation(first=6)
+def caught_by(invariant, *faults, seed, **plan):
+    """Register a function that injects an error."""
+    return lambda inject: BUGS.append(Bug(invariant, inject, Plan(faults=faults, **plan), seed))
 
 
-def test_dispatcher_that_accepts_stale_states(monkeypatch):
+def use_policy(patch, labels):
+    """Give every simulated service these node-loss options."""
+    patch.setattr(simulated, "_POLICY_PROBABILITY", 1)
+    patch.setattr(simulated, "_FOR_SERVICES", [labels])
+
+
+def use_frequent_jobs(patch, *, has_dependency=False):
+    """Make the simulated services jobs that run every 5 s, apart from their dependency."""
+
+    def change(rng, spec, inventory):
+        spec.task.container.image = "host"
+        spec.task.container.command[:] = ["serve", str(rng.randrange(1000))]
+        spec.annotations.labels.clear()
+        if spec.annotations.name == "service1" and has_dependency:
+            spec.replicated.replicas = 1  # it never completes
+            return
+        spec.replicated_job.total_completions = spec.replicated_job.max_concurrent = 1
+        spec.annotations.labels["swarmd.cron"] = "*/5 * * * * *"
+        if has_dependency and rng.random() < 0.5:
+            spec.annotations.labels["swarmd.depends-on"] = "service1=completed"
+
+    patch.setattr(specs, "change", change)
+    patch.setattr(User, "_remove", User._update)
+    patch.setattr(User, "_scale", User._update)
+
+
+# --- store and dispatcher
+
+
+@caught_by("versions", seed=0)
+def store_that_keeps_the_version_of_tasks(patch):
+    stamp = WriteTx.stamp
+
+    def stamp_once(self, meta, *, created):
+        version = meta.version.index
+        stamp(self, meta, created=created)
+        meta.version.index = version or meta.version.index
+
+    patch.setattr(WriteTx, "stamp", stamp_once)
+
+
+@caught_by("durable", "manager-crash", seed=0)
+def store_that_does_not_write_nodes(patch):
+    serialize = WriteTx._serialize_changes
+
+    def serialize_others(self):
+        rows, size = serialize(self)
+        return {key: row for key, row in rows.items() if row.kind != "node"}, size
+
+    patch.setattr(WriteTx, "_serialize_changes", serialize_others)
+
+
+@caught_by("forward", "network", seed=0)
+def dispatcher_that_accepts_stale_states(patch):
     def apply_any(task, status, manager_id, now):
         task.status.CopyFrom(status)
         return True
 
-    monkeypatch.setattr(status_updates, "apply_status", apply_any)
-    assert "forward" == first_violation(Plan(faults=("network",)))
+    patch.setattr(status_updates, "apply_status", apply_any)
 
 
-def test_disk_that_loses_writes(monkeypatch):
-    writes, write = count(), SimulatedBackend._write
+@caught_by("ended", seed=0)
+def dispatcher_that_stores_running_as_complete(patch):
+    apply_status = status_updates.apply_status
 
-    def lossy_write(self, version, rows):
-        if next(writes) % 5:
-            write(self, version, rows)
+    def apply_next(task, *args):
+        changed = apply_status(task, *args)
+        if tasks.is_running(task):
+            task.status.state = api.TaskState.COMPLETE
+        return changed
 
-    monkeypatch.setattr(SimulatedBackend, "_write", lossy_write)
-    assert "durable" == first_violation(Plan(faults=("manager-crash",)))
-
-
-def test_breaker_that_does_not_suspend_tasks(monkeypatch):
-    monkeypatch.setattr(breakers, "suspends", lambda breaker, service: False)
-    assert "held" == first_violation(Plan(faults=("alike",)))
+    patch.setattr(status_updates, "apply_status", apply_next)
 
 
-def test_breaker_that_never_closes(monkeypatch):
-    monkeypatch.setattr(restart_breaker, "hold_seconds", lambda *_: 1e6)
+@caught_by("given", seed=0)
+def dispatcher_that_omits_secrets(patch):
+    patch.setattr(assignments, "dependencies", lambda task: ())
+
+
+@caught_by("converged", "full-disk", seed=2)
+def dispatcher_that_drops_a_status_on_a_full_disk(patch):
+    patch.setattr(status_updates.StatusUpdates, "_requeue", lambda self, batch: None)
+
+
+@caught_by("history", seed=0, seconds=300, services=1)
+def reaper_that_keeps_every_task(patch):
+    use_frequent_jobs(patch)
+    patch.setattr(reaper, "find_expired", lambda tx, slot: ([], False))
+
+
+# --- scheduler and allocator
+
+
+@caught_by("room", seed=0)
+def scheduler_that_ignores_reservations(patch):
+    patch.setattr(filters, "_resources", lambda demand: None)
+
+
+@caught_by("placed", seed=2)
+def scheduler_that_ignores_constraints(patch):
+    patch.setattr(filters, "_constraints", lambda task: None)
+
+
+@caught_by("ports", seed=4)
+def scheduler_that_ignores_host_ports(patch):
+    patch.setattr(filters, "_host_ports", lambda demand: None)
+
+
+@caught_by("max-replicas", seed=13)
+def scheduler_that_ignores_the_replica_limit(patch):
+    patch.setattr(filters, "_max_replicas", lambda demand: None)
+
+
+@caught_by("pinned", "drain", seed=1)
+def scheduler_that_ignores_pins(patch):
+    patch.setattr(affinity, "resolve", lambda tx, task: affinity.NONE)
+
+
+@caught_by("addresses", "manager-crash", seed=0)
+def new_leader_that_reuses_addresses(patch):
+    patch.setattr(address_pool, "is_in_use", lambda tx, network_id, address: False)
+
+
+@caught_by("subnets", seed=2)
+def allocator_that_ignores_other_subnets(patch):
+    patch.setattr(subnets, "_allocated_subnets", lambda others: iter(()))
+
+
+# --- restarts
+
+
+@caught_by("one-per-slot", "tasks", seed=11)
+def restart_that_does_not_wait_for_the_old_task(patch):
+    patch.setattr(start_order, "may_be_running", lambda tx, task: False)
+
+
+@caught_by("held", "alike", seed=2)
+def breaker_that_does_not_suspend_tasks(patch):
+    patch.setattr(breakers, "suspends", lambda breaker, service: False)
+
+
+@caught_by("converged", "alike", seed=18)
+def breaker_that_never_closes(patch):
+    patch.setattr(restart_breaker, "hold_seconds", lambda *_: 1e6)
     # Otherwise the governor treats so long a hold as a clock that was set back.
-    monkeypatch.setattr(restart_governor, "max_delay", lambda service: 2e6)
-    assert "converged" == first_violation(Plan(faults=("alike",)))
+    patch.setattr(restart_governor, "max_delay", lambda service: 2e6)
 
 
-def test_dispatcher_that_omits_secrets(monkeypatch):
-    monkeypatch.setattr(assignments, "dependencies", lambda task: ())
-    assert "given" == first_violation(Plan(faults=()))
+@caught_by("converged", "tasks", seed=4)
+def orchestrator_that_leaves_slots_empty_if_restarts_are_limited(patch):
+    """No task of such a slot has ended, so its restart policy is no excuse."""
+    create = new_task.create
+
+    def create_unless_limited(tx, template, *args, **kwargs):
+        is_skipped = template.spec.restart.max_attempts and not tasks.belongs_to_job(template)
+        return None if is_skipped else create(tx, template, *args, **kwargs)
+
+    patch.setattr(new_task, "create", create_unless_limited)
 
 
-def test_update_that_never_completes(monkeypatch):
-    monkeypatch.setattr(update_plan.Rollout, "_complete", lambda self, step, now: None)
-    assert "converged" == first_violation(Plan(faults=()), first=4)
+@caught_by("alive", "tasks", seed=0)
+def restart_that_raises_an_exception(patch):
+    patch.setattr(restart_policy, "next_restart", lambda *_: None)
 
 
-def test_job_that_ignores_max_concurrent(monkeypatch):
-    monkeypatch.setattr(job_plan, "_is_active", lambda task: False)
-    assert "job" == first_violation(Plan(faults=("tasks",), nodes=5, services=5), first=38)
+@caught_by("local-restart", "isolated-crash", seed=10)
+def agent_that_never_restarts_locally(patch):
+    patch.setattr(LocalRestarts, "reconcile", lambda self: None)
 
 
-def test_status_update_dropped_on_full_disk(monkeypatch):
-    monkeypatch.setattr(status_updates.StatusUpdates, "_requeue", lambda self, batch: None)
-    assert "converged" == first_violation(Plan(faults=("full-disk",)))
-
-
-def test_updater_that_does_not_monitor_first_batch(monkeypatch):
-    monkeypatch.setattr(update_plan.Rollout, "_first_batch_deadline", lambda self: 0.0)
-    assert "first-batch" == first_violation(Plan(faults=()), first=6)
-
-
-def test_new_leader_that_reuses_addresses(monkeypatch):
-    monkeypatch.setattr(address_pool, "is_in_use", lambda tx, network_id, address: False)
-    assert "addresses" == first_violation(Plan(faults=("manager-crash",)))
-
-
-def test_task_that_ignores_dependencies(monkeypatch):
-    monkeypatch.setattr(start_order, "unmet_dependencies", lambda tx, service: {})
-    assert "waits" == first_violation(Plan(faults=()), first=8)
-
-
-def test_leader_that_ignores_last_run(monkeypatch):
-    created_at = lambda service: service.meta.created_at.ToSeconds()  # noqa: E731
-    monkeypatch.setattr(runs, "_processed_until", created_at)
-    assert "runs" == first_violation(Plan(faults=()))
-
-
-def test_schedule_that_never_triggers(monkeypatch):
-    monkeypatch.setattr(run_plan, "step", lambda *args: None)
-    assert "converged" == first_violation(Plan(faults=()))
-
-
-def test_agent_that_never_restarts_locally(monkeypatch):
-    monkeypatch.setattr(LocalRestarts, "reconcile", lambda self: None)
-    assert first_violation(Plan(faults=("isolated-crash",))) == "local-restart"
-
-
-def test_shutdown_that_leaves_tasks_running(monkeypatch):
+@caught_by("shutdown", "reboot", seed=0)
+def shutdown_that_leaves_tasks_running(patch):
     async def skip(self):
         pass
 
-    monkeypatch.setattr(TaskManager, "stop_for_shutdown", skip)
-    assert first_violation(Plan(faults=("reboot",))) == "shutdown"
+    patch.setattr(TaskManager, "stop_for_shutdown", skip)
 
 
-def test_scheduler_that_ignores_pins(monkeypatch):
-    monkeypatch.setattr(affinity, "resolve", lambda tx, task: affinity.NONE)
-    assert first_violation(Plan(faults=("drain",))) == "pinned"
+# --- updates and dependencies
+
+
+@caught_by("same-task", seed=3)
+def updater_that_changes_tasks_in_place(patch):
+    def reload(tx, service, task, now):
+        updated = tx.tasks.copy(task.id)
+        updated.spec.CopyFrom(service.spec.task)
+        return tx.tasks.update(updated)
+
+    patch.setattr(reloads, "reload", reload)
+
+
+@caught_by("update", seed=3)
+def update_that_completes_as_a_rollback(patch):
+    transitions = update_plan.TRANSITIONS[Update.UPDATING]
+    patch.setitem(transitions, update_plan.Event.DONE, Update.ROLLBACK_COMPLETED)
+
+
+@caught_by("converged", seed=3)
+def update_that_never_completes(patch):
+    patch.setattr(update_plan.Rollout, "_complete", lambda self, step, now: None)
+
+
+@caught_by("first-batch", seed=10)
+def updater_that_does_not_monitor_the_first_batch(patch):
+    patch.setattr(update_plan.Rollout, "_first_batch_deadline", lambda self: 0.0)
+
+
+@caught_by("canary", "releases", "node-crash", seed=5)
+def restart_that_gives_every_replica_the_canary_spec(patch):
+    patch.setattr(start_order, "keeps_version", lambda tx, service, task: False)
+    patch.setattr(new_task, "_with_held_version", lambda tx, task, service: task)
+
+
+@caught_by("stays-paused", "bad-release", seed=1)
+def scaling_that_resumes_a_paused_update(patch):
+    patch.setattr(unfinished_updates, "is_unfinished", lambda tx, service, now: False)
+
+
+@caught_by("stays-paused", "bad-release", seed=1)
+def scaling_that_adds_replicas_of_a_paused_update(patch):
+    patch.setattr(unfinished_updates, "version_for_new_replica", lambda tx, service, *_: service)
+
+
+@caught_by("waits", seed=6)
+def task_that_ignores_dependencies(patch):
+    patch.setattr(start_order, "unmet_dependencies", lambda tx, service: {})
+
+
+@caught_by("new-release", seed=0, services=2)
+def new_release_that_counts_as_a_restart(patch):
+    use_frequent_jobs(patch, has_dependency=True)
+
+    def mark(task, previous, service):
+        TaskLabel.START_REASON.write(task, StartReason.RESTART)
+
+    patch.setattr(start_order, "mark_start_reason", mark)
+
+
+# --- jobs
+
+
+@caught_by("job", "tasks", seed=38, nodes=5, services=5)
+def job_that_ignores_max_concurrent(patch):
+    patch.setattr(job_plan, "_is_active", lambda task: False)
+
+
+@caught_by("runs", seed=0)
+def leader_that_ignores_the_last_run(patch):
+    patch.setattr(runs, "_processed_until", lambda service: service.meta.created_at.ToSeconds())
+
+
+@caught_by("runs", seed=0)
+def cron_parser_that_halves_intervals(patch):
+    patch.setattr(calendars, "_parse_interval", lambda text: lambda moment: moment + 5)
+
+
+@caught_by("converged", seed=0)
+def schedule_that_never_triggers(patch):
+    patch.setattr(run_plan, "step", lambda *args: None)
+
+
+@caught_by("run-spec", seed=2, services=2)
+def update_that_leaves_a_waiting_run_alone(patch):
+    use_frequent_jobs(patch, has_dependency=True)
+    patch.setattr(service_writes, "_delete_waiting_tasks", lambda tx, service, old: None)
+
+
+# --- moves and node loss
+
+
+@caught_by("moves", "drain", "maintenance", seed=1, nodes=2)
+def mover_that_ignores_the_update_settings(patch):
+    patch.setattr(move_plan.Planner, "_choose_batch", lambda self, queued, slots: queued)
+    patch.setattr(move_plan.Planner, "_can_take_over", lambda self, new: tasks.is_assigned(new))
+
+
+@caught_by("rebalance", "maintenance", seed=3)
+def rebalancing_that_moves_tasks_without_a_gain(patch):
+    patch.setattr(rebalance._Tree, "gain", lambda self, source_id, destination_id: (1, 1))
+
+
+@caught_by("plan", "maintenance", seed=2)
+def plan_that_ignores_the_drain(patch):
+    patch.setattr(forecast, "_edit_node", lambda tx, node_id, request: None)
+
+
+@caught_by("at-most-one", "partition", seed=1, nodes=4)
+def leader_that_grants_every_lease(patch):
+    use_policy(patch, {"swarmd.node-loss": "at-most-one"})
+    patch.setattr(node_loss, "lease_id", lambda service, task: task.id)
+    patch.setattr(loss_policy, "reason_to_keep", lambda *_, **__: "")
+
+
+@caught_by("ended", "partition", seed=1)
+def node_that_ignores_its_lease(patch):
+    use_policy(patch, {"swarmd.node-loss": "at-most-one", "swarmd.node-loss.lease": "10s"})
+    patch.setattr(SimulatedGuard, "_expire", lambda *_: None)
+
+
+@caught_by("kept", "partition", seed=11)
+def orchestrator_that_ignores_the_delay(patch):
+    use_policy(patch, {"swarmd.node-loss.delay": "10s"})
+    patch.setattr(loss_policy, "delay_seconds", lambda *_: 0.0)
+
+
+@caught_by("paused", "mass-partition", seed=1)
+def orchestrator_that_ignores_the_pause(patch):
+    use_policy(patch, {})
+    patch.setattr(loss_policy, "_reason_to_wait", lambda *_: "")
+
+
+def test_every_invariant_has_a_deliberate_error():
+    assert set(DESCRIPTIONS) == {bug.invariant for bug in BUGS}
+
+
+@pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.inject.__name__)
+def test_error_is_detected(monkeypatch, bug):
+    bug.inject(monkeypatch)
+    for seed in range(bug.seed, bug.seed + MAX_SEEDS):
+        violation = Scenario(seed, bug.plan).run().violation
+        if violation is not None and violation.invariant == bug.invariant:
+            print(f"seed {seed} violates {violation}")  # noqa: T201
+            return
+    pytest.fail(f"no seed violates {bug.invariant}")

@@ -3,12 +3,14 @@
 import os
 import subprocess
 import sys
+from datetime import datetime
+from zoneinfo import ZoneInfo
 
 import pytest
 from click.testing import CliRunner
 
 from tests.support.paths import ROOT
-from workers.simulation import convergence, scenario
+from workers.simulation import convergence, coverage, scenario, timetable
 from workers.simulation.__main__ import main
 from workers.simulation.faults import KINDS
 from workers.simulation.invariants import DESCRIPTIONS
@@ -30,6 +32,49 @@ def test_seeds_violate_no_invariant(summary):
     ]
     assert [] == replays
     assert summary.manager_starts > summary.seeds  # some managers crashed and restarted
+
+
+def test_seeds_evaluate_most_invariants(summary):
+    """Rare ones depend on the seeds. Each has a seed of its own in test_bugs_are_caught."""
+    evaluated = {name for name, reason in +summary.checks if not reason}
+    assert evaluated <= set(DESCRIPTIONS)
+    assert len(evaluated) >= len(DESCRIPTIONS) - 3
+
+
+def test_coverage_follows_the_summary():
+    arguments = ["--seeds", "2", "--jobs", "1", "--faults", "bad-release"]
+    summary, header, *rows = (
+        CliRunner().invoke(main, [*arguments, "--coverage"]).output.splitlines()
+    )
+    assert summary.startswith("2 seeds in ")
+    assert ["INVARIANT", "EVALUATED", "EXEMPTED", "EXEMPTIONS"] == header.split()
+    counts = {name: tuple(rest[:2]) for name, *rest in map(str.split, rows)}
+    assert (list(DESCRIPTIONS), ("2", "0")) == (list(counts), counts["alive"])
+    assert 1 == len(CliRunner().invoke(main, arguments).output.splitlines())
+
+
+def test_exemptions_are_counted_by_their_first_reason():
+    counts = coverage.Coverage()
+    token = coverage.CURRENT.set(counts)
+    results = [coverage.applies("held", {"a": n > 1, "b": n > 0}) for n in range(4)]
+    coverage.CURRENT.reset(token)
+    assert [True, False, False, False] == results
+    _, row = coverage.format_table(counts, ["held"])
+    assert "held 1 3 a (2), b (1)" == " ".join(row.split())
+
+
+@pytest.mark.parametrize(
+    ("after", "expected"),
+    [
+        ("2024-03-30T12:00Z", "2024-03-31T01:00Z"),  # 02:30 does not exist on that day
+        ("2024-03-31T01:00Z", "2024-04-01T00:30Z"),
+        ("2024-10-26T12:00Z", "2024-10-27T00:30Z"),
+        ("2024-10-27T00:30Z", "2024-10-28T01:30Z"),  # 02:30 occurs twice on the 27th
+    ],
+)
+def test_timetable_has_one_daily_run_across_daylight_saving_changes(after, expected):
+    moment, due = (datetime.fromisoformat(text).timestamp() for text in (after, expected))
+    assert due == timetable.SCHEDULES["30 2 * * *"](moment, ZoneInfo("Europe/Berlin"))
 
 
 def test_seed_is_reproducible_across_processes():

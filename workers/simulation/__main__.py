@@ -2,12 +2,14 @@
 
 import os
 import sys
+import textwrap
 import time
 from typing import Final
 
 import click
 
 from swarmd.api import times
+from workers.simulation.coverage import format_table
 from workers.simulation.faults import KINDS
 from workers.simulation.invariants import DESCRIPTIONS
 from workers.simulation.runner import Summary, run_many
@@ -16,6 +18,7 @@ from workers.simulation.scenario import Plan, Scenario, replay_command
 _MODULE: Final = "workers.simulation"
 _DEFAULTS: Final = Plan()
 _DEFAULT_SEEDS: Final = 1000
+_FAULTS_WIDTH: Final = 72
 
 
 class _Help(click.Command):
@@ -23,7 +26,8 @@ class _Help(click.Command):
         with formatter.section("Invariants, checked at every commit"):
             formatter.write_dl(list(DESCRIPTIONS.items()))
         with formatter.section("Faults"):
-            formatter.write_text(", ".join(KINDS))
+            for line in textwrap.wrap(", ".join(KINDS), _FAULTS_WIDTH, break_on_hyphens=False):
+                formatter.write_text(line)
 
 
 class _Duration(click.ParamType[float]):
@@ -91,6 +95,9 @@ class _Faults(click.ParamType["tuple[str, ...]"]):
     help="Comma-separated faults to inject, or none.  [default: all]",
 )
 @click.option("--trace", is_flag=True, help="Print every event. Requires --seed.")
+@click.option(
+    "--coverage", is_flag=True, help="Print how often each invariant was evaluated and exempted."
+)
 def main(
     *,
     seed: int | None,
@@ -103,6 +110,7 @@ def main(
     services: int,
     faults: tuple[str, ...],
     trace: bool,
+    coverage: bool,
 ) -> None:
     """Simulate a cluster under faults and check its invariants.
 
@@ -120,6 +128,8 @@ def main(
         outcome = Scenario(seed, plan, click.echo).run()
         if outcome.violation is not None:
             click.echo(f"seed {seed} violates {outcome.violation}")
+        if coverage:
+            click.echo("\n".join(format_table(outcome.checks, DESCRIPTIONS)))
         sys.exit(0 if outcome.violation is None else 1)
     count = 1 if seed is not None else seeds or (None if real is not None else _DEFAULT_SEEDS)
     for part in run_many(
@@ -135,6 +145,8 @@ def main(
         total.add(part)
     total.real_seconds = time.monotonic() - started
     click.echo(_format_summary(total))
+    if coverage:
+        click.echo("\n".join(format_table(total.checks, DESCRIPTIONS)))
     sys.exit(1 if total.violations else 0)
 
 

@@ -11,7 +11,7 @@ from swarmd.api import breakers, defaults, runs, times
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.store import Committed, Created, Deleted, Event, Select, Store, Updated
-from workers.simulation import invariants, maintenance, releases
+from workers.simulation import coverage, invariants, maintenance, release_checks
 from workers.simulation.disk import Disk
 from workers.simulation.engine import Process
 from workers.simulation.invariants import Violations, describe_task
@@ -97,7 +97,8 @@ class Checker:
         key = type(obj).DESCRIPTOR.name.lower(), obj.id
         stored = durable.pop(key, None)
         lost = stored is None or stored.meta.version.index < obj.meta.version.index
-        if lost and key not in self._disk.last_written:
+        in_doubt = lost and key in self._disk.last_written
+        if coverage.applies("durable", {"last commit before a crash": in_doubt}) and lost:
             self.report_violation("durable", f"{key[0]} {obj.id} was committed but has been lost")
         if stored is None:
             self._apply(Deleted(obj), "unknown")
@@ -166,6 +167,8 @@ class Checker:
         self._report_all(self.cluster.runs.observe(service, getattr(event, "old", None), self.now))
         if isinstance(event, Updated):
             self._report_all(invariants.check_service_change(actor, service, event.old))
+            if actor == "user":
+                self._report_all(release_checks.check_user_change(self.cluster, service, event.old))
             if event.old.update_status != service.update_status:
                 message = service.update_status.message or "no update"
                 self._trace(f"{actor}: {service.spec.annotations.name}: {message}")
@@ -213,20 +216,23 @@ class Checker:
             self._starts[task.id] = None
             if actor != "unknown":
                 self._report_all(invariants.check_dependencies(cluster, task))
+                self._report_all(release_checks.check_start(cluster, task))
+            cluster.allow_release(task)
 
     def _check_move(self, task: api.Task | None, old: api.Task | None, actor: str) -> None:
         if task is not None and actor != "unknown":  # otherwise, several commits may be merged
             self._report_all(maintenance.check_task(self.cluster, task, old, self.now))
             if old is None:
-                self._report_all(releases.check_new_task(self.cluster, task))
+                self._report_all(release_checks.check_new_task(self.cluster, task))
 
     def _check_exited(self, task: api.Task, action: str) -> None:
         if task.status.state == api.TaskState.COMPLETE and task.id in self._interrupted:
             self.report_violation(
                 "shutdown", f"{describe_task(task)} was stopped by a node shutdown"
             )
-        if task.id in self._local_attempts:
-            return  # the report may be about an earlier run
+        # After a local restart, the report may be about an earlier run.
+        if not coverage.applies("ended", {"restarted locally": task.id in self._local_attempts}):
+            return
         if task.id in self._running and task.status.state in _EXIT_STATES | _UNASSIGNED_STATES:
             self.report_violation(
                 "ended", f"{describe_task(task)} is {action} while its process is running"
@@ -269,6 +275,8 @@ class Checker:
                 )
                 if observed:
                     self._report_all(invariants.check_breaker(self.cluster, task_or_none))
+                elif task_or_none.service_id in self.cluster.breakers:
+                    coverage.exempt("held", "hidden by a crash")
 
     def _report_all(self, violations: Violations) -> None:
         for invariant, message in violations:
@@ -278,6 +286,7 @@ class Checker:
 
     def process_started(self, node_id: str, task_id: str) -> None:
         self._trace(f"host {node_id[:6]}: process of {task_id[:6]} starts")
+        coverage.evaluate("ended")
         if task_id in self._started:
             self.report_violation("ended", f"task {task_id} on {node_id} is started twice")
         self._started.add(task_id)
@@ -296,6 +305,7 @@ class Checker:
             )
         if process.lost or process.stopped_at is not None:
             return
+        coverage.evaluate("local-restart")
         self._local_attempts[task.id] += 1
         policy, condition = task.spec.restart, defaults.restart_condition(task.spec)
         needs_failure = condition == api.RestartPolicy.ON_FAILURE or task.HasField("job_iteration")

@@ -9,7 +9,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import canaries, defaults, dependencies, runs
 from workers.manager.placement.dirty import is_dirty
-from workers.simulation import maintenance, model
+from workers.simulation import coverage, maintenance, model
 from workers.simulation.invariants import describe_task
 from workers.simulation.model import ClusterModel
 
@@ -18,6 +18,7 @@ _PAUSED: Final = frozenset({_State.PAUSED, _State.ROLLBACK_PAUSED})
 _BUSY: Final = frozenset({_State.UPDATING, _State.ROLLBACK_STARTED})
 _PENDING: Final = api.TaskState.PENDING
 _REMOVE: Final = api.TaskState.REMOVE
+_EMPTY_SLOT: Final = "slot is not restarted"
 _Condition = api.RestartPolicy.RestartCondition
 
 
@@ -33,6 +34,7 @@ def find_differences(
             for task in cluster.tasks_on(node.id)
             for attachment in task.networks
         }
+        needed |= {key for key, network in cluster.networks.items() if network.spec.ingress}
         if any(attachment.network.id not in needed for attachment in node.attachments):
             yield f"node {node.id[:6]} keeps an address on an unused network"
     for service in cluster.services.values():
@@ -46,6 +48,7 @@ def find_differences(
 
 def _check_service(cluster: ClusterModel, service: api.Service) -> Iterator[str]:
     service_tasks = [task for task in cluster.tasks.values() if task.service_id == service.id]
+    coverage.evaluate("converged")
     if runs.has_schedule(service):
         yield from _check_idle_job(service, service_tasks)
         return
@@ -61,6 +64,8 @@ def _check_service(cluster: ClusterModel, service: api.Service) -> Iterator[str]
             for task in live
             if cluster.is_standby(task) and task.spec_version != service.spec_version
         ]
+    if blocked:
+        coverage.exempt("converged", "task waits for a node, address or dependency")
     mode = service.spec.WhichOneof("mode")
     for task in live:
         if task.status.state != model.RUNNING and task not in blocked:
@@ -103,6 +108,7 @@ def check_scheduled_jobs(
         if _has_unmet_dependency(cluster, job) or any(
             _is_blocked(cluster, task) for task in service_tasks
         ):
+            coverage.exempt("converged", "run is blocked")
             continue
         if runs.is_running(job) and runs.started_at(job) <= since:
             yield f"{name}: the run has not finished: {job.update_status.message}"
@@ -115,37 +121,40 @@ def check_scheduled_jobs(
 def _check_replicated(
     cluster: ClusterModel, service: api.Service, service_tasks: list[api.Task], live: list[api.Task]
 ) -> Iterator[str]:
-    if _has_unmet_dependency(cluster, service):
-        return  # lost tasks are replaced once the dependencies are met
     replicas = service.spec.replicated.replicas
     filled = {task.slot for task in live}
-    abandoned = {
-        task.slot
-        for task in service_tasks
-        if task.slot not in filled and _may_be_final(service, task)
-    }
-    too_few = len(filled) + len(abandoned) < replicas
-    # An abandoned slot may have been reaped if little history is kept.
-    specs = [service.spec.task]
-    if service.update_status.state in _BUSY:  # the update has not reached every slot
-        specs.append(service.previous_spec.task)
-    if len(filled) > replicas or (too_few and not any(map(_limits_restarts, specs))):
-        yield f"{len(filled)} slots are filled, {len(abandoned)} abandoned, expected {replicas}"
-    if len(live) > len(filled) and not _may_overlap(cluster, service, live):
+    empty = {task.slot for task in _excused_tasks(cluster, service, service_tasks)} - filled
+    if not len(filled) <= replicas <= len(filled) + len(empty):
+        yield f"{len(filled)} slots are filled, {len(empty)} may be empty, expected {replicas}"
+    elif len(filled) < replicas:
+        coverage.exempt("converged", _EMPTY_SLOT)
+    if len(live) > len(filled) and not _may_overlap(cluster, live):
         yield "a slot has two tasks"
 
 
-def _may_overlap(cluster: ClusterModel, service: api.Service, live: list[api.Task]) -> bool:
+def _excused_tasks(
+    cluster: ClusterModel, service: api.Service, service_tasks: list[api.Task]
+) -> list[api.Task]:
+    """Return the tasks, including reaped ones, after which a slot may stay empty."""
+    reaped = (task for key, slot in cluster.reaped.items() if key[0] == service.id for task in slot)
+    final = [task for task in (*service_tasks, *reaped) if _may_be_final(service, task)]
+    if not _has_unmet_dependency(cluster, service):
+        return final
+    # A task that is rejected while it waits for a dependency is replaced once that is met.
+    return final + [task for task in service_tasks if task.desired_state == model.READY]
+
+
+def _may_overlap(cluster: ClusterModel, live: list[api.Task]) -> bool:
     """Return whether an update is keeping old tasks while their replacements are blocked."""
     blocked = any(_is_blocked(cluster, task) for task in live)
-    return blocked and (service.id in cluster.overlaps or any(map(cluster.is_standby, live)))
+    return blocked and (cluster.may_overlap(live) or any(map(cluster.is_standby, live)))
 
 
 def _check_global(
     cluster: ClusterModel, service: api.Service, service_tasks: list[api.Task]
 ) -> Iterator[str]:
     constraints = service.spec.task.placement.constraints
-    limits_restarts = _limits_restarts(service.spec.task)  # the last task may have been reaped
+    excused = {task.node_id for task in _excused_tasks(cluster, service, service_tasks)}
     for node in cluster.nodes.values():
         node_tasks = [task for task in service_tasks if task.node_id == node.id]
         live = [
@@ -154,16 +163,12 @@ def _check_global(
             if model.is_desired(task) and task.status.state <= model.RUNNING
         ]
         fits = model.meets_constraints(node, constraints)
-        if len(live) > 1 and not _may_overlap(cluster, service, service_tasks):
+        if len(live) > 1 and not _may_overlap(cluster, service_tasks):
             yield f"node {node.id[:6]} has two tasks"
         if live and not (fits and model.keeps_tasks(node)):
             yield f"node {node.id[:6]} has a task but is not eligible"
-        abandoned = limits_restarts or any(_may_be_final(service, task) for task in node_tasks)
-        # A task that is rejected while it waits for a dependency is replaced once that is met.
-        waits = _has_unmet_dependency(cluster, service) and any(
-            task.desired_state == model.READY for task in node_tasks
-        )
-        if not (live or abandoned or waits) and fits and model.takes_tasks(node):
+        is_empty = not live and fits and model.takes_tasks(node)
+        if is_empty and coverage.applies("converged", {_EMPTY_SLOT: node.id in excused}):
             yield f"node {node.id[:6]} has no task"
 
 
@@ -190,21 +195,29 @@ def _check_update(
     service = canaries.as_update(service)
     state = service.update_status.state if service.HasField("update_status") else None
     if state in _PAUSED or _waits_for_dependency(cluster, service):
+        if state in _PAUSED | _BUSY or any(_is_outdated(cluster, service, task) for task in live):
+            coverage.exempt("converged", "update is paused or waits for a dependency")
         return
     if state in _BUSY and not blocked:
         yield f"the update is still in progress: {service.update_status.message}"
     if blocked:
         return  # a blocked task delays the rest of the update
-    if _limits_restarts(service.spec.task) and _continues_after_failure(service):
-        return  # if a new task fails permanently before the old one is stopped, the old one stays
-    for task in live:
-        node = cluster.nodes.get(task.node_id)
-        if is_dirty(service, task, node) and not _keeps_old(service, node):
+    for task in (task for task in live if _is_outdated(cluster, service, task)):
+        key = cluster.slot_key(task)
+        exemptions = {
+            "node is paused": _keeps_old(service, cluster.nodes.get(task.node_id)),
+            # If a new task fails permanently before the old one is stopped, the old one stays.
+            "replacement failed": any(
+                other.spec_version == service.spec_version and _may_be_final(service, other)
+                for other in (*cluster.slot(key), *cluster.reaped[key])
+            ),
+        }
+        if coverage.applies("converged", exemptions):
             yield f"{describe_task(task)} has an outdated spec"
 
 
-def _continues_after_failure(service: api.Service) -> bool:
-    return service.spec.update.failure_action == api.UpdateConfig.FailureAction.CONTINUE
+def _is_outdated(cluster: ClusterModel, service: api.Service, task: api.Task) -> bool:
+    return is_dirty(service, task, cluster.nodes.get(task.node_id))
 
 
 def _keeps_old(service: api.Service, node: api.Node | None) -> bool:
@@ -218,10 +231,6 @@ def _may_be_final(service: api.Service, task: api.Task) -> bool:
     if task.status.state <= model.RUNNING or task.desired_state == _REMOVE:
         return False
     return _policy_can_stop(service.spec.task, task) or _policy_can_stop(task.spec, task)
-
-
-def _limits_restarts(spec: api.TaskSpec) -> bool:
-    return defaults.restart_condition(spec) != _Condition.ANY or bool(spec.restart.max_attempts)
 
 
 def _policy_can_stop(spec: api.TaskSpec, task: api.Task) -> bool:

@@ -21,8 +21,11 @@ from workers.agent.executors.errors import (
     RejectedError,
     TemporaryError,
 )
+from workers.simulation import coverage
 
 GRACE_SECONDS: Final = 10.0
+BAD_RELEASE: Final = "RELEASE=bad"
+"""The environment entry of a release whose tasks fail until the faults are repaired."""
 _JOB_SECONDS: Final = (0.2, 4.0)
 _FAILING_SECONDS: Final = (0.0, 20.0)
 _BROKEN_EXIT_CODE: Final = 3
@@ -84,7 +87,8 @@ class Workload:
 
     def apply_outage(self, process: Process) -> None:
         """Make a starting process fail if its service is broken now, whenever it was prepared."""
-        if process.task.service_id in self.broken:
+        is_bad = BAD_RELEASE in process.task.spec.container.env and not self.healed.is_set()
+        if is_bad or process.task.service_id in self.broken:
             seconds = self._rng.uniform(0, 1)
             process.behaviour = Behaviour(runs_for=seconds, exits_with=_BROKEN_EXIT_CODE)
 
@@ -132,6 +136,8 @@ class Engine:
             self.end(task_id, 137)
 
     def prepare(self, task: api.Task, dependencies: Dependencies) -> Process:
+        if task.spec.container.secrets or task.spec.container.configs:
+            coverage.evaluate("given")
         for missing in _find_missing(task.spec.container, dependencies):
             self._observer.report_violation(
                 "given", f"task {task.id} is prepared without {missing}"

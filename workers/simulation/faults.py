@@ -10,8 +10,9 @@ from random import Random
 from typing import Final
 
 from swarmd import api
+from swarmd.api import services
 from workers.simulation.disk import Disk
-from workers.simulation.engine import Workload
+from workers.simulation.engine import BAD_RELEASE, Workload
 from workers.simulation.host import Host
 from workers.simulation.leader import SimulatedManager
 from workers.simulation.maintenance import Operator
@@ -200,6 +201,19 @@ async def broken_service(faults: Faults) -> None:
     faults.workload.broken.discard(service.id)
 
 
+async def bad_release(faults: Faults) -> None:
+    """Deploy a release that fails, and then make changes that replace no task."""
+    user, rng = faults.user, faults.rng
+    service = await user.choose_service()
+    if service is None or services.is_job(service):
+        return
+    faults.trace(f"fault: {service.spec.annotations.name} gets a release that fails")
+    await user.edit(service.id, lambda spec: spec.task.container.env.append(BAD_RELEASE))
+    for _ in range(rng.randint(1, 5)):
+        await asyncio.sleep(rng.uniform(*_SHORT))
+        await user.edit(service.id, user.amend)
+
+
 async def labels(faults: Faults) -> None:
     host = faults.choose_host()
     faults.trace(f"fault: {host.name} is relabelled")
@@ -216,11 +230,15 @@ async def drain(faults: Faults) -> None:
 
 
 async def maintenance(faults: Faults) -> None:
+    """Act as an operator, often after a drain that leaves something to rebalance."""
     manager, rng = faults.manager, faults.rng
-    for _ in range(rng.randint(1, 6)):
+    if was_drained := rng.random() < 0.5:  # noqa: PLR2004
+        await drain(faults)
+    for number in range(rng.randint(1, 6)):
         if manager.store is not None:
             report = faults.user.report_violation
-            await Operator(manager.store, manager.clock, rng, faults.trace, report).act()
+            operator = Operator(manager.store, manager.clock, rng, faults.trace, report)
+            await operator.act(operator.rebalance if was_drained and not number else None)
         await asyncio.sleep(rng.uniform(*_SHORT))
 
 
@@ -276,6 +294,7 @@ KINDS: Final[Mapping[str, Fault]] = {
     "drain": drain,
     "maintenance": maintenance,
     "releases": releases,
+    "bad-release": bad_release,
     "removal": removal,
     "full-disk": full_disk,
     "slow-disk": slow_disk,

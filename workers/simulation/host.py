@@ -16,6 +16,7 @@ from workers.agent.session.remotes import Remotes
 from workers.agent.session.reporter import Reporter
 from workers.agent.tasks.node_shutdown import shut_down
 from workers.agent.tasks.task_set import TaskSet
+from workers.simulation import coverage
 from workers.simulation.clock import SimulatedClock
 from workers.simulation.disk import AgentDisk, SimulatedTaskDb
 from workers.simulation.engine import Engine, HostObserver, Process, Workload
@@ -117,7 +118,11 @@ class Host:
         await asyncio.sleep(_RESTART_SECONDS)
         is_undisturbed = self._agent is agent and not task_set.is_shutting_down
         is_down = manager.should_run and self.engine.processes.get(manager.task.id) is process
-        if is_undisturbed and is_down and task_set.contact.is_outage(1.0):
+        exemptions = {
+            "agent restarted": not is_undisturbed,
+            "manager reachable": not task_set.contact.is_outage(1.0),
+        }
+        if coverage.applies("local-restart", exemptions) and is_down:
             self._observer.report_violation(
                 "local-restart", f"task {manager.task.id} is not restarted"
             )
@@ -142,6 +147,7 @@ class Host:
         for process in processes:
             if process.stopped_at is None:
                 continue
+            coverage.evaluate("shutdown")
             self._observer.process_interrupted(process.task.id)
             name = process.task.service_annotations.name
             for other in processes:

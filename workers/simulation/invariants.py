@@ -12,14 +12,14 @@ from swarmd.api import (
     canaries,
     defaults,
     dependencies,
-    labels,
     network_addresses,
     nodes,
     runs,
     tasks,
     times,
 )
-from workers.simulation import model
+from swarmd.api.conditions import TaskLabel
+from workers.simulation import coverage, model
 from workers.simulation.model import ClusterModel
 
 STOP_TIMEOUT_SECONDS: Final = 60.0
@@ -57,6 +57,10 @@ DESCRIPTIONS: Final[Mapping[str, str]] = {
     "first-batch": "without an update config, an update creates no second task"
     " until the first has run for 5 s or exited",
     "canary": "until a canary update is promoted, no other replica gets its spec",
+    "stays-paused": "a paused update replaces no further task and keeps its rollback target, until"
+    " a change that replaces tasks",
+    "new-release": "no task of a new release starts before its dependencies are met",
+    "run-spec": "a scheduled run that had to wait starts with the job's current spec",
     "moves": "a drain, rebalance or restart keeps a slot's version and follows the update order"
     " and parallelism",
     "rebalance": "rebalancing moves no pinned replica, and none to a node that another one leaves",
@@ -93,6 +97,7 @@ Violations = Iterator[tuple[str, str]]
 
 def check_task_change(cluster: ClusterModel, new: api.Task, old: api.Task) -> Violations:
     """Check an update to a task."""
+    coverage.evaluate("forward", "same-task")
     if new.status.state < old.status.state or new.desired_state < old.desired_state:
         yield "forward", f"{describe_task(new)} was {describe_task(old)}"
     if old.node_id and new.node_id != old.node_id:
@@ -101,18 +106,22 @@ def check_task_change(cluster: ClusterModel, new: api.Task, old: api.Task) -> Vi
         yield "same-task", f"{describe_task(new)} had an immutable field changed"
     if old.status.state < model.ASSIGNED <= new.status.state <= model.RUNNING:
         yield from _check_assignment(cluster, new)
-        if cluster.pinned_node(new) not in ("", new.node_id):
-            yield "pinned", f"{describe_task(new)} is pinned to {cluster.pinned_node(new)[:6]}"
+        if pinned_node := cluster.pinned_node(new):
+            coverage.evaluate("pinned")
+            if pinned_node != new.node_id:
+                yield "pinned", f"{describe_task(new)} is pinned to {pinned_node[:6]}"
 
 
 def check_addresses(cluster: ClusterModel, keys: Iterable[str]) -> Violations:
     """Check that each address allocated by a commit has a single holder."""
     for key in keys:
+        coverage.evaluate("addresses")
         if len(cluster.holders[key]) > 1:
             yield "addresses", f"{key} is held by {' and '.join(sorted(cluster.holders[key]))}"
 
 
 def check_version(new: Any, old: Any) -> Violations:
+    coverage.evaluate("versions")
     if new.meta.version.index <= old.meta.version.index:
         yield "versions", f"{new.id} stays at version {new.meta.version.index}"
 
@@ -120,7 +129,8 @@ def check_version(new: Any, old: Any) -> Violations:
 def check_service_change(actor: str, new: api.Service, old: api.Service) -> Violations:
     """Check a change to a service's update status."""
     before, after = _update_state(canaries.as_update(old)), _update_state(canaries.as_update(new))
-    if before == after or actor in ("user", "unknown"):
+    exemptions = {"changed by a user": actor == "user", "hidden by a crash": actor == "unknown"}
+    if before == after or not coverage.applies("update", exemptions):
         return
     allowed = _RUN_TRANSITIONS if runs.has_schedule(new) else _UPDATE_TRANSITIONS
     if actor != "Orchestrator" or (before, after) not in allowed:
@@ -133,6 +143,7 @@ def check_commit(cluster: ClusterModel, task: api.Task) -> Violations:
         return
     yield from _check_slot(cluster, task)
     yield from _check_job(cluster, task)
+    coverage.evaluate("history")
     if len(cluster.slots[cluster.slot_key(task)]) > MAX_TASKS_PER_SLOT:
         yield "history", f"slot {cluster.slot_key(task)} holds more than {MAX_TASKS_PER_SLOT} tasks"
 
@@ -140,21 +151,30 @@ def check_commit(cluster: ClusterModel, task: api.Task) -> Violations:
 def check_breaker(cluster: ClusterModel, task: api.Task) -> Violations:
     """Check that the circuit breaker, as of the same commit, allows the task to start."""
     service, breaker = cluster.services.get(task.service_id), cluster.breakers.get(task.service_id)
-    if service is None or breaker is None or task.id == breaker.probe_task_id:
+    if service is None or breaker is None:
         return
-    is_current = breaker.spec_version == service.spec_version.index
-    if breaker.state and is_current and service.update_status.state not in _IN_PROGRESS:
+    exemptions = {
+        "spec changed": breaker.state and breaker.spec_version != service.spec_version.index,
+        "update in progress": breaker.state and service.update_status.state in _IN_PROGRESS,
+    }
+    if coverage.applies("held", exemptions) and breaker.state and task.id != breaker.probe_task_id:
         yield "held", f"{describe_task(task)} starts despite an open breaker: {breaker.reason}"
 
 
 def check_dependencies(cluster: ClusterModel, task: api.Task) -> Violations:
     """Check that a starting task's dependencies are met."""
-    if labels.START_REASON in task.annotations.labels:
-        return  # dependencies do not block a version that has run before
     service = cluster.services.get(task.service_id)
-    for name, condition in (dependencies.read(service.spec) if service else {}).items():
-        if not dependencies.is_met(condition, *cluster.find_service(name)):
-            yield "waits", f"{describe_task(task)} starts before {name} is {condition}"
+    if service is None or not dependencies.read(service.spec):
+        return
+    # The first invariant trusts the manager's label, and the second one checks that label.
+    is_restart = TaskLabel.START_REASON.is_set(task)
+    has_run = model.release_of(task) in cluster.allowed_releases
+    checks = {"waits": {"restart or rollback": is_restart}, "new-release": {"has run": has_run}}
+    for invariant, exemptions in checks.items():
+        if coverage.applies(invariant, exemptions):
+            for name, condition in dependencies.read(service.spec).items():
+                if not dependencies.is_met(condition, *cluster.find_service(name)):
+                    yield invariant, f"{describe_task(task)} starts before {name} is {condition}"
 
 
 def check_network(cluster: ClusterModel, network: api.Network) -> Violations:
@@ -162,6 +182,7 @@ def check_network(cluster: ClusterModel, network: api.Network) -> Violations:
     for other in cluster.networks.values():
         if other.id == network.id:
             continue
+        coverage.evaluate("subnets")
         blocks = [
             block.subnet for net in (network, other) for block in network_addresses.ranges(net)
         ]
@@ -175,7 +196,7 @@ def check_network(cluster: ClusterModel, network: api.Network) -> Violations:
 def check_first_batch(cluster: ClusterModel, task: api.Task, now: float) -> Violations:
     """Check that an update does not create this task while its first batch is being monitored."""
     service = cluster.services.get(task.service_id)
-    version = task.annotations.labels.get(labels.UPDATE)
+    version = TaskLabel.UPDATE.read(task)
     if version is None or service is None or service.spec.HasField("update"):
         return
     if service.update_status.state != _State.UPDATING or service.spec_version != task.spec_version:
@@ -185,7 +206,7 @@ def check_first_batch(cluster: ClusterModel, task: api.Task, now: float) -> Viol
         for other in cluster.tasks.values()
         if other.service_id == service.id
         and cluster.slot_key(other) != cluster.slot_key(task)
-        and other.annotations.labels.get(labels.UPDATE) == version
+        and TaskLabel.UPDATE.read(other) == version
         and times.seconds(other.meta.created_at) >= times.seconds(service.update_status.started_at)
     ]
 
@@ -193,14 +214,16 @@ def check_first_batch(cluster: ClusterModel, task: api.Task, now: float) -> Viol
         by_manager_clock = tasks.created(task) - tasks.since(other)
         return max(by_manager_clock, now - cluster.state_since[other.id])
 
-    if others and not any(
+    is_monitored = not any(
         other.status.state > model.RUNNING
-        or not model.is_desired(other)
-        or tasks.is_unreachable(other)
-        or _left_update(cluster, other)
         or (other.status.state == model.RUNNING and uptime(other) >= defaults.MONITOR_SECONDS)
         for other in others
-    ):
+    )
+    is_abandoned = is_monitored and any(
+        not model.is_desired(other) or tasks.is_unreachable(other) or _left_update(cluster, other)
+        for other in others
+    )
+    if others and coverage.applies("first-batch", {"abandoned": is_abandoned}) and is_monitored:
         yield (
             "first-batch",
             f"{describe_task(task)} is created while {describe_task(others[0])} is monitored",
@@ -223,10 +246,11 @@ def check_start(cluster: ClusterModel, task: api.Task, now: float, since: float)
     ]
     stopping = [other for other in others if not model.is_desired(other)]
     grace = max((defaults.stop_grace(other.spec) for other in stopping), default=0.0)
-    if now - since >= grace + STOP_TIMEOUT_SECONDS:
-        return
-    allowed = 1 if task.service_id in cluster.overlaps else 0
-    if stopping and len(others) > allowed:
+    exemptions = {
+        "stop timed out": stopping and now - since >= grace + STOP_TIMEOUT_SECONDS,
+        "start-first": stopping and len(others) == 1 and cluster.may_overlap([task, *others]),
+    }
+    if coverage.applies("one-per-slot", exemptions) and stopping:
         yield (
             "one-per-slot",
             f"{describe_task(task)} starts while {describe_task(stopping[0])} may still run",
@@ -246,8 +270,8 @@ def _check_slot(cluster: ClusterModel, task: api.Task) -> Violations:
         and task.status.state <= model.RUNNING
         and not cluster.is_standby(task)
     )
-    allowed = 2 if task.service_id in cluster.overlaps else 1
-    if desired and len(others) + 1 > allowed:
+    overlaps = len(others) == 1 and cluster.may_overlap([task, *others])
+    if desired and coverage.applies("one-per-slot", {"start-first": overlaps}) and others:
         yield (
             "one-per-slot",
             f"{describe_task(task)} and {describe_task(others[0])} are both desired",
@@ -279,8 +303,9 @@ def _check_job(cluster: ClusterModel, task: api.Task) -> Violations:
     spec = service.spec.replicated_job
     if len(completed) != len(set(completed)):
         yield "job", f"{describe_task(task)}: a slot was completed twice"
-    if runs.has_schedule(service):
-        return  # an active run continues when the limits change
+    is_resized = runs.has_schedule(service) and (service.id, iteration) in cluster.resized_runs
+    if not coverage.applies("job", {"limits changed during the run": is_resized}):
+        return
     if len(completed) > spec.total_completions:
         yield (
             "job",
@@ -300,8 +325,9 @@ def _slots_end(cluster: ClusterModel, service_id: str) -> int:
 
 def _check_assignment(cluster: ClusterModel, task: api.Task) -> Violations:
     node = cluster.nodes.get(task.node_id)
-    if node is not None and node.meta.version.index > task.meta.version.index:
-        return  # a crash hid the node's state at the time of the assignment
+    is_hidden = node is not None and node.meta.version.index > task.meta.version.index
+    if not coverage.applies("placed", {"node state hidden by a crash": is_hidden}):
+        return
     if node is None or not model.takes_tasks(node):
         yield "placed", f"{describe_task(task)}: its node {task.node_id} is not available"
         return
@@ -311,6 +337,12 @@ def _check_assignment(cluster: ClusterModel, task: api.Task) -> Violations:
     if any(attachment.network.id not in attached for attachment in task.networks):
         yield "addresses", f"{describe_task(task)}: {node.id} has no address on its network"
     others = cluster.competitors(node.id, task)
+    demands = {
+        "room": task.spec.resources.reservations.ByteSize(),
+        "ports": model.host_ports(task),
+        "max-replicas": task.spec.placement.max_replicas,
+    }
+    coverage.evaluate(*(invariant for invariant, demand in demands.items() if demand))
     resource = model.insufficient_resource(node, others, task)
     if resource and task.spec.resources.reservations.ByteSize():
         yield "room", f"{describe_task(task)}: {node.id} has insufficient {resource}"

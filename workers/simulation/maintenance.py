@@ -1,11 +1,12 @@
 """An operator that restarts tasks, rebalances and plans, and the invariants for moves."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, moves, options, services, tasks
+from swarmd.api import moves, options, services, tasks
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.protos.maintenance_pb2 import (
     PlanRequest,
     RebalanceRequest,
@@ -18,7 +19,7 @@ from swarmd.store import Store
 from workers.manager.maintenance import forecast
 from workers.manager.maintenance.server import MaintenanceApi
 from workers.manager.placement.dirty import is_dirty
-from workers.simulation import model
+from workers.simulation import coverage, model
 from workers.simulation.invariants import Violations, describe_task
 from workers.simulation.model import ClusterModel
 
@@ -44,10 +45,10 @@ class Operator:
         self._report_violation = report_violation
         self._api = MaintenanceApi(store, clock, rng)
 
-    async def act(self) -> None:
-        """Perform one random action."""
+    async def act(self, action: Callable[[], Awaitable[None]] | None = None) -> None:
+        """Perform one action, which is random by default."""
         try:
-            await self._rng.choice((self.restart_task, self.rebalance, self.plan))()
+            await (action or self._rng.choice((self.restart_task, self.rebalance, self.plan)))()
         except SwarmError as error:
             self._trace(f"operator: request failed: {error}")
 
@@ -60,6 +61,8 @@ class Operator:
     async def rebalance(self) -> None:
         planned = (await self._api.Rebalance(RebalanceRequest(), None)).moves
         self._trace(f"operator: rebalances {' '.join(move.task_id[:6] for move in planned)}")
+        if planned:
+            coverage.evaluate("rebalance")
         if len({move.task_id for move in planned}) < len(planned):
             self._report_violation("rebalance", "a task is moved twice")
         sources = {(move.service_id, move.from_node_id) for move in planned}
@@ -78,6 +81,7 @@ class Operator:
         snapshot = forecast.Snapshot.capture(self._store)
         # The servicer uses a thread, which the virtual event loop does not have.
         response = await forecast.forecast(snapshot, request, self._clock, rng)
+        coverage.evaluate("plan")
         for message in _check_plan(snapshot, node_id, list(response.changes)):
             self._report_violation("plan", message)
 
@@ -116,16 +120,17 @@ def check_task(
         return
     if model.is_desired(old) and task.desired_state == api.TaskState.SHUTDOWN:
         yield from _check_stop(cluster, service, task, now)
-    is_requested = labels.MOVE_TO in task.annotations.labels
-    is_new = is_requested and labels.MOVE_TO not in old.annotations.labels
-    if is_new and options.of_service(service.spec).pin:
-        yield "rebalance", f"{describe_task(task)} is pinned"
+    if TaskLabel.MOVE_TO.is_set(task) and not TaskLabel.MOVE_TO.is_set(old):
+        coverage.evaluate("rebalance")
+        if options.of_service(service.spec).pin:
+            yield "rebalance", f"{describe_task(task)} is pinned"
 
 
 def _check_replacement(cluster: ClusterModel, service: api.Service, task: api.Task) -> Violations:
     source = cluster.tasks.get(moves.source_id(task))
     if source is None:
         return
+    coverage.evaluate("moves")
     if task.spec != source.spec and is_dirty(service, source, cluster.nodes.get(source.node_id)):
         yield "moves", f"{describe_task(task)} has another version than {describe_task(source)}"
     limit = cluster.max_parallelism[service.id]
@@ -150,13 +155,12 @@ def _check_stop(
     for new in cluster.slot_peers(task):
         is_current = moves.source_id(new) == task.id and new.spec_version == service.spec_version
         is_starting = model.is_desired(new) and model.ASSIGNED <= new.status.state < model.RUNNING
-        if (
-            is_current
-            and is_starting
-            and labels.REPLACES not in new.annotations.labels
-            and model.takes_tasks(cluster.nodes.get(new.node_id, api.Node()))
-            and now < _MIN_TIMEOUT_SECONDS
-        ):
+        exemptions = {
+            "began as stop-first": model.replaced_id(new),
+            "target unavailable": not model.takes_tasks(cluster.nodes.get(new.node_id, api.Node())),
+            "drain timed out": now >= _MIN_TIMEOUT_SECONDS,
+        }
+        if is_current and is_starting and coverage.applies("moves", exemptions):
             yield "moves", f"{describe_task(task)} stops before {describe_task(new)} runs"
 
 

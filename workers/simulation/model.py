@@ -10,13 +10,16 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults, labels, network_addresses, options
+from swarmd.api import defaults, network_addresses, options
+from swarmd.api.conditions import TaskLabel
+from swarmd.api.options import Scope
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.runs import is_failure_hook
 from workers.simulation.run_tracker import RunTracker
 
 SlotKey = tuple[str, int, str]  # service ID, slot number, and node ID for a global service
+Release = tuple[str, int, bytes, str]  # service ID, job iteration, task spec and options
 ASSIGNED: Final = api.TaskState.ASSIGNED
 RUNNING: Final = api.TaskState.RUNNING
 COMPLETE: Final = api.TaskState.COMPLETE
@@ -49,8 +52,14 @@ class ClusterModel:
     on_node: dict[str, dict[str, None]] = field(default_factory=lambda: defaultdict(dict))
     per_node: set[str] = field(default_factory=set)
     """The IDs of global services and jobs, including removed ones."""
-    overlaps: set[str] = field(default_factory=set)
-    """The IDs of services that have ever used start-first order."""
+    overlapping: set[str] = field(default_factory=set)
+    """The IDs of tasks that were created under start-first order, or beside such a task."""
+    reaped: dict[SlotKey, list[api.Task]] = field(default_factory=lambda: defaultdict(list))
+    """The tasks that were deleted from each slot since it last got a new one."""
+    resized_runs: set[tuple[str, int]] = field(default_factory=set)
+    """The job runs during which the number of completions or the concurrency changed."""
+    allowed_releases: set[Release] = field(default_factory=set)
+    """The releases of which a task was allowed to start, or was created by a rollback."""
     max_parallelism: dict[str, float] = field(default_factory=lambda: defaultdict(float))
     """The highest update or rollback parallelism that each service has had."""
     created_at: dict[str, float] = field(default_factory=dict)
@@ -86,12 +95,12 @@ class ClusterModel:
         return next(iter(matches), None), service_tasks
 
     def put_service(self, service: api.Service) -> None:
+        old, spec = self.services.get(service.id, service), service.spec
         self.services[service.id] = service
-        spec = service.spec
+        if old.spec.replicated_job != spec.replicated_job:
+            self.resized_runs.add((service.id, service.job_status.job_iteration.index))
         if spec.WhichOneof("mode") in ("global", "global_job"):
             self.per_node.add(service.id)
-        if _START_FIRST in (spec.update.order, spec.rollback.order):
-            self.overlaps.add(service.id)
         full = defaults.interpolate(spec)
         limits = (config.parallelism or math.inf for config in (full.update, full.rollback))
         self.max_parallelism[service.id] = max(self.max_parallelism[service.id], *limits)
@@ -99,6 +108,8 @@ class ClusterModel:
     def put_task(self, task: api.Task, now: float) -> None:
         old = self.tasks.get(task.id)
         self.tasks[task.id] = task
+        if old is None:
+            self._record_creation(task)
         if old is None or old.node_id != task.node_id:
             self.slots[self.slot_key(task)][task.id] = None
             if task.node_id:
@@ -107,7 +118,25 @@ class ClusterModel:
             self.state_since[task.id] = now
         self.created_at.setdefault(task.id, now)
 
+    def _record_creation(self, task: api.Task) -> None:
+        self.reaped.pop(self.slot_key(task), None)
+        service = self.services.get(task.service_id, api.Service())
+        is_rollback = service.update_status.state == api.UpdateStatus.UpdateState.ROLLBACK_STARTED
+        if is_rollback:
+            self.allow_release(task)
+        starts_first = _START_FIRST in (service.spec.update.order, service.spec.rollback.order)
+        if starts_first or self.may_overlap(filter(is_desired, self.slot_peers(task))):
+            self.overlapping.add(task.id)
+
+    def may_overlap(self, slot: Iterable[api.Task]) -> bool:
+        """Return whether start-first order allows two of a slot's tasks to run."""
+        return any(task.id in self.overlapping for task in slot)
+
+    def allow_release(self, task: api.Task) -> None:
+        self.allowed_releases.add(release_of(task))
+
     def drop_task(self, task: api.Task) -> None:
+        self.reaped[self.slot_key(task)].append(task)
         self.tasks.pop(task.id, None)
         self.slots[self.slot_key(task)].pop(task.id, None)
         self.on_node[task.node_id].pop(task.id, None)
@@ -150,7 +179,7 @@ class ClusterModel:
         if not options.of_service(service.spec).pin:
             return ""
         pin = self.pins.get(f"{service.id}-{task.slot}")
-        return pin.node_id if pin else task.annotations.labels.get(labels.PREVIOUS_NODE, "")
+        return pin.node_id if pin else TaskLabel.PREVIOUS_NODE.read(task)
 
     def is_standby(self, task: api.Task) -> bool:
         """Return whether the task is being prepared while the task it replaces is still desired."""
@@ -168,8 +197,30 @@ class ClusterModel:
         return node is None or node.status.state == _NODE_DOWN
 
 
+def release_of(task: api.Task) -> Release:
+    """Identify what a task runs. Restarts and placement rules do not make another release."""
+    spec = api.TaskSpec()
+    spec.CopyFrom(task.spec)
+    spec.force_update = 0
+    spec.ClearField("placement")
+    settings = fixed_options(task.service_annotations, Scope.PROCESS)
+    data = spec.SerializeToString(deterministic=True)
+    return task.service_id, task.job_iteration.index, data, settings
+
+
+def fixed_options(annotations: api.Annotations, *scopes: Scope) -> str:
+    """Return the labels of the options in `scopes` that the option table says replace tasks."""
+    return " ".join(
+        f"{label}={text}"
+        for label, text in sorted(annotations.labels.items())
+        if (option := options.BY_LABEL.get(label))
+        and option.replaces_tasks
+        and option.scope in scopes
+    )
+
+
 def replaced_id(task: api.Task) -> str:
-    return task.annotations.labels.get(labels.REPLACES, "")
+    return TaskLabel.REPLACES.read(task)
 
 
 def is_desired(task: api.Task) -> bool:

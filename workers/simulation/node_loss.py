@@ -6,11 +6,13 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, moves, node_loss, nodes, options, services, tasks
+from swarmd.api import node_loss, nodes, options, services, tasks
+from swarmd.api.conditions import TaskCondition, TaskLabel, predecessor_id
 from swarmd.api.option_types import NodeLoss
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.store import Created, ReadTx, Updated
 from workers.manager.placement import fit
+from workers.simulation import coverage
 from workers.simulation.engine import Process
 from workers.simulation.invariants import Violations, describe_task
 from workers.simulation.model import ClusterModel
@@ -42,6 +44,7 @@ def check_start(cluster: ClusterModel, task: api.Task, running: Iterable[Process
     """Check that no other process of its replica runs on any host when a leased task starts."""
     if not node_loss.lease_seconds(task):
         return
+    coverage.evaluate("at-most-one")
     for other in (process.task for process in running if process.task.id != task.id):
         if other.service_id != task.service_id or cluster.slot_key(other) != cluster.slot_key(task):
             continue
@@ -50,6 +53,8 @@ def check_start(cluster: ClusterModel, task: api.Task, running: Iterable[Process
         is_older = stored is not None and stored.spec_version.index < task.spec_version.index
         if node_loss.lease_seconds(other) or (stored and is_older and tasks.is_assigned(stored)):
             yield "at-most-one", f"{describe_task(task)} starts while {other.id[:6]} is running"
+        else:
+            coverage.exempt("at-most-one", "predecessor without a lease")
 
 
 class ChangeChecker:
@@ -64,6 +69,7 @@ class ChangeChecker:
         for event in events:
             obj = event.object
             if isinstance(obj, Pause) and isinstance(event, Created):
+                coverage.evaluate("paused")
                 if not len(obj.node_ids) > max(1, obj.total_nodes / 2):
                     yield "paused", node_loss.describe_pause(obj, 0.0)
             elif isinstance(obj, api.Node) and isinstance(event, Updated):
@@ -76,11 +82,16 @@ class ChangeChecker:
         node, service = tx.nodes.get(task.node_id), tx.services.get(task.service_id)
         if node is None or service is None or not nodes.is_down(node) or nodes.is_drained(node):
             return
-        if services.is_per_node(service) or not fit.satisfies(service.spec.task, node):
+        replaced = tx.tasks.get(predecessor_id(task))
+        exemptions = {
+            "global service": services.is_per_node(service),
+            "node is ineligible": not fit.satisfies(service.spec.task, node),
+            # The old task of an update or move is still the replica that the policy keeps.
+            "unfinished replacement": replaced is not None and tasks.is_wanted(replaced),
+        }
+        if not coverage.applies("kept", exemptions):
             return
-        replaced_id = task.annotations.labels.get(labels.REPLACES) or moves.source_id(task)
-        if (replaced := tx.tasks.get(replaced_id)) is not None and tasks.is_wanted(replaced):
-            return  # the old task of an update or move is still the replica that the policy keeps
+        coverage.evaluate("paused")
         if len(tx.pauses):
             yield "paused", f"{describe_task(task)} is replaced during a pause"
         values = options.of_service(service.spec)
@@ -103,7 +114,7 @@ def find_differences(tx: ReadTx) -> Iterator[str]:
         if task is None or tasks.is_terminal(task):
             yield f"lease {lease.id} outlives its task"
     for task in tx.tasks.find():
-        if tasks.is_wanted_job(task) and task.status.err.startswith(tasks.KEPT_ON):
+        if tasks.is_wanted_job(task) and TaskCondition.KEPT.holds(task.status):
             yield f"{describe_task(task)} is still {task.status.err}"
 
 
@@ -113,6 +124,6 @@ def _is_restarted(event: Any, events: Sequence[Any]) -> bool:
         return False
     may_run = tasks.is_assigned(event.old) and event.old.desired_state > api.TaskState.READY
     return may_run and any(
-        isinstance(other, Created) and labels.RESTART_ATTEMPT in other.object.annotations.labels
+        isinstance(other, Created) and TaskLabel.RESTART_ATTEMPT.is_set(other.object)
         for other in events
     )

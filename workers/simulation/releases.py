@@ -1,4 +1,4 @@
-"""A client that starts and promotes canaries and restores revisions, and the canary invariant."""
+"""A client that starts and promotes canaries and restores revisions."""
 
 from collections.abc import Callable
 from random import Random
@@ -10,8 +10,6 @@ from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.store import Store
 from workers.manager.control.releases import ReleasesApi
-from workers.simulation.invariants import Violations, describe_task
-from workers.simulation.model import ClusterModel
 
 
 class Releaser:
@@ -62,10 +60,3 @@ class Releaser:
         request = messages.RestoreServiceRequest(service_id=service.id, number=number)
         await self._api.RestoreService(request, None)
         self._trace(f"releaser: restores revision {number} of {service.spec.annotations.name}")
-
-
-def check_new_task(cluster: ClusterModel, task: api.Task) -> Violations:
-    """Check that only the canary replicas get the spec of a canary update."""
-    service = cluster.services.get(task.service_id)
-    if service is not None and canaries.excludes(service, task) and task.spec == service.spec.task:
-        yield "canary", f"{describe_task(task)} has the canary's spec, but is not a canary"

@@ -9,14 +9,16 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, runs, schedules, services, times
-from swarmd.api.schedules import Missed, Overlap, Schedule
+from swarmd.api import labels, runs, services, times
+from workers.simulation import coverage, timetable
+from workers.simulation.timetable import Timetable
 
 Violations = Iterator[tuple[str, str]]
 LATE_SECONDS: Final = 10.0
 """The maximum start delay under a stable leader, which allows for a slow disk."""
 _CLOCK_DETECTION_SECONDS: Final = 21.0  # the longest that a leader takes to notice a jump
 _MIN_CLOCK_JUMP_SECONDS: Final = 1.0
+_MISSED_SECONDS: Final = 60.0
 _FREQUENT_SECONDS: Final = 21.0
 
 
@@ -54,7 +56,8 @@ class RunTracker:
             self.jobs[new.id] = _Progress(_last_execution(new) or clock)
             return
         if services.job_iteration(new) != services.job_iteration(old):
-            if runs.BY_SCHEDULE in new.update_status.message:
+            is_forced = new.spec.task.force_update != old.spec.task.force_update
+            if coverage.applies("runs", {"started by a user": is_forced}):
                 yield from self._check_start(new, progress, now)
             progress.handled_until = _last_execution(new)
         elif runs.is_running(old) and not runs.is_running(new):
@@ -65,47 +68,43 @@ class RunTracker:
     def _check_start(self, job: api.Service, progress: _Progress, now: float) -> Violations:
         clock = _last_execution(job)
         name, run = job.spec.annotations.name, services.job_iteration(job)
-        due = _next_due(_schedule(job), progress)
-        if due is None or due > clock:
+        due = _next_due(timetable.read(job), progress)
+        if due > clock:
             yield "runs", f"{name}: run {run} starts before its due time {due}"
         elif (late := self._lateness(progress, due, clock, now)) > LATE_SECONDS:
             yield "runs", f"{name}: run {run} starts {late:.1f} s late under a stable leader"
+        elif clock - max(due, progress.ended_at) > LATE_SECONDS:
+            coverage.exempt("runs", "late after a fault")
 
     def is_frequent(self, job: api.Service, since: float) -> bool:
         """Return whether the job is not paused and is due within about 20 seconds of `since`."""
-        schedule = _schedule(job)
+        schedule = timetable.read(job)
         due = schedule.next_after(since)
-        return not schedule.paused and due is not None and due < since + _FREQUENT_SECONDS
+        return not schedule.paused and due < since + _FREQUENT_SECONDS
 
     def is_overdue(self, job: api.Service, clock: float, now: float) -> bool:
         """Return whether a run is late although nothing blocks it."""
-        schedule, progress = _schedule(job), self.jobs.get(job.id)
-        waits = runs.is_running(job) and schedule.overlap is not Overlap.REPLACE
+        schedule, progress = timetable.read(job), self.jobs.get(job.id)
+        waits = runs.is_running(job) and schedule.overlap != "replace"
         if progress is None or schedule.paused or waits:
             return False
         due = _next_due(schedule, progress)
-        if due is not None and schedule.missed is Missed.SKIP and due < clock - runs.LATE_SECONDS:
-            due = schedule.next_after(clock - runs.LATE_SECONDS)
-        return due is not None and self._lateness(progress, due, clock, now) > LATE_SECONDS
+        if schedule.missed == "skip" and due < clock - _MISSED_SECONDS:
+            due = schedule.next_after(clock - _MISSED_SECONDS)
+        return self._lateness(progress, due, clock, now) > LATE_SECONDS
 
     def _lateness(self, progress: _Progress, due: float, clock: float, now: float) -> float:
         return min(clock - max(due, progress.ended_at), now - self.stable_since)
 
 
-def _next_due(schedule: Schedule, progress: _Progress) -> float | None:
+def _next_due(schedule: Timetable, progress: _Progress) -> float:
     due = schedule.next_after(progress.handled_until)
-    skipped = due is not None and due <= progress.ended_at and schedule.overlap is Overlap.SKIP
+    skipped = due <= progress.ended_at and schedule.overlap == "skip"
     return schedule.next_after(progress.ended_at) if skipped else due
 
 
 def _last_execution(job: api.Service) -> float:
     return times.seconds(job.job_status.last_execution)
-
-
-def _schedule(job: api.Service) -> Schedule:
-    schedule = schedules.read(job.spec)
-    assert schedule is not None
-    return schedule
 
 
 def _schedule_labels(job: api.Service) -> list[str]:

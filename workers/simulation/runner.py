@@ -11,6 +11,7 @@ from multiprocessing import get_context
 from typing import Final
 
 from workers.simulation.checker import Transition, Violation
+from workers.simulation.coverage import Coverage
 from workers.simulation.scenario import Plan, Scenario
 
 _BATCH_SIZE: Final = 10
@@ -30,6 +31,7 @@ class Summary:
     manager_starts: int = 0
     breaker_openings: int = 0
     transitions: Counter[Transition] = field(default_factory=Counter)
+    checks: Coverage = field(default_factory=Counter)
 
     def add(self, other: "Summary") -> None:
         self.seeds += other.seeds
@@ -40,6 +42,7 @@ class Summary:
         self.manager_starts += other.manager_starts
         self.breaker_openings += other.breaker_openings
         self.transitions += other.transitions
+        self.checks += other.checks
 
     @property
     def reached_violation_limit(self) -> bool:
@@ -61,6 +64,7 @@ def run_batch(seeds: range, plan: Plan) -> Summary:
         summary.manager_starts += outcome.manager_starts
         summary.breaker_openings += outcome.breaker_openings
         summary.transitions += outcome.transitions
+        summary.checks += outcome.checks
     return summary
 
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.store import Row
-from workers.simulation import convergence, node_loss, specs
+from workers.simulation import convergence, coverage, node_loss, specs
 from workers.simulation.checker import Checker, Transition, Violation
 from workers.simulation.clock import START, START_TIMES
 from workers.simulation.disk import Disk
@@ -52,6 +52,7 @@ class Outcome:
     manager_starts: int = 0
     breaker_openings: int = 0
     transitions: Counter[Transition] = field(default_factory=Counter)
+    checks: coverage.Coverage = field(default_factory=Counter)
 
 
 class Scenario:
@@ -76,11 +77,14 @@ class Scenario:
         logging.disable(logging.CRITICAL)
         gc_was_enabled = gc.isenabled()
         gc.disable()
+        token = coverage.CURRENT.set(outcome.checks)
+        coverage.evaluate("alive")
         try:
             outcome.violation = self._loop.run(self._simulate(outcome))
         except StuckError as error:
             outcome.violation = Violation("alive", str(error), self._loop.time())
         finally:
+            coverage.CURRENT.reset(token)
             logging.disable(logging.NOTSET)
             if gc_was_enabled:
                 gc.enable()
@@ -220,6 +224,8 @@ class Scenario:
             members = filter(None, map(faults.hosts.get, checker.cluster.nodes))
             running = {host.node_id: host.engine.running for host in members}
             store = faults.manager.store
+            counts = coverage.Coverage()  # only those of the last poll are kept
+            token = coverage.CURRENT.set(counts)
             differences = [
                 *convergence.find_differences(checker.cluster, running),
                 *(node_loss.find_differences(store.view()) if store is not None else ()),
@@ -227,7 +233,9 @@ class Scenario:
                     checker.cluster, clock.now(), since, self._loop.time()
                 ),
             ]
+            coverage.CURRENT.reset(token)
             if not differences:
+                coverage.CURRENT.get().update(counts)
                 self._trace("the cluster has converged")
                 return None
         return Violation("converged", "; ".join(differences), self._loop.time())

@@ -7,9 +7,9 @@ from typing import Final
 from swarmd import api
 from swarmd.api import dependencies, labels
 from swarmd.api.dependencies import Condition
+from workers.simulation.timetable import SCHEDULES
 
 _JOBS: Final = ("replicated_job", "global_job")
-_SCHEDULES: Final = ("*/5 * * * * *", "*/20 * * * * *", "@every 10s", "* * * * *", "30 2 * * *")
 _OPTIONS: Final = (
     (labels.CRON_OVERLAP, ("skip", "queue", "replace")),
     (labels.CRON_MISSED, ("run", "skip")),
@@ -26,7 +26,7 @@ def choose(rng: Random, spec: api.ServiceSpec, older: Sequence[str]) -> None:
     service_labels = spec.annotations.labels
     service_labels.clear()
     if spec.WhichOneof("mode") in _JOBS and rng.random() < 0.5:  # noqa: PLR2004
-        service_labels[labels.CRON] = rng.choice(_SCHEDULES)
+        service_labels[labels.CRON] = rng.choice(list(SCHEDULES))
         for name, choices in _OPTIONS:
             if rng.random() < 0.3:  # noqa: PLR2004
                 service_labels[name] = rng.choice(choices)

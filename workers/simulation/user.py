@@ -9,9 +9,10 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.api import stopping
 from swarmd.errors import SwarmError
 from workers.manager.control.server import ControlServicer
-from workers.simulation import specs
+from workers.simulation import coverage, specs
 from workers.simulation.disk import Disk
 
 _Availability = api.NodeSpec.Availability
@@ -19,6 +20,7 @@ _PREVIOUS = api.UpdateServiceRequest.Rollback.PREVIOUS
 _NEW_PAYLOAD_RATE: Final = 0.3  # probability of adding a secret or config, per action
 _NETWORK_CHANGE_RATE: Final = 0.2  # probability of adding or removing a network
 _MAX_NETWORKS: Final = 4
+_AMENDMENTS: Final = ("stop", "scale", "scale", "label")
 
 
 class User:
@@ -71,6 +73,31 @@ class User:
             return None
         services = (await control.ListServices(api.ListServicesRequest(), None)).services
         return self._rng.choice(services) if services else None
+
+    async def edit(self, service_id: str, change: Callable[[api.ServiceSpec], object]) -> None:
+        """Update a service with the spec that `change` modifies in place."""
+
+        async def update(control: ControlServicer, _: object) -> None:
+            request = api.GetServiceRequest(service_id=service_id)
+            service = (await control.GetService(request, None)).service
+            spec = _copy(service.spec)
+            change(spec)
+            await self._send(control, service, spec)
+
+        if (control := self._control()) is not None:
+            await self._try(update, control, None)
+
+    def amend(self, spec: api.ServiceSpec) -> None:
+        """Make a random change that replaces no task."""
+        match "start" if stopping.is_stopped(spec) else self._rng.choice(_AMENDMENTS):
+            case "start":
+                spec.CopyFrom(stopping.started(spec))
+            case "stop":
+                spec.CopyFrom(stopping.stopped(spec))
+            case "scale":
+                specs.scale(self._rng, spec)
+            case _:
+                spec.annotations.labels["team"] = str(self._rng.randrange(2))
 
     async def set_availability(self, node_id: str, availability: int) -> None:
         def change(spec: api.NodeSpec) -> None:
@@ -205,6 +232,7 @@ class User:
         self._trace(f"user: removes {service.spec.annotations.name}")
 
     def _check_durable(self, kind: str, obj: Any) -> None:
+        coverage.evaluate("durable")
         row = self._disk.rows.get((kind, obj.id))
         if row is None or row.version < obj.meta.version.index:
             self.report_violation("durable", f"{kind} {obj.id} was acknowledged but is not on disk")

@@ -1,0 +1,108 @@
+"""The invariants of canary updates, paused updates and waiting runs."""
+
+from swarmd import api
+from swarmd.api import canaries, runs, services, stopping, tasks
+from swarmd.api.options import Scope
+from workers.manager.placement.dirty import is_dirty
+from workers.simulation import coverage, model
+from workers.simulation.invariants import Violations, describe_task
+from workers.simulation.model import ClusterModel
+
+
+def check_new_task(cluster: ClusterModel, task: api.Task) -> Violations:
+    """Check that a canary or a paused update gives its spec to no further replica."""
+    service = cluster.services.get(task.service_id)
+    if service is None:
+        return
+    if canaries.excludes(service, task):
+        coverage.evaluate("canary")
+        if task.spec == service.spec.task:
+            yield "canary", f"{describe_task(task)} has the canary's spec, but is not a canary"
+    elif _is_paused(service) and (outdated := _outdated_tasks(cluster, service)):
+        yield from _check_paused_slot(cluster, service, task, outdated)
+
+
+def _check_paused_slot(
+    cluster: ClusterModel, service: api.Service, task: api.Task, outdated: list[api.Task]
+) -> Violations:
+    peers = cluster.slot_peers(task)
+    if not all(_is_outdated(cluster, service, peer) for peer in peers):
+        return  # the update has reached this slot
+    is_new = task.spec_version == service.spec_version
+    node = cluster.nodes.get(task.node_id)
+    exemptions = {
+        "container restarts": is_new
+        and any(not tasks.is_host_process(peer) and _has_ended(cluster, peer) for peer in peers),
+        "old version is rejected": is_new
+        and any(peer.status.state == api.TaskState.REJECTED for peer in peers),
+        "old version does not fit": is_new
+        and node is not None
+        and not all(model.meets_constraints(node, t.spec.placement.constraints) for t in outdated),
+    }
+    if coverage.applies("stays-paused", exemptions) and is_new:
+        yield "stays-paused", f"{describe_task(task)} gets the spec of a paused update"
+
+
+def _has_ended(cluster: ClusterModel, task: api.Task) -> bool:
+    """Return whether a task has exited, or cannot stay on its node."""
+    if tasks.is_terminal(task) or cluster.is_lost(task.node_id):
+        return True
+    return not model.keeps_tasks(cluster.nodes[task.node_id])
+
+
+def check_user_change(cluster: ClusterModel, new: api.Service, old: api.Service) -> Violations:
+    """Check that a change that replaces no task keeps the pause and the rollback target."""
+    is_rollback = new.update_status.state == api.UpdateStatus.UpdateState.ROLLBACK_STARTED
+    if not _is_paused(old) or is_rollback or _definition(new.spec) != _definition(old.spec):
+        return
+    current = [task for task in cluster.tasks.values() if task.service_id == old.id]
+    current = list(filter(model.is_desired, current))
+    has_recovered = bool(current) and all(
+        tasks.is_running(task) and not _is_outdated(cluster, old, task) for task in current
+    )
+    if not coverage.applies("stays-paused", {"every replica is updated": has_recovered}):
+        return
+    name = new.spec.annotations.name
+    if new.update_status != old.update_status:
+        yield "stays-paused", f"{name} is resumed by a change that replaces no task"
+    if _definition(new.previous_spec) != _definition(old.previous_spec):
+        yield "stays-paused", f"{name} has another rollback target"
+
+
+def check_start(cluster: ClusterModel, task: api.Task) -> Violations:
+    """Check that the first task in a slot of a scheduled run starts with the job's spec."""
+    service = cluster.services.get(task.service_id)
+    if service is None or not runs.has_schedule(service) or runs.is_failure_hook(task):
+        return
+    is_retry = bool(cluster.slot_peers(task))
+    started = api.ServiceSpec(annotations=task.service_annotations, task=task.spec)
+    current = api.ServiceSpec(annotations=service.spec.annotations, task=service.spec.task)
+    is_stale = _definition(started, Scope.PROCESS) != _definition(current, Scope.PROCESS)
+    if coverage.applies("run-spec", {"retry": is_retry}) and is_stale:
+        yield "run-spec", f"{describe_task(task)} starts with an earlier spec"
+
+
+def _definition(spec: api.ServiceSpec, *scopes: Scope) -> tuple[object, ...]:
+    """Return the parts of a spec whose change can replace tasks."""
+    spec = stopping.started(spec)
+    return spec.task, spec.endpoint, model.fixed_options(spec.annotations, *(scopes or Scope))
+
+
+def _is_paused(service: api.Service) -> bool:
+    is_update = not services.is_job(service) and not canaries.is_active(service)
+    return is_update and services.update_paused(service)
+
+
+def _outdated_tasks(cluster: ClusterModel, service: api.Service) -> list[api.Task]:
+    """Return the replicas that the update has not reached."""
+    return [
+        task
+        for task in cluster.tasks.values()
+        if task.service_id == service.id
+        and model.is_desired(task)
+        and _is_outdated(cluster, service, task)
+    ]
+
+
+def _is_outdated(cluster: ClusterModel, service: api.Service, task: api.Task) -> bool:
+    return is_dirty(service, task, cluster.nodes.get(task.node_id))
