@@ -1,0 +1,48 @@
+"""A value for each option in the option table, and a service on which it takes effect."""
+
+from swarmd import api
+from swarmd.api import options
+from swarmd.api.options import OPTIONS, Scope
+
+# The table's example is used unless it needs files, other services or more time than a test has.
+_VALUES = {
+    "artifact": f"https://example.com/app.tar.gz@sha256:{'0' * 64}",
+    "depends_on": "db=healthy",
+    "schedule": "@every 10s",
+}
+_NEEDS_CONTAINER = {"docker_socket", "listen"}
+REPLICAS = 3
+SECRET = OPTIONS["artifact_secret"].example
+
+
+def set_option(spec, option):
+    options.set_option(spec, option, _VALUES.get(option.name, option.example))
+    if option.name == "artifact_secret":  # as swarmctl does
+        file = {"name": option.label}
+        spec.task.container.secrets.add(secret_id=SECRET, secret_name=SECRET, file=file)
+
+
+def spec_without(option):
+    """Return release 1 of a service that has everything that the option needs."""
+    spec = api.ServiceSpec(annotations={"name": "web"})
+    container = spec.task.container
+    container.image = "app" if option.name in _NEEDS_CONTAINER else "host"
+    container.command.append("serve")
+    container.env.append("RELEASE=1")
+    if option.scope is Scope.SCHEDULE:
+        spec.replicated_job.total_completions = spec.replicated_job.max_concurrent = 1
+        spec.task.restart.condition = api.RestartPolicy.NONE
+        options.set_option(spec, OPTIONS["schedule"], "*/20 * * * * *")
+    else:
+        spec.replicated.replicas = REPLICAS
+        spec.update.parallelism = spec.rollback.parallelism = 1
+        spec.update.monitor.seconds = spec.rollback.monitor.seconds = 2
+        spec.update.delay.seconds = 2
+    if option.name == "listen":
+        spec.endpoint.ports.add(published_port=8080, target_port=80)
+    required = option
+    while required.requires:
+        required = OPTIONS[required.requires]
+        if required.label not in spec.annotations.labels:
+            set_option(spec, required)
+    return spec
