@@ -66,6 +66,10 @@ EXTENSIONS: Final[dict[Transition, str]] = {
         ("orchestrator", state, NONE): _DELETED
         for state in ("new", "pending", "complete", "failed", "rejected", "shutdown", "orphaned")
     },
+    **{
+        ("user", state, NONE): "an update deletes the waiting tasks of a scheduled run"
+        for state in ("new", "pending", "assigned", "accepted", "preparing", "ready", "rejected")
+    },
     ("orchestrator", "running", NONE): "the tasks of a removed node are deleted",
 }
 
