@@ -85,14 +85,13 @@ def create(
 
 def _with_held_version(tx: ReadTx, task: api.Task, service: api.Service) -> api.Task:
     """Rebuild a new task with the spec of the replicas that a canary or paused update spares."""
-    now, node = times.seconds(task.status.timestamp), tx.nodes.get(task.node_id)
     if not canaries.is_active(service):
-        version = unfinished_updates.version_for_new_replica(tx, service, node, now)
+        version = unfinished_updates.version_for_new_replica(tx, service, task)
     else:
         version = canaries.as_before(service) if canaries.excludes(service, task) else service
     if version is service:
         return task
-    previous = template(version, get_cluster(tx), now)
+    previous = template(version, get_cluster(tx), times.seconds(task.status.timestamp))
     return from_template(previous, task.id, slot=task.slot, node_id=task.node_id)
 
 

@@ -9,7 +9,8 @@ from itertools import islice
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, options, restarts, services, stopping, tasks
+from swarmd.api import defaults, options, restarts, services, stopping, tasks, times
+from swarmd.api.conditions import TaskLabel
 from swarmd.store import ReadTx, by
 from workers.manager.placement import fit
 from workers.manager.placement.dirty import is_dirty
@@ -56,14 +57,13 @@ def replaces_tasks(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> b
     return not has_same_tasks(old, new)
 
 
-def version_for_new_replica(
-    tx: ReadTx, service: api.Service, node: api.Node | None, now: float
-) -> api.Service:
-    """Return the service with the spec for a new replica. `node` is that of a global service."""
+def version_for_new_replica(tx: ReadTx, service: api.Service, task: api.Task) -> api.Service:
+    """Return the service with the spec for the replica that the unstored `task` is to fill."""
     if not services.update_paused(service) or services.is_job(service):
         return service
-    if outdated := _outdated(tx, service):
-        model = max(outdated, key=lambda task: (tasks.is_running(task), tasks.created(task)))
+    now, node = times.seconds(task.status.timestamp), tx.nodes.get(task.node_id)
+    if models := _just_added(tx, task, now) or _outdated(tx, service):
+        model = max(models, key=lambda other: (tasks.is_running(other), tasks.created(other)))
         spec = api.ServiceSpec(annotations=model.service_annotations, task=model.spec)
         if model.endpoint.HasField("spec"):
             spec.endpoint.CopyFrom(model.endpoint.spec)
@@ -95,6 +95,17 @@ def _outdated(tx: ReadTx, service: api.Service) -> list[api.Task]:
     current = _wanted(tx, service)
     outdated = (task for task in current if is_dirty(service, task, tx.nodes.get(task.node_id)))
     return list(islice(outdated, _SAMPLE_SIZE))
+
+
+def _just_added(tx: ReadTx, task: api.Task, now: float) -> list[api.Task]:
+    """Return the replica in the preceding slot if the same scaling added it, to avoid a search."""
+    neighbors = tx.tasks.find(by.slot(task.service_id, task.slot - 1)) if task.slot else []
+    return [
+        other
+        for other in filter(tasks.is_wanted, neighbors)
+        if tasks.created(other) >= now
+        and not (TaskLabel.RESTART_ATTEMPT.is_set(other) or TaskLabel.UPDATE.is_set(other))
+    ]
 
 
 def _is_stable(tx: ReadTx, service: api.Service, now: float) -> bool:

@@ -1,5 +1,7 @@
 """While an update is paused, no further replica gets its version."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from swarmd.api import stopping
@@ -8,6 +10,7 @@ from tests.unit.manager.control_plane import State
 from tests.unit.manager.history.releases import spec, version_of
 from tests.unit.manager.history.test_canaries import every_kind, fail_version_2
 from tests.unit.manager.history.test_unfinished_updates import EDITS, edit, pause, running_ids
+from workers.manager.placement import unfinished_updates
 
 every_image = pytest.mark.parametrize("image", ["host", "app"])
 
@@ -17,6 +20,15 @@ async def test_added_replicas_get_the_version_that_still_runs(plane, image):
     await pause(plane, replicas=3, image=image)
     await edit(plane, EDITS["scale up"])
     assert [1] * 4 == plane.versions()
+
+
+async def test_scaling_searches_the_tasks_once_for_all_added_replicas(plane, monkeypatch):
+    await pause(plane, replicas=3)
+    search = Mock(wraps=unfinished_updates._outdated)
+    monkeypatch.setattr(unfinished_updates, "_outdated", search)
+    await edit(plane, lambda new: setattr(new.replicated, "replicas", 20))
+    assert [1] * 19 == plane.versions()
+    assert 2 == search.call_count  # the control API makes the other search
 
 
 async def test_added_replicas_skip_an_earlier_failed_version(plane):
