@@ -64,6 +64,8 @@ class TaskCondition(_Condition):
     NO_NETWORK_SUPPORT = "err", "network support is unavailable: {}"
     MISSING_PREREQUISITE = "err", "{}: {}", f"({'|'.join(_PREREQUISITES)}): (.*)"
     """The node lacks a file, user or group of a host process."""
+    MISSING_PAYLOAD = "err", "not assigned to this node: {}"
+    """The agent has not received a secret or config of the task."""
     SETUP_FAILED = "err", "artifact: the setup command {}"
     ENGINE_LOST = "err", "{} is gone, and the task with it", r"(.*)is gone, and the task with it\Z"
     LEASE_EXPIRED = "err", "lease expired: the node lost contact with the managers"
@@ -98,6 +100,8 @@ class UpdateCondition(_Condition):
     RUN = "message", "run {}"
     """A run of a scheduled job has started or ended."""
     RUN_COMPLETED = "message", "run {} completed after {}", r"run ([0-9]+) completed after (.*)"
+    RUN_SKIPS = "message", "{}; what is due meanwhile is skipped"
+    RUN_QUEUES = "message", "{}; the next one begins when it ends"
     RUN_CANCELLED = "message", "run {} failed after {}: the job was stopped"
 
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import labels, options, services, stopping, times
-from swarmd.api.conditions import TaskLabel
+from swarmd.api.conditions import TaskLabel, UpdateCondition
 from swarmd.api.schedules import Missed, Overlap, Schedule
 
 LATE_SECONDS: Final = 60.0
@@ -30,8 +30,6 @@ STOPPED: Final = "the job was stopped"
 """The failure of a run that `service stop` has cancelled."""
 _TIMING_LABELS: Final = (labels.CRON, labels.CRON_TIMEZONE, labels.CRON_PAUSED)
 _State = api.UpdateStatus.UpdateState
-_SKIPS: Final = "; what is due meanwhile is skipped"
-_QUEUES: Final = "; the next one begins when it ends"
 _BEFORE_SCHEDULE: Final = "before there was a schedule"
 
 # Managers of other releases match on the stored messages, so they are reworded only for display.
@@ -39,8 +37,8 @@ _DISPLAY_TEXT: Final = {
     f"began {BY_SCHEDULE}": "started on schedule",
     f"began {BY_COMMAND}": "started manually",
     f"began {_BEFORE_SCHEDULE}": "started before the schedule was added",
-    _SKIPS: "; overlapping runs are skipped",
-    _QUEUES: "; the next run is queued",
+    UpdateCondition.RUN_SKIPS.text(""): "; overlapping runs are skipped",
+    UpdateCondition.RUN_QUEUES.text(""): "; the next run is queued",
 }
 
 
@@ -140,10 +138,11 @@ def end(service: api.Service, now: float, failure: str = "") -> None:
 
 def report_overlap(service: api.Service, schedule: Schedule) -> bool:
     """Add the overlap policy to the status message, and return whether the message changed."""
-    suffix = _QUEUES if schedule.overlap is Overlap.QUEUE else _SKIPS
-    if service.update_status.message.endswith(suffix):
+    queues = schedule.overlap is Overlap.QUEUE
+    condition = UpdateCondition.RUN_QUEUES if queues else UpdateCondition.RUN_SKIPS
+    if condition.holds(service.update_status):
         return False
-    service.update_status.message += suffix
+    service.update_status.message = condition.text(service.update_status.message)
     return True
 
 

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import breakers, defaults, runs, times
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.store import Committed, Created, Deleted, Event, Select, Store, Updated
@@ -22,7 +23,6 @@ _EXIT_STATES: Final = frozenset(
     {api.TaskState.COMPLETE, api.TaskState.SHUTDOWN, api.TaskState.FAILED}
 )
 _UNASSIGNED_STATES: Final = frozenset({api.TaskState.NEW, api.TaskState.PENDING})
-_MISSING_DEPENDENCY: Final = "not assigned to this node: "  # from the agent's error message
 _WRITE_RETRY_SECONDS: Final = 10.0  # the longest delay before a failed write is repeated
 _KINDS: Final = (api.Task, api.Service, api.Node, api.Network, Breaker, Pin)
 Transition = tuple[str, int, int]
@@ -203,7 +203,7 @@ class Checker:
             self._report_all(invariants.check_task_change(cluster, task, old))
         elif isinstance(event, Created):
             self._report_all(invariants.check_first_batch(cluster, task, self.now))
-        if _MISSING_DEPENDENCY in task.status.err:
+        if TaskCondition.MISSING_PAYLOAD.holds(task.status):
             self.report_violation("given", f"{describe_task(task)}: {task.status.err}")
         if actor == "Dispatcher" and task.status.state in _EXIT_STATES and before != after:
             self._check_exited(task, "reported as exited")

@@ -24,6 +24,7 @@ ERRORS = {
     "user: no such user": TaskCondition.MISSING_PREREQUISITE,
     "groups: no such group": TaskCondition.MISSING_PREREQUISITE,
     "env-file: /etc/web does not exist": TaskCondition.MISSING_PREREQUISITE,
+    "not assigned to this node: secret s1": TaskCondition.MISSING_PAYLOAD,
     "artifact: the setup command exited with 1": TaskCondition.SETUP_FAILED,
     "the supervisord that ran task t is gone, and the task with it": TaskCondition.ENGINE_LOST,
     "lease expired: the node lost contact with the managers": TaskCondition.LEASE_EXPIRED,
@@ -58,6 +59,14 @@ UPDATES = {
     },
     "run 3 failed after 2s: step 1 completed after 1s": {
         UpdateCondition.RUN: "3 failed after 2s: step 1 completed after 1s"
+    },
+    "run 3 began; what is due meanwhile is skipped": {
+        UpdateCondition.RUN: "3 began; what is due meanwhile is skipped",
+        UpdateCondition.RUN_SKIPS: "run 3 began",
+    },
+    "run 3 began; the next one begins when it ends": {
+        UpdateCondition.RUN: "3 began; the next one begins when it ends",
+        UpdateCondition.RUN_QUEUES: "run 3 began",
     },
     "no run yet: it waits for its schedule": {},
 }

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from typing import TypeVar
 
 from swarmd import api
+from swarmd.api.conditions import TaskCondition
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import RejectedError, TemporaryError
 from workers.agent.session.assignments import Changes, Difference
@@ -47,7 +48,7 @@ class DependencySet:
         if missing:
             names = ", ".join(missing)
             if self.is_complete:
-                raise RejectedError(f"not assigned to this node: {names}")
+                raise RejectedError(TaskCondition.MISSING_PAYLOAD.text(names))
             raise TemporaryError(f"waiting for a manager to send {names}")
         return Dependencies(secrets, configs)
 
