@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from swarmd import api
-from swarmd.api import restarts, tasks
+from swarmd.api import conditions, restarts, tasks
 from tests.support import builders
 
 State = api.TaskState
@@ -68,3 +68,11 @@ def test_task_that_its_node_stopped_restarts_at_once():
     task = exited(delay={"seconds": 7})
     tasks.mark_stopped_by_shutdown(task.status, task.id)
     assert 0 == restarts.delay(task, 5, 0, Random(0))
+
+
+def test_count_of_local_restarts_is_shown_only_if_there_are_any():
+    status = api.TaskStatus(message="started")
+    conditions.set_local_restarts(status, 2)
+    assert "started (local restarts: 2)" == status.message
+    conditions.set_local_restarts(status, 0)
+    assert "started" == status.message

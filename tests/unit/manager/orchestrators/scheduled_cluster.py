@@ -1,6 +1,7 @@
 """The `Cluster` harness with the real scheduler, and nodes whose state the test sets."""
 
 import asyncio
+import math
 from random import Random
 
 from swarmd import api
@@ -78,6 +79,14 @@ class ScheduledCluster(Cluster):
 
         self._leader = asyncio.create_task(run())
         await self.settle()
+
+    async def settle(self):
+        await super().settle()
+        assert not asyncio.get_running_loop()._ready, "a component is in a busy loop"
+
+    def round_clock(self):
+        """Move the wall clock to a whole second, so that a test can hit a deadline exactly."""
+        self.clock.advance(seconds=math.ceil(self.clock.monotonic()) - self.clock.monotonic())
 
     async def add_nodes(self, *names, **fields):
         for name in names:

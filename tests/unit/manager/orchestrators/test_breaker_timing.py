@@ -5,6 +5,7 @@ import pytest
 from swarmd.api import times
 from swarmd.api.protos.governor_pb2 import Breaker, ListBreakersRequest, ResumeServiceRequest
 from swarmd.errors import InvalidArgumentError, NotFoundError
+from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import config, policy, service, version
 from workers.manager.orchestrators.restart_api import GovernorApi
@@ -331,3 +332,27 @@ async def test_probe_that_completes_closes_the_breaker(cluster):
     web = await open_breaker(cluster)
     await cluster.report(await start_probe(cluster, web), State.COMPLETE)
     assert CLOSED == breaker(cluster, web).state
+
+
+@pytest.mark.parametrize(("seconds", "state"), [(300, OPEN), (301, PROBING)])
+async def test_hold_beyond_the_longest_backoff_is_taken_for_a_clock_step(cluster, seconds, state):
+    web = await open_breaker(cluster)
+    await cluster.advance(10)
+    cluster.round_clock()
+    next_at = times.timestamp(cluster.clock.now() + seconds)
+    await cluster.change(breaker(cluster, web), lambda stored: stored.next_at.CopyFrom(next_at))
+    assert state == breaker(cluster, web).state
+
+
+@pytest.mark.parametrize(("step", "state"), [(-300, OPEN), (-301, PROBING)])
+async def test_start_time_beyond_the_longest_backoff_does_not_delay_a_probe(cluster, step, state):
+    web = web_service()
+    await cluster.stop()
+    cluster.round_clock()
+    waiting = builders.task(web, node_id="a", state=State.READY, desired_state=State.READY)
+    await cluster.create(
+        web, waiting, Breaker(id=web.id, state=OPEN, spec_version=1, proof_seconds=5)
+    )
+    cluster.clock.set(seconds=step)
+    await cluster.start_leader()
+    assert state == breaker(cluster, web).state

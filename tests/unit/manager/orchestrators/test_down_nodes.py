@@ -275,3 +275,26 @@ async def test_update_completes_around_a_kept_task(cluster):
     assert [("b", "v2")] == [
         (task.node_id, task.spec.container.dir) for task in cluster.desired(web)
     ]
+
+
+async def test_changed_delay_applies_to_a_slot_with_history(cluster):
+    web = await cluster.deploy(service(replicas=3, labels={DELAY: "1m"}, restart=policy(delay=0)))
+    for task in cluster.running(web):
+        await cluster.report(task, State.FAILED)
+    await cluster.add_nodes("b")
+    await cluster.set_node("a", state="DOWN")
+    await cluster.advance(10)
+    await cluster.change(web, set_label(DELAY, "5s"))
+    assert ["b"] * 3 == cluster.locations(web)
+
+
+@pytest.mark.parametrize(
+    ("built", "prefix"),
+    [(service(), "kept on"), (job(), "kept on"), (service(replicas=None), "pinned to")],
+    ids=["replicated", "job", "global"],
+)
+async def test_explanation_names_the_host(cluster, built, prefix):
+    await cluster.change(
+        cluster.node("a"), lambda node: setattr(node.description, "hostname", "db1")
+    )
+    assert error(cluster, await lose_node(cluster, built)).startswith(f"{prefix} db1 (down)")

@@ -5,6 +5,7 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from swarmd.store import Created, Select
+from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import (
     Update,
@@ -242,3 +243,27 @@ async def test_paused_update_does_not_restart_the_new_task_next_to_the_old(clust
     await cluster.update(web, version("v2"))
     await cluster.advance(30)
     assert (Update.PAUSED, [old.id]) == (cluster.update_state(web), cluster.desired_ids(web))
+
+
+async def test_new_leader_ignores_the_waiting_task_of_a_removed_service(cluster):
+    await cluster.crash(web := await cluster.deploy(service(restart=policy(delay=10))))
+    await cluster.stop()
+    await cluster.delete(web)
+    await cluster.start_leader()
+    assert {State.REMOVE} == {task.desired_state for task in cluster.tasks(web)}
+
+
+@pytest.mark.parametrize(("step", "waits"), [(-30, True), (-31, False)])
+async def test_delay_is_dropped_if_the_clock_went_back_by_more_than_any_backoff(
+    cluster, step, waits
+):
+    web = await cluster.deploy(service(restart=policy(delay=10)))
+    await cluster.stop()
+    cluster.round_clock()
+    waiting = builders.task(web, node_id="a", state=State.READY, desired_state=State.READY, slot=2)
+    waiting.annotations.labels["swarmd.restart.delay"] = "10"
+    await cluster.create(waiting)
+    await cluster.change(web, lambda stored: setattr(stored.spec.replicated, "replicas", 2))
+    cluster.clock.set(seconds=step)
+    await cluster.start_leader()
+    assert waits == (cluster.get(waiting).desired_state == State.READY)

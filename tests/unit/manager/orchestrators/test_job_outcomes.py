@@ -231,3 +231,26 @@ async def test_swarm_cronjob_takes_over_only_while_it_has_replicas(cluster, repl
     backup = await cluster.deploy(original, service("nginx", image="nginx"), cronjob())
     await cluster.advance(FIRST_RUN)
     assert run_count == cluster.get(backup).spec.task.force_update
+
+
+async def test_hook_does_not_return_to_the_node_of_an_earlier_run(cluster):
+    await cluster.behave(a=State.COMPLETE)
+    backup = await start_run(cluster, {"swarmd.cron.on-failure": "notify"}, image="nginx")
+    await cluster.add_nodes("b", "c")
+    await cluster.set_node("a", availability="PAUSE")
+    await cluster.advance(60)
+    (task,) = cluster.running(backup)
+    await cluster.set_node("a", availability="ACTIVE")
+    await cluster.behave()
+    await cluster.deploy(service(placement={"constraints": ["node.id==a"]}))
+    await cluster.set_node(task.node_id, availability="PAUSE")
+    await cluster.crash(backup)
+    assert {"b", "c"} == {task.node_id, hooks(cluster, backup)[0].node_id}
+
+
+async def test_swarm_cronjob_service_that_gets_another_schedule_label_is_left_alone(cluster):
+    backup = await cluster.deploy(cronjob())
+    labels = {"swarmd.cron": "* * * * *"}
+    await cluster.change(backup, lambda stored: stored.spec.annotations.labels.update(labels))
+    await cluster.advance(FIRST_RUN)
+    assert (0, None) == (cluster.get(backup).spec.task.force_update, cluster.clock.next_deadline)

@@ -1,8 +1,12 @@
 """The pace of drains and restarts of single tasks, and how they end."""
 
+from itertools import takewhile
+
 import pytest
 
+from swarmd import api
 from swarmd.errors import FailedPreconditionError, NotFoundError
+from swarmd.store import Committed, Select
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import (
@@ -543,3 +547,13 @@ async def test_finished_drain_leaves_no_timer(cluster):
     await drain(cluster, web := web_service(replicas=2))
     await cluster.advance(3)
     assert (["b", "b"], None) == (cluster.locations(web), cluster.clock.next_deadline)
+
+
+async def test_drain_that_times_out_in_a_paused_update_stops_the_task_in_one_commit(cluster):
+    web, old = await begin_stuck_update(cluster, labels=TIMEOUT)
+    await cluster.change(web, lambda stored: setattr(stored.update_status, "state", Update.PAUSED))
+    await cluster.set_node("a", availability="DRAIN")
+    async with cluster.store.watch(Select(api.Task)) as watcher:
+        await skip(cluster, 10)
+        commit = takewhile(lambda event: not isinstance(event, Committed), await watcher.next())
+    assert old.id in [event.object.id for event in commit]

@@ -5,10 +5,12 @@ cluster must converge, and no component may report a fault.
 """
 
 import itertools
+from functools import partial
 
 import pytest
 
 from swarmd.api import tasks
+from swarmd.errors import SwarmError
 from swarmd.store import by
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import (
@@ -86,14 +88,16 @@ def release_v3(tx, web):
     tx.services.update(stored)
 
 
-def interfere_before_commit(cluster, number, change):
+def interfere_before_commit(cluster, number, change, errors):
     """Apply a change before the given commit. The returned list shows whether that happened."""
     batch, counter, applied = cluster.store.batch, itertools.count(), []
 
     async def batch_after_change(changes):
         if changes and next(counter) == number:
             applied.append(await cluster.store.update(change))
-        return await batch(changes)
+        results = await batch(changes)
+        errors.extend(result for result in results if isinstance(result, SwarmError))
+        return results
 
     cluster.store.batch = batch_after_change
     return applied
@@ -107,9 +111,12 @@ async def each_race(web, scenario, interference):
             await cluster.create(web)
             await cluster.start_leader()
             await cluster.add_nodes("b")
-            applied = interfere_before_commit(cluster, number, lambda tx: interference(tx, web))
+            change, errors = partial(interference, web=web), []
+            applied = interfere_before_commit(cluster, number, change, errors)
             await scenario(cluster, web)
             await cluster.advance(3)
+            # The scheduler learns of a deleted task from a failed change.
+            assert interference in (delete_tasks, delete_newest_task) or [] == errors
             if not applied:
                 assert number, "the scenario made no commit"
                 return

@@ -99,3 +99,10 @@ async def test_exit_before_the_acknowledgement_counts_however_late_it_is(cluster
     await cluster.advance(60)
     await cluster.crash(web)
     assert Update.PAUSED == cluster.update_state(web)
+
+
+async def test_exit_before_the_acknowledgement_does_not_block_the_update(cluster):
+    web = await deploy(cluster, failure_action="CONTINUE")
+    assert await is_reloaded(cluster, web)
+    await cluster.crash(web)
+    assert Update.COMPLETED == cluster.update_state(web)

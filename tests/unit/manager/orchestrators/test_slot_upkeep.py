@@ -193,3 +193,19 @@ async def test_update_is_retried_after_a_failed_commit(cluster, replicas, monkey
     assert ["v2", "v1"] == cluster.versions(web)
     await cluster.advance(10)
     assert ["v2", "v2"] == cluster.versions(web)
+
+
+async def test_scale_down_removes_a_slot_with_two_tasks_first(cluster):
+    web = await cluster.deploy(service(image="nginx", replicas=2, update=config("START_FIRST")))
+    await cluster.behave(v2=State.STARTING)
+    await cluster.update(web, version("v2"))
+    await cluster.change(web, scale(1))
+    assert {2} == {task.slot for task in cluster.desired(web)}
+
+
+async def test_restart_counts_in_the_window_after_its_predecessor_was_reaped(cluster):
+    web = await cluster.deploy(service(restart=policy(delay=0, max_attempts=1, window=60)))
+    await cluster.delete(await cluster.crash(web))
+    await cluster.advance(1)
+    await cluster.crash(web)
+    assert [] == cluster.desired(web)

@@ -295,13 +295,36 @@ async def test_update_counts_its_tasks_after_the_clock_is_set_back(cluster):
 
 
 async def test_failures_of_the_earlier_update_to_a_version_do_not_count_in_its_rollback(cluster):
-    update = config(monitor=5, failure_action="ROLLBACK")
+    def release_with_rollback(spec):
+        version("v3")(spec)
+        spec.update.failure_action = "ROLLBACK"
+
+    update = config(monitor=5, failure_action="CONTINUE")
     web = await cluster.deploy(container(update=update, restart=policy(delay=0)))
     await cluster.update(web, version("v2"))
-    await cluster.advance(6)
     await cluster.crash(web)
-    await cluster.advance(1)
+    await cluster.advance(3600)
     await cluster.behave(v3=State.FAILED)
-    await cluster.update(web, version("v3"))
+    await cluster.update(web, release_with_rollback)
     await cluster.advance(6)
     assert (Update.ROLLBACK_COMPLETED, ["v2"]) == (cluster.update_state(web), cluster.versions(web))
+
+
+@pytest.mark.parametrize("new_leader", [False, True])
+async def test_failure_at_the_very_end_of_the_monitor_period_counts(cluster, new_leader):
+    web = await cluster.deploy(container(update=config(monitor=5)))
+    await cluster.update(web, version("v2"))
+    (new,) = cluster.running(web)
+    start = new.meta.created_at if new_leader else new.status.applied_at
+
+    def fail(task):
+        task.status.state = State.FAILED
+        task.status.applied_at.CopyFrom(start)
+        task.status.applied_at.seconds += 5
+
+    if new_leader:
+        await cluster.stop()
+    await cluster.change(new, fail)
+    if new_leader:
+        await cluster.start_leader()
+    assert Update.PAUSED == cluster.update_state(web)

@@ -3,6 +3,7 @@
 import pytest
 
 from swarmd import api
+from swarmd.api import node_problems
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders, store_helpers
@@ -89,6 +90,21 @@ def test_skipped_nodes_accumulate_until_the_spec_changes(directory, labels, expe
     new.spec.container.dir = directory
     affinity.inherit(new, task(labels={SKIPPED: "c"} | labels))
     assert expected == new.annotations.labels.get(SKIPPED)
+
+
+@pytest.mark.parametrize(
+    ("degraded", "skipped", "expected"), [("a", "", ""), ("ab", "", "a"), ("a", "b", "a")]
+)
+async def test_replica_leaves_a_degraded_node_only_for_a_usable_healthy_one(
+    degraded, skipped, expected
+):
+    members = [node(name, engines=["supervisor"]) for name in "ab"]
+    for member in members[: len(degraded)]:
+        node_problems.describe(member.description, {node_problems.ProblemKind.STORAGE: "full"})
+    async with Store(MemoryBackend(), FakeClock()) as store:
+        await store_helpers.add(store, *members)
+        new = task(labels={PREVIOUS: "a", SKIPPED: skipped})
+        assert expected == affinity.resolve(store.view(), new).node_id
 
 
 def outdated(service, **fields):
