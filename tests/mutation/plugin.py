@@ -8,7 +8,9 @@ import os
 import pickle
 import signal
 import time
+from collections import Counter, defaultdict
 from collections.abc import Callable
+from itertools import islice
 from random import Random
 
 import pytest
@@ -17,6 +19,7 @@ from _pytest.runner import runtestprotocol
 from tests.mutation.mutants import Mutant, find_mutants, install, install_probes
 
 Tests = dict[int, float]  # CPU seconds, by index in the session
+_ALL_PASSED = -1
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -24,6 +27,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--seed", type=int, default=1, help="the seed of the sample")
     parser.addoption("--mutate", action="append", default=[], metavar="PATH[:LINE]")
     parser.addoption("--budget", type=float, default=10, help="CPU seconds of tests per mutant")
+    parser.addoption("--show-caught", action="store_true", help="also list the caught mutants")
 
 
 def pytest_runtestloop(session: pytest.Session) -> bool:
@@ -37,24 +41,43 @@ def pytest_runtestloop(session: pytest.Session) -> bool:
     coverage = _in_child(_find_covering_tests, session.items, sample)
     if isinstance(coverage, str):
         pytest.exit(f"{coverage} fails without a mutant", 1)
-    caught, killers = 0, set()
+    outcomes, killers = Counter(), defaultdict(set)
     for number, (mutant, tests) in enumerate(zip(sample, coverage, strict=True), 1):
-        chosen = _choose(tests, {index for path, index in killers if path == mutant.path}, options)
-        failed = _in_child(_find_failing_test, session.items, mutant, chosen)
-        if failed == -1:
+        chosen = _choose(tests, killers[mutant.path], options.budget)
+        failed = _test_mutant(session.items, mutant, chosen, write)
+        outcome = {_ALL_PASSED: "survived", None: "timed out"}.get(failed, "failed")
+        outcomes[outcome] += 1
+        killers[mutant.path].add(failed)
+        if outcome == "survived":
             write(f"Mutant {number} survived {len(chosen)} of {len(tests)} tests: {mutant}")
-        else:
-            caught += 1
-            killers.add((mutant.path, failed))
-    write(f"Caught {caught} of {len(sample)} mutants ({caught / max(1, len(sample)):.1%})")
+        elif options.show_caught:
+            test = session.items[failed].nodeid if outcome == "failed" else "a test"
+            write(f"Mutant {number} {outcome} in {test}: {mutant}")
+    caught = len(sample) - outcomes["survived"]
+    write(
+        f"Caught {caught} of {len(sample)} mutants ({caught / max(1, len(sample)):.1%}),"
+        f" {outcomes['timed out']} of them by a timeout"
+    )
     return True
 
 
-def _choose(tests: Tests, killers: set[int], options) -> Tests:
+def _test_mutant(items: list[pytest.Item], mutant: Mutant, tests: Tests, write) -> int | None:
+    """Run `_find_failing_test`, but ignore a test that fails in this order without the mutant."""
+    while (failed := _in_child(_find_failing_test, items, mutant, tests)) in tests:
+        prefix = dict(islice(tests.items(), list(tests).index(failed) + 1))
+        control = _in_child(_find_failing_test, items, None, prefix)
+        if control not in tests:
+            break
+        write(f"Ignoring {items[control].nodeid}, which depends on the order of the tests")
+        del tests[control]
+    return failed
+
+
+def _choose(tests: Tests, killers: set[int], budget: float) -> Tests:
     """Fill the budget with tests that caught another mutant of the file, then the fastest."""
     chosen, total = {}, 0.0
     for index in sorted(tests, key=lambda index: (index not in killers, tests[index])):
-        if total + tests[index] <= options.budget:
+        if total + tests[index] <= budget:
             chosen[index] = tests[index]
             total += tests[index]
     return chosen
@@ -75,16 +98,16 @@ def _find_covering_tests(items: list[pytest.Item], sample: list[Mutant]) -> list
     return coverage
 
 
-def _find_failing_test(items: list[pytest.Item], mutant: Mutant, tests: Tests) -> int:
-    """Return the index of the first test that fails, or -1. A timeout kills the process."""
-    if tests:
+def _find_failing_test(items: list[pytest.Item], mutant: Mutant | None, tests: Tests) -> int:
+    """Return the index of the first test that fails. A timeout kills the process."""
+    if mutant and tests:
         install(mutant.path, mutant.mutated_source())
     for index, seconds in tests.items():
         signal.setitimer(signal.ITIMER_PROF, 2 + 5 * seconds)
         signal.setitimer(signal.ITIMER_REAL, 15 + 50 * seconds)
         if not _passes(items[index]):
             return index
-    return -1
+    return _ALL_PASSED
 
 
 def _passes(item: pytest.Item) -> bool:
