@@ -80,7 +80,8 @@ class TaskDb:
         stripped.CopyFrom(task)
         stripped.ClearField("status")
         status = self._rows[task.id].status if task.id in self._rows else b""
-        self._set(task.id, Row(stripped.SerializeToString(), status, assigned=True))
+        data = stripped.SerializeToString(deterministic=True)  # an unchanged row is not written
+        self._set(task.id, Row(data, status, assigned=True))
 
     def put_status(self, task_id: str, status: api.TaskStatus) -> None:
         """Store the status of an existing task."""
