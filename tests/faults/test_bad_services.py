@@ -131,7 +131,7 @@ def test_task_ignoring_stop_signal_is_killed_after_grace_period(node: RealNode) 
     wait(ready.exists, "the trap")
     start = time.monotonic()
     node.remove_service(service)
-    wait(lambda: not is_alive(pid), "the task to exit")
+    assert not is_alive(pid)
     assert time.monotonic() - start > 1.4  # the grace period was honoured
 
 

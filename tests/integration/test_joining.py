@@ -94,7 +94,7 @@ def test_worker_restarts_without_token_and_adopts_tasks(manager, worker):
     assert node_id == worker.report["node_id"]
     assert before == manager.wait_running(service, 2)
     manager.remove_service(service)
-    wait(lambda: not worker.task_processes(), "the tasks to exit")
+    assert {} == worker.task_processes()
 
 
 def test_join_addr_replaces_saved_manager_address(worker):

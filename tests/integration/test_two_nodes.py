@@ -48,7 +48,6 @@ def service(manager: NetNode, worker: NetNode) -> Iterator[str]:
     wait(lambda: even == manager.task_counts(service_id), "two on each")
     yield service_id
     manager.remove_service(service_id)
-    wait(lambda: not worker.task_processes() and not manager.task_processes(), "the tasks to exit")
 
 
 def test_worker_saves_manager_address(manager, worker, service):
@@ -129,7 +128,7 @@ def test_short_partition_keeps_tasks(net, manager, worker, service):
         marker = manager.create_service("sleep", "1000", task=constraint)
     manager.wait_running(marker, 1)  # the worker is in contact again
     manager.remove_service(marker)
-    wait(lambda: processes == worker.task_processes(), "only the original processes")
+    assert processes == worker.task_processes()
     assert READY == manager.node(worker.id).status.state
     assert before == manager.tasks_by_node(service)
 

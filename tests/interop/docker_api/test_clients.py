@@ -46,7 +46,6 @@ def remove_services(node: RealNode) -> Iterator[None]:
     yield
     for service in node.call("ListServices", api.ListServicesRequest()).services:
         node.remove_service(service.id)
-    wait(lambda: not node.running(), "all tasks to stop")
 
 
 @pytest.fixture(params=CLIENTS)
