@@ -51,6 +51,13 @@ def broken():
 def test_cannot_start(broken):
     pass
 """
+RACING = """
+import pytest, threading
+@pytest.mark.parametrize("number", range(50))
+def test_reads_too_late(number):
+    (timer := threading.Timer(0.05, int)).start()
+    assert timer.is_alive(), "lost the race"
+"""
 
 
 def run_pytest(directory: Path, source: str, *options: str) -> tuple[int, list[str]]:
@@ -81,6 +88,11 @@ def test_shared_node_is_rebuilt_and_failures_are_summarized(tmp_path: Path):
         "ERROR in setup of test_it.py::test_cannot_start",
         "    OSError: no such program",
     ]
+
+
+def test_random_delays_expose_a_race(tmp_path: Path):
+    status, summary = run_pytest(tmp_path, RACING, "--delay-seed=1", "-x")
+    assert (1, "    AssertionError: lost the race") == (status, summary[1])
 
 
 def test_helpers_wait_until_a_service_has_settled():

@@ -19,7 +19,8 @@ class FailureSummary:
     def pytest_runtest_logreport(self, report: pytest.TestReport | pytest.CollectReport) -> None:
         if not report.failed:
             return
-        heading = "FAILED" if report.when == "call" else f"ERROR in {report.when} of"
+        is_error = report.when in {"collect", "setup", "teardown"}
+        heading = f"ERROR in {report.when} of" if is_error else "FAILED"
         if crash := getattr(report.longrepr, "reprcrash", None):
             lines = [*crash.message.splitlines()[:_MAX_LINES], f"at {crash.path}:{crash.lineno}"]
         else:

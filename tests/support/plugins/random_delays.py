@@ -7,13 +7,15 @@ still schedules the processes, so a seed makes a failure more likely to recur, b
 
 import os
 import sys
+import time
 from collections.abc import Generator
+from random import Random
 from types import FrameType
 from typing import Any
 
 import pytest
 
-from tests.support.delays import SEED_VARIABLE, STATEMENT, Delays
+from tests.support.delays import SEED_VARIABLE, STATEMENT, choose_delay
 
 
 class RandomDelays:
@@ -34,11 +36,13 @@ class RandomDelays:
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, None, None]:
-        delays, path = Delays(os.environ[SEED_VARIABLE]), str(item.path)
+        rng, path = Random(os.environ[SEED_VARIABLE]), str(item.path)
+        seen: set[int] = set()  # Each line is delayed only once, so that loops stay fast.
 
         def trace(frame: FrameType, event: str, _: object) -> Any:
-            if event == "line":
-                delays.pause(*STATEMENT)
+            if event == "line" and frame.f_lineno not in seen:
+                seen.add(frame.f_lineno)
+                time.sleep(choose_delay(rng, *STATEMENT))
             return trace if frame.f_code.co_filename == path else None
 
         previous = sys.gettrace()
