@@ -2,6 +2,7 @@
 
 from swarmd import api
 from swarmd.api import canaries, runs, services, stopping, tasks
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.options import Scope
 from workers.manager.placement.dirty import is_dirty
 from workers.simulation import coverage, model
@@ -74,7 +75,8 @@ def check_start(cluster: ClusterModel, task: api.Task) -> Violations:
     service = cluster.services.get(task.service_id)
     if service is None or not runs.has_schedule(service) or runs.is_failure_hook(task):
         return
-    is_retry = bool(cluster.slot_peers(task))
+    # The task that it retries may have been reaped.
+    is_retry = TaskLabel.RESTART_ATTEMPT.is_set(task) or cluster.slot_peers(task)
     started = api.ServiceSpec(annotations=task.service_annotations, task=task.spec)
     current = api.ServiceSpec(annotations=service.spec.annotations, task=service.spec.task)
     is_stale = _definition(started, Scope.PROCESS) != _definition(current, Scope.PROCESS)
