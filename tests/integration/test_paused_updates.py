@@ -26,7 +26,10 @@ def test_paused_update_survives_scaling_and_is_rolled_back():
 
         path = ctl(node, "context").stdout.strip().partition("unix://")[2].strip("'")
         with contextlib.closing(docker.DockerClient(f"unix://{path}", version="1.41")) as client:
+            stale = client.services.get("web")
             client.services.get("web").scale(6)
+            with pytest.raises(docker.errors.APIError, match="out of sequence"):
+                stale.scale(4)
         wait(lambda: versions(node, service_id).count("V=1") == 5, "the sixth replica")
         assert api.UpdateStatus.PAUSED == services(node, "web")["web"].update_status.state
 

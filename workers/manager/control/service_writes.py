@@ -185,6 +185,8 @@ def _finish_update(
         service.job_status.job_iteration.index += 1
         service.job_status.last_execution.CopyFrom(note.time)
     _check_ingress(tx, service.spec)
+    if service.spec_version != old.meta.version:
+        service.amended_version = old.meta.version.index
     record_update(tx, old, service, note)
     return tx.services.update(service)
 

@@ -136,7 +136,7 @@ async def update(call: Call) -> Response:
     service = await cluster.find("service", call.params["id"])
     _set_credentials(spec, service, call.request.headers.get(_AUTHORIZATION, ""), source)
     _remove_inserted_defaults(spec, service.spec)
-    if 0 < service.spec_version.index < version:
+    if 0 < max(service.spec_version.index, service.amended_version) < version:
         # The client has the current spec. Only the update status has changed since it read it.
         version = max(version, service.meta.version.index)
     request = api.UpdateServiceRequest(
