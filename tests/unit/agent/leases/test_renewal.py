@@ -83,8 +83,9 @@ class Node:
     async def advance(self, seconds):
         end = self.clock.monotonic() + seconds
         while True:
-            for _ in range(10):
+            for _ in range(20):
                 await asyncio.sleep(0)
+            assert not asyncio.get_running_loop()._ready, "the holder is in a busy loop"
             if (now := self.clock.monotonic()) >= end:
                 return
             self.clock.advance(seconds=min(self.clock.next_deadline or end, end) - now)

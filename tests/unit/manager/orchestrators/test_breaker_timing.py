@@ -9,6 +9,7 @@ from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import config, policy, service, version
 from workers.manager.orchestrators.restart_api import GovernorApi
+from workers.manager.orchestrators.restart_breaker import min_failing_slots
 
 CLOSED, OPEN, PROBING = Breaker.State.CLOSED, Breaker.State.OPEN, Breaker.State.PROBING
 
@@ -356,3 +357,8 @@ async def test_start_time_beyond_the_longest_backoff_does_not_delay_a_probe(clus
     cluster.clock.set(seconds=step)
     await cluster.start_leader()
     assert state == breaker(cluster, web).state
+
+
+@pytest.mark.parametrize(("slot_count", "failing"), [(39, 3), (40, 4)])
+def test_one_slot_in_ten_is_rounded_down(slot_count, failing):
+    assert failing == min_failing_slots(slot_count)

@@ -254,3 +254,13 @@ async def test_swarm_cronjob_service_that_gets_another_schedule_label_is_left_al
     await cluster.change(backup, lambda stored: stored.spec.annotations.labels.update(labels))
     await cluster.advance(FIRST_RUN)
     assert (0, None) == (cluster.get(backup).spec.task.force_update, cluster.clock.next_deadline)
+
+
+async def test_run_that_was_skipped_is_not_made_up_when_the_active_one_stalls(cluster):
+    await cluster.add_nodes("b")
+    backup = await start_run(cluster, per_node=True)
+    await cluster.set_node("b", state="DOWN", message=SHUT_DOWN)
+    await cluster.advance(70)
+    await end(cluster, cluster.running(backup)[0], state=State.COMPLETE)
+    await cluster.advance(1)
+    assert message(cluster, backup).startswith("run 1 failed after 1m10s")

@@ -557,3 +557,10 @@ async def test_drain_that_times_out_in_a_paused_update_stops_the_task_in_one_com
         await skip(cluster, 10)
         commit = takewhile(lambda event: not isinstance(event, Committed), await watcher.next())
     assert old.id in [event.object.id for event in commit]
+
+
+async def test_container_that_has_not_started_is_placed_anew(cluster):
+    await cluster.behave(a=State.PREPARING)
+    web = await cluster.deploy(web_service(image="nginx"))
+    await cluster.replace(*cluster.desired(web))
+    assert "swarmd.previous-node" not in cluster.desired(web)[0].annotations.labels

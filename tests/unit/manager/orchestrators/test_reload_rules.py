@@ -106,3 +106,18 @@ async def test_exit_before_the_acknowledgement_does_not_block_the_update(cluster
     assert await is_reloaded(cluster, web)
     await cluster.crash(web)
     assert Update.COMPLETED == cluster.update_state(web)
+
+
+async def test_exit_at_the_very_end_of_the_monitor_period_counts(cluster):
+    web = await deploy(cluster, monitor=5, delay=0)
+    cluster.round_clock()
+    exits_at = times.timestamp(cluster.clock.now() + 5)
+    assert await is_reloaded(cluster, web)
+    await acknowledge(cluster, web)
+
+    def fail(task):
+        task.status.state = State.FAILED
+        task.status.applied_at.CopyFrom(exits_at)
+
+    await cluster.change(*cluster.running(web), fail)
+    assert Update.PAUSED == cluster.update_state(web)

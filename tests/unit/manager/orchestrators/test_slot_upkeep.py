@@ -209,3 +209,23 @@ async def test_restart_counts_in_the_window_after_its_predecessor_was_reaped(clu
     await cluster.advance(1)
     await cluster.crash(web)
     assert [] == cluster.desired(web)
+
+
+async def test_new_leader_handles_a_removed_node_and_a_new_one_together(cluster):
+    web = await cluster.deploy(service(replicas=None))
+    await cluster.stop()
+    await cluster.delete(cluster.node("a"))
+    await cluster.add_nodes("b")
+    await cluster.start_leader()
+    assert ["b"] == cluster.locations(web)
+
+
+async def test_restart_after_a_lost_engine_does_not_repeat_an_attempt_in_the_window(cluster):
+    web = await cluster.deploy(service(restart=policy(delay=0, max_attempts=2, window=60)))
+    for error in ("", tasks.engine_lost_message("x"), ""):
+        await cluster.advance(1)
+        await cluster.change(
+            *cluster.running(web), lambda task, error=error: setattr(task.status, "err", error)
+        )
+        await cluster.crash(web)
+    assert ["a"] == cluster.locations(web)
