@@ -12,8 +12,6 @@ from swarmd.errors import InvalidArgumentError
 
 SECRET_TARGET: Final = "swarmd.artifact-secret"  # noqa: S105 - a file name
 """The target of the secret reference that holds the download credentials. Tasks do not get it."""
-SETUP_ERROR: Final = "artifact: the setup command"
-"""The start of the error of a rejected task whose log explains the failure."""
 PREFIX_CHARS: Final = 16
 """The number of characters of its digest that a release's name starts with."""
 

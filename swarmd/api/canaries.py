@@ -10,6 +10,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, restarts, revisions, stopping, tasks
+from swarmd.api.conditions import UpdateCondition
 from swarmd.api.words import counted
 from swarmd.errors import FailedPreconditionError
 
@@ -132,7 +133,7 @@ def publish_status(service: api.Service) -> None:
     status.state = _State.PAUSED
     status.started_at.CopyFrom(canary.status.started_at)
     if canary.status.state == _State.PAUSED:
-        status.message = f"canary failed{canary.status.message.removeprefix('update paused')}"
+        status.message = f"canary failed{UpdateCondition.PAUSED.detail(canary.status)}"
     elif canary.status.state == _State.COMPLETED:
         status.message = f"canary running on {replicas}, waiting for promotion"
     else:

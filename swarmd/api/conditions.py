@@ -92,6 +92,7 @@ class UpdateCondition(_Condition):
 
     MONITORING = "message", "update in progress: watching {}"
     """The update waits until its first batch has run for the monitor period."""
+    PAUSED = "message", "update paused{}"
     TASK_FAILED = (
         "message",
         "{} due to failure or early termination of task {}",

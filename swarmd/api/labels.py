@@ -1,51 +1,15 @@
-"""The label keys that swarmd uses for service options and for state that outlives a leader."""
+"""The keys of swarmd's labels. Those with the internal state of a task are in `conditions`."""
 
 from typing import Final
 
 STACK: Final = "com.docker.stack.namespace"
 """Docker's label on every object of a stack: the stack name."""
 
-UPDATE: Final = "swarmd.update"
-"""On a task: the spec version of the update that created it."""
-
-RELOAD: Final = "swarmd.reload"
-"""On a task: the time at which an update last gave it new secrets or configs."""
-
 STOPPED: Final = "swarmd.stopped"
 """On a stopped service: the values that starting it restores."""
 
-RESTART_ATTEMPT: Final = "swarmd.restart.attempt"
-RESTART_FAILURES: Final = "swarmd.restart.failures"
-RESTART_DELAY: Final = "swarmd.restart.delay"
-"""On a replacement task: the attempt number, the number of early failures, and the delay."""
-
-RESTART_HELD: Final = "swarmd.restart.held"
-"""On a task: the extra seconds it waited for a circuit breaker or for its predecessor."""
-
-FAILURE_HOOK: Final = "swarmd.aftermath"
-"""Marks the task that runs a scheduled job's on-failure command."""
-
 ONE_OFF: Final = "swarmd.one-off"
 """Task label: the ID of the service that a task of `swarmctl exec --one-off` is based on."""
-
-PREVIOUS_NODE: Final = "swarmd.previous-node"
-"""On a task: the node on which its replica last ran."""
-SKIPPED_NODES: Final = "swarmd.skipped-nodes"
-"""On a task: comma-separated IDs of the nodes that lack its executable, directory or user."""
-SKIPPED: Final = "swarmd.skipped"
-"""On a rejected task: another node is tried at once, and the rejection is not a failure."""
-REPLACES: Final = "swarmd.replaces"
-"""On a task: the ID of the task that keeps running until this one is prepared."""
-MOVE: Final = "swarmd.move"
-"""On a task: `restart` or `rebalance`, if it is to be replaced without a spec change."""
-MOVE_TO: Final = "swarmd.move-to"
-"""On such a task: the node that its replacement prefers."""
-MOVE_ERROR: Final = "swarmd.move-error"
-"""On a task: why its last move was cancelled."""
-MOVED_FROM: Final = "swarmd.moved-from"
-"""On a task: the ID of the task that it replaces in a move."""
-START_REASON: Final = "swarmd.start-reason"
-"""On a task of a version that has run before: `restart`, or `resume` after a node outage."""
 
 BREAKER: Final = "swarmd.breaker"
 """On a service: `off` disables the circuit breaker."""

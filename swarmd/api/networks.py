@@ -5,8 +5,6 @@ from typing import Final
 from swarmd import api
 
 PREDEFINED: Final = "com.docker.swarm.predefined"
-UNAVAILABLE: Final = "network support is unavailable"
-"""The status prefix of a task that is waiting for an unsupported network feature."""
 OVERLAY: Final = "overlay"
 NODES: Final = "swarmd"
 """The name of swarmd's overlay driver, and of the plugin that advertises it."""

@@ -7,6 +7,9 @@ from swarmd import api
 from swarmd.api import labels, listening, options
 
 WATCHING: Final = ": watching "
+WAITS_FOR_NODE: Final = ("pinned to ", "kept on ")
+NETWORK_UNAVAILABLE: Final = "network support is unavailable"
+SETUP_ERROR: Final = "artifact: the setup command"
 
 
 def set_on(spec: api.ServiceSpec, wanted: Mapping[str, str]) -> None:

@@ -212,13 +212,3 @@ def _processed_until(service: api.Service) -> float:
     return times.seconds(service.job_status.last_execution) or times.seconds(
         service.meta.created_at
     )
-
-
-# Aliases for compatibility with 0.2.0.
-is_at_work = is_running
-is_aftermath = is_failure_hook
-rests = is_idle
-say_busy = report_overlap
-begin_anew = reset_schedule
-WRONG_SECONDS = CLOCK_JUMP_SECONDS
-take_spec = apply_spec_change

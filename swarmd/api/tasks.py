@@ -6,10 +6,6 @@ from swarmd import api
 from swarmd.api import conditions, images, options, times
 from swarmd.api.conditions import TaskCondition, TaskLabel
 
-KEPT_ON: Final = TaskCondition.KEPT.prefix
-PINNED_TO: Final = TaskCondition.PINNED.prefix
-WAITS_FOR_NODE: Final = (PINNED_TO, KEPT_ON)
-
 # Cached because each enum lookup costs about a microsecond, and these functions are hot.
 _ASSIGNED: Final = api.TaskState.ASSIGNED
 _RUNNING: Final = api.TaskState.RUNNING

@@ -6,6 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from swarmd.api.conditions import TaskLabel
 from tests.support.paths import ROOT
 
 FILES = sorted(
@@ -51,6 +52,34 @@ def test_log_field_names_are_consistent():
         if keyword.arg in PREFERRED_LOG_FIELDS and ast.unparse(call.func).endswith("fields")
     ]
     assert [] == violations
+
+
+def test_only_one_module_knows_how_state_is_encoded():
+    """Other modules can display a status message, but not match on it or use an internal label."""
+    keys = {label.key for name, label in vars(TaskLabel).items() if name.isupper()}
+    violations = [
+        f"{_name(path)}:{node.lineno}: {ast.unparse(node)}"
+        for path in FILES
+        if path.relative_to(ROOT).parts[0] in ("swarmd", "workers") and path.stem != "conditions"
+        for node in ast.walk(_tree(path))
+        if _matches_status_text(node) or (isinstance(node, ast.Constant) and node.value in keys)
+    ]
+    assert [] == violations
+
+
+def _matches_status_text(node: ast.AST) -> bool:
+    match node:
+        case ast.Attribute(text, "startswith" | "endswith" | "partition" | "find" | "removeprefix"):
+            pass
+        case ast.Compare(_, [ast.In() | ast.NotIn()], [text]):
+            pass
+        case ast.Compare(text, _, [ast.Constant(str(literal))]) if literal:
+            pass
+        case ast.Call(ast.Attribute(_, "match" | "fullmatch" | "search"), [*_, text]):
+            pass
+        case _:
+            return False
+    return ast.unparse(text).endswith(("status.err", "status.message"))
 
 
 def test_import_contracts():

@@ -16,6 +16,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import networks, tasks
+from swarmd.api.conditions import TaskCondition
 from swarmd.errors import SwarmError
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.ipam import drivers, subnets
@@ -29,7 +30,7 @@ class NetworkUnavailableError(SwarmError):
     """A task must wait because one of its networks is not available."""
 
     def __init__(self, reason: str) -> None:
-        super().__init__(f"{networks.UNAVAILABLE}: {reason}")
+        super().__init__(TaskCondition.NO_NETWORK_SUPPORT.text(reason))
 
 
 def build_predefined(network_id: str, name: str) -> api.Network:

@@ -12,7 +12,8 @@ from dataclasses import dataclass
 from typing import Any, Final, Self
 
 from swarmd import api
-from swarmd.api import network_addresses, nodes, tasks
+from swarmd.api import network_addresses, nodes
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeRequest,
     ExplainNodeResponse,
@@ -205,7 +206,7 @@ def _is_pending(task: api.Task) -> bool:
 
 
 def _pin_message(task: api.Task) -> str:
-    return task.status.err if task.status.err.startswith(tasks.PINNED_TO) else ""
+    return task.status.err if TaskCondition.PINNED.holds(task.status) else ""
 
 
 def _node_limit(requested: int) -> int:

@@ -10,7 +10,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from swarmd import api
-from swarmd.api import labels
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.engines import engine_of
 from workers.manager.scheduler.filters import apply_filters, explain, filters_for
 from workers.manager.scheduler.node_info import Demand, NodeInfo, Reservation
@@ -118,7 +118,7 @@ def place_on_node(nodes: NodeSet, task: api.Task, node_id: str = "") -> Placemen
     demand = nodes.demand(task)
     filters = filters_for(task, demand, nodes.volumes, nodes.full_networks)
     # The task it replaces stops before this one starts, so the two never compete.
-    with nodes.without(node.id, task.annotations.labels.get(labels.REPLACES, "")):
+    with nodes.without(node.id, TaskLabel.REPLACES.read(task)):
         eligible, rejected = apply_filters([node], filters)
     if not eligible:
         return Placement(unassigned=[task], reason=explain(rejected))

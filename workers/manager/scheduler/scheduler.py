@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, tasks
+from swarmd.api.conditions import TaskCondition
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
@@ -187,7 +188,7 @@ class Scheduler:
             yield decisions.assign(assignment, placement.exclusions, now, self._addresses)
         message = _format_reason(prefix, placement.reason)
         for task in placement.unassigned:
-            if message.startswith(tasks.PINNED_TO) or self._should_explain(task):
+            if TaskCondition.PINNED.is_text(message) or self._should_explain(task):
                 decision = decisions.explain(task, message, now)
                 if decision is not None:
                     yield decision

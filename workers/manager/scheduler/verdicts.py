@@ -10,6 +10,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import kinds, networks, nodes, options, tasks
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.engines import engine_of
 from swarmd.api.enums import enum_name
 from swarmd.api.node_problems import ProblemKind
@@ -67,7 +68,7 @@ def explain_placement(query: Query, candidates: Sequence[NodeInfo], limit: int) 
     failures = {node.id: _failed_filters(by_name, node) for node in candidates}
     closest = sorted(candidates, key=lambda node: (len(failures[node.id]), _hostname(node)))
     error = query.task.status.err
-    reason = error if error.startswith(tasks.PINNED_TO) else filters.explain(rejected)
+    reason = error if TaskCondition.PINNED.is_text(error) else filters.explain(rejected)
     return Placement(
         task_id=query.task.id,
         alike=1,

@@ -16,6 +16,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import artifacts, options
 from swarmd.api.artifacts import Release
+from swarmd.api.conditions import TaskCondition
 from swarmd.artifacts.limits import ArtifactError
 from swarmd.clock import time_limit
 from swarmd.state.artifact_dirs import make_traversable
@@ -167,7 +168,7 @@ class TaskFiles:
             raise TemporaryError("supervisord exited during the artifact's setup") from error
         await self._stop_setup(release)
         if failure:
-            raise ArtifactError(f"{artifacts.SETUP_ERROR.removeprefix('artifact: ')} {failure}")
+            raise ArtifactError(TaskCondition.SETUP_FAILED.text(failure).removeprefix("artifact: "))
 
     async def _stop_setup(self, release: Release) -> None:
         setup_id = _setup_id(release)
