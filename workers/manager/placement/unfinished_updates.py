@@ -21,17 +21,18 @@ _SAMPLE_SIZE: Final = 20  # bounds the work for each new replica of a large serv
 def is_unfinished(tx: ReadTx, service: api.Service, now: float) -> bool:
     """Return whether an update or rollback is running, is paused or waits for a dependency.
 
-    A paused update is finished if every replica has the new version and has become stable.
+    A paused update is finished if every replica has the new version and has become stable. The
+    rollback of a change that replaced no task is finished at once.
     """
     if services.is_job(service) or services.update_completed(service):
         return False
-    if services.update_in_progress(service):
-        return True
     if services.update_paused(service):
         return bool(_outdated(tx, service)) or not _is_stable(tx, service, now)
-    if not service.HasField("previous_spec") or has_same_tasks(service.previous_spec, service.spec):
-        return False
-    return bool(_outdated(tx, service))
+    has_previous = service.HasField("previous_spec")
+    keeps_tasks = has_previous and has_same_tasks(service.previous_spec, service.spec)
+    if services.update_in_progress(service):
+        return not keeps_tasks or bool(_outdated(tx, service))
+    return has_previous and not keeps_tasks and bool(_outdated(tx, service))
 
 
 def replaces_tasks(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> bool:
