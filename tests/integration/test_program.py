@@ -188,7 +188,9 @@ def test_grandchild_inherits_no_pipes_or_lock(tmp_path):
         child.wait_for(Ready)
         grandchild = int((tmp_path / "child").read_text())
         try:
-            links = {str(fd.readlink()) for fd in Path(f"/proc/{grandchild}/fd").iterdir()}
+            # While it starts, the program opens and closes files of its own.
+            eventually(lambda: len(list(Path(f"/proc/{grandchild}/fd").iterdir())) == 3)
+            links = {str(Path(f"/proc/{grandchild}/fd/{fd}").readlink()) for fd in range(3)}
             assert str(tmp_path / "lock") not in links
             assert os.devnull == str(Path(f"/proc/{grandchild}/fd/0").readlink())
             assert not any(link.startswith("pipe:") for link in links)

@@ -168,6 +168,7 @@ def test_history_includes_docker_clients_and_survives_a_restore(node, tmp_path):
         version = service["Version"]["Index"]
         client.update_service("api", version, task_template=template, fetch_current_spec=True)
     wait(lambda: versions(node, service["ID"]) == ["V=2"], "the update")
+    node.settled(service["ID"])
     ctl(node, "service restart api")
     assert "only undoes a restart" in ctl(node, "service rollback api").stderr
     first, second = history(node, "service history api")

@@ -8,9 +8,9 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from swarmd.config import NodeConfig
-from swarmd.security.certificates import NodeCertificates, new_request
+from swarmd.security.certificates import PUBLIC_FILE, NodeCertificates, new_request
 from swarmd.security.root_ca import RootCA
-from swarmd.state.state_dir import StateDir
+from swarmd.state.state_dir import StateDir, replace_file
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from workers.manager.ca.renewal import CertificateRenewer
@@ -160,7 +160,7 @@ async def test_stale_root_file_is_updated_at_startup(manager):
     await test_rotation_renews_certificate_and_then_adopts_root(manager)
     state_dir, store, clock = manager.state_dir, manager.store, manager.clock
     current = NodeCertificates.load(state_dir)
-    state_dir.root_ca.write_bytes(manager.initial.root_pem)
+    replace_file(state_dir.root_ca, manager.initial.root_pem, PUBLIC_FILE)  # the renewer reads it
     await bootstrap(store, state_dir, NodeConfig(hostname="h"), clock, Random(1))
     assert current == NodeCertificates.load(state_dir)
 
