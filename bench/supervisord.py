@@ -33,7 +33,7 @@ from supervisor.xmlrpc import SupervisorTransport
 
 from bench.daemon import TIMEOUT, Daemon, daemon, wait
 from swarmd import api
-from swarmd.api import restarts
+from swarmd.api.lifecycle import restarts
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.rpc.channel import dial_control
 

@@ -12,8 +12,9 @@ from typing import Final
 import click
 from prometheus_client.core import Metric
 
-from swarmd.api import kinds, labels
-from swarmd.api.options import OPTIONS, Option, Scope
+from swarmd.api import labels
+from swarmd.api.settings import kinds
+from swarmd.api.settings.options import OPTIONS, Option, Scope
 from swarmd.cli.chaos import chaos
 from swarmd.cli.main import main as swarmd
 from swarmd.clock import SystemClock

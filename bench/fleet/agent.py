@@ -11,8 +11,9 @@ from grpc.aio import EOF  # type: ignore[attr-defined]  # missing from the type 
 
 from bench.fleet.behaviour import Behaviour, Step, plan_steps
 from swarmd import api
-from swarmd.api import times, vitals
+from swarmd.api import times
 from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherStub
+from swarmd.api.scheduling import vitals
 from swarmd.backoff import Backoff
 from swarmd.clock import run_in_task
 from swarmd.logs import fields, get_logger

@@ -7,7 +7,8 @@ NONE. Likewise, an update config with parallelism 0 updates all tasks at once.
 from typing import Final
 
 from swarmd import api
-from swarmd.api import images, times
+from swarmd.api import times
+from swarmd.api.runtime import images
 
 STOP_GRACE_SECONDS: Final = 10.0
 RESTART_DELAY_SECONDS: Final = 5.0

@@ -4,7 +4,9 @@ from collections.abc import Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, listening, options
+from swarmd.api import labels
+from swarmd.api.networking import listening
+from swarmd.api.settings import options
 
 WATCHING: Final = ": watching "
 WAITS_FOR_NODE: Final = ("pinned to ", "kept on ")

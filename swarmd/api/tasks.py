@@ -3,8 +3,10 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import conditions, images, options, times
+from swarmd.api import conditions, times
 from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.runtime import images
+from swarmd.api.settings import options
 
 # Cached because each enum lookup costs about a microsecond, and these functions are hot.
 _ASSIGNED: Final = api.TaskState.ASSIGNED

@@ -141,7 +141,7 @@ def _check_values(config: NodeConfig) -> None:
         raise click.ClickException(f"--listen-control-api {config.listen_control_api}: {limit}")
     _check_group(config.control_group)
     if text := config.generic_node_resources:
-        from swarmd.api import resources  # noqa: PLC0415 - loads protobuf
+        from swarmd.api.scheduling import resources  # noqa: PLC0415 - loads protobuf
 
         try:
             resources.parse(text)

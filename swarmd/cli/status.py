@@ -20,8 +20,8 @@ import grpc
 import psutil
 
 from swarmd import api
-from swarmd.api import breakers
 from swarmd.api.enums import enum_name
+from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.condition_pb2 import GetConditionRequest
 from swarmd.api.protos.condition_pb2_grpc import ConditionStub
 from swarmd.api.protos.control_pb2_grpc import ControlStub

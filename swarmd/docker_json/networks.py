@@ -4,7 +4,8 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import addresses, networks
+from swarmd.api import networks
+from swarmd.api.networking import addresses
 from swarmd.docker_json.field_codecs import (
     BOOL,
     STRING,

@@ -16,7 +16,8 @@ from itertools import combinations, count
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import network_addresses, networks, times
+from swarmd.api import networks, times
+from swarmd.api.networking import network_addresses
 from swarmd.migration.source_cluster import ImportNote
 
 _VXLAN_IDS: Final = "com.docker.network.driver.overlay.vxlanid_list"

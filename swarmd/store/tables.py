@@ -14,7 +14,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 from sortedcontainers import SortedList
 
 from swarmd import api
-from swarmd.api import network_addresses
+from swarmd.api.networking import network_addresses
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.condition_pb2 import LastBackup
 from swarmd.api.protos.exec_pb2 import LastCommand

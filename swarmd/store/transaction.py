@@ -10,7 +10,7 @@ from types import CoroutineType
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from swarmd import api
-from swarmd.api import defaults, kinds
+from swarmd.api import defaults
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.condition_pb2 import LastBackup
 from swarmd.api.protos.exec_pb2 import LastCommand
@@ -21,6 +21,7 @@ from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.protos.revisions_pb2 import Revision, StackHistory
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.protos.stats_pb2 import JobSuccess
+from swarmd.api.settings import kinds
 from swarmd.errors import (
     AlreadyExistsError,
     FailedPreconditionError,

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.api import restarts
+from swarmd.api import conditions
 from tests.fakes.running_node import freeze
 from tests.interop.docker_hosts import DockerHost, docker_host
 from tests.support import builders
@@ -79,7 +79,7 @@ class Cluster:
     def wait_reported(self, task: api.Task, count: int) -> None:
         def reported() -> list[tuple[int, int]]:
             statuses = [replica.status for replica in self.manager.tasks(task.service_id)]
-            return [(status.state, restarts.local_restarts(status)) for status in statuses]
+            return [(status.state, conditions.local_restarts(status)) for status in statuses]
 
         wait(lambda: reported() == [(api.TaskState.RUNNING, count)], "the restart report")
 

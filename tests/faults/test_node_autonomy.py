@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from swarmd.api import restarts
+from swarmd.api import conditions
 from tests.support.cluster import RealNode, wait
 from tests.support.networks import NetNode, lan
 from tests.support.paths import ROOT
@@ -107,7 +107,7 @@ def test_previous_release_accepts_local_restarts_and_shutdowns(tmp_path):
         worker.start()
         wait(lambda: manager.running(service) == {task_id: pid}, "the old agent to adopt the task")
         (task,) = (task for task in manager.tasks(service) if task.id == task_id)
-        assert restarts.local_restarts(task.status) == 1
+        assert conditions.local_restarts(task.status) == 1
 
 
 def test_stopping_a_worker_with_its_tasks_drops_no_requests():

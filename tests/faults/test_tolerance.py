@@ -9,7 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from swarmd.api import nodes, shutdown, tasks
+from swarmd.api import nodes, tasks
+from swarmd.api.conditions import NodeCondition
 from tests.support.cluster import wait
 from tests.support.networks import Lan, NetNode, lan
 from tests.support.quorum import Managers, get_node, manager_cluster, node_id, skip_reason
@@ -90,5 +91,5 @@ def test_next_leader_waits_for_a_leader_that_restarts(managers):
     leader.wait_exit()
     wait(lambda: managers.leader_at([other]) not in {"", leader_id}, "another leader")
     wait(lambda: nodes.is_ready(get_node(other, node_id(other))), "a session with it")
-    assert shutdown.RESTARTING == get_node(other, leader_id).status.message
+    assert NodeCondition.RESTARTING.prefix == get_node(other, leader_id).status.message
     leader.run()

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.api import kinds
+from swarmd.api.settings import kinds
 from swarmd.clock import SystemClock
 from swarmd.errors import CannotBootError, CorruptStateError, NotFoundError, UnavailableError
 from swarmd.ipc.messages import Ready, Status

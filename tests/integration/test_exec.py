@@ -12,7 +12,7 @@ from random import Random
 
 import pytest
 
-from swarmd.api import one_off
+from swarmd.api.lifecycle import one_off
 from tests.fakes.running_node import is_alive
 from tests.support.cluster import RealNode, wait
 from tests.support.exec_client import run_ctl, spawn_ctl

@@ -12,7 +12,7 @@ from pathlib import Path
 import docker
 import pytest
 
-from swarmd.api import options
+from swarmd.api.settings import options
 from swarmd.config import ENGINE_API_SOCKET
 from tests.support.cluster import RealNode, wait
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from swarmd.api import kinds
+from swarmd.api.settings import kinds
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
 from swarmd.state.state_dir import StateDir

@@ -10,8 +10,10 @@ from typing import NamedTuple
 import pytest
 
 from swarmd import api
-from swarmd.api import breakers, calendars, node_loss, runs, tasks
+from swarmd.api import tasks
 from swarmd.api.conditions import StartReason, TaskLabel
+from swarmd.api.jobs import calendars, runs
+from swarmd.api.lifecycle import breakers, node_loss
 from swarmd.store import WriteTx
 from workers.agent.tasks.local_restarts import LocalRestarts
 from workers.agent.tasks.task_manager import TaskManager

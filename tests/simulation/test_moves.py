@@ -6,7 +6,8 @@ from itertools import count
 import pytest
 
 from swarmd import api
-from swarmd.api import moves, tasks
+from swarmd.api import tasks
+from swarmd.api.lifecycle import moves
 from swarmd.api.protos.maintenance_pb2 import RebalanceRequest
 from tests.simulation.interrupted import FAULTS, START_FIRST, InterruptedScenario, spec
 from workers.manager.maintenance.server import MaintenanceApi

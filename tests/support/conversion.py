@@ -9,7 +9,9 @@ from textwrap import dedent
 from click.testing import CliRunner, Result
 
 from swarmd import api
-from swarmd.api import host_tasks, options, templates
+from swarmd.api import templates
+from swarmd.api.runtime import host_tasks
+from swarmd.api.settings import options
 from swarmd.ctl.main import main
 from tests.support import builders
 from tests.support.compose import stack

@@ -4,7 +4,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from swarmd import api
-from swarmd.api import moves, nodes, services, tasks
+from swarmd.api import nodes, services, tasks
+from swarmd.api.lifecycle import moves
 from workers.manager.placement.dirty import is_dirty
 
 _Update: Final = api.UpdateStatus.UpdateState

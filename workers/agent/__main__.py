@@ -13,8 +13,8 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import exec_requests
-from swarmd.api.node_problems import ProblemKind
+from swarmd.api.runtime import exec_requests
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock, SystemClock
 from swarmd.config import NodeConfig
 from swarmd.errors import CorruptStateError, SwarmError

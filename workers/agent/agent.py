@@ -18,8 +18,9 @@ from typing import Final
 from grpc import aio
 
 from swarmd import api
-from swarmd.api import equality, shutdown
+from swarmd.api import equality
 from swarmd.api.conditions import NodeCondition
+from swarmd.api.lifecycle import shutdown
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, run_in_task, wait_event
 from swarmd.errors import (

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
-from swarmd.api.node_problems import ProblemKind
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock, sleep_aligned
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator
 
-from swarmd.api.node_problems import ProblemKind, clean
+from swarmd.api.scheduling.node_problems import ProblemKind, clean
 from swarmd.logs import fields, get_logger
 
 log = get_logger(__name__)

@@ -11,7 +11,7 @@ import psutil
 from grpc import aio
 
 from swarmd import api
-from swarmd.api.node_problems import ProblemKind
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock
 from swarmd.csi.driver import Drivers
 from swarmd.ipc.messages import Down, Networked, NoManager, StopTasks, StoreProblem, TasksStopped

@@ -4,8 +4,6 @@ import functools
 from collections.abc import Mapping
 from typing import Any
 
-from swarmd.api import cluster_settings
-from swarmd.api.cluster_settings import DEFINITIONS, ClusterSettings
 from swarmd.api.protos.settings_pb2 import (
     GetSettingsRequest,
     Setting,
@@ -13,6 +11,8 @@ from swarmd.api.protos.settings_pb2 import (
     UpdateSettingsRequest,
 )
 from swarmd.api.protos.settings_pb2_grpc import SettingsServicer
+from swarmd.api.settings import cluster_settings
+from swarmd.api.settings.cluster_settings import DEFINITIONS, ClusterSettings
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Store, WriteTx
 

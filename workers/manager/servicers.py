@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
 
-from swarmd.api import exec_requests
+from swarmd.api.runtime import exec_requests
 from swarmd.clock import Clock
 from swarmd.store import Store
 from workers.manager.alerts.server import AlertsApi

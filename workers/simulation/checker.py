@@ -7,8 +7,10 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import breakers, defaults, runs, times
+from swarmd.api import defaults, times
 from swarmd.api.conditions import TaskCondition
+from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.store import Committed, Created, Deleted, Event, Select, Store, Updated

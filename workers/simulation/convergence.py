@@ -7,7 +7,10 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import canaries, defaults, dependencies, runs
+from swarmd.api import defaults
+from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import dependencies
+from swarmd.api.releases import canaries
 from workers.manager.placement.dirty import is_dirty
 from workers.simulation import coverage, maintenance, model
 from workers.simulation.invariants import describe_task

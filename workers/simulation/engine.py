@@ -12,7 +12,8 @@ from random import Random
 from typing import Any, Final, Protocol
 
 from swarmd import api
-from swarmd.api import kinds, tasks
+from swarmd.api import tasks
+from swarmd.api.settings import kinds
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import (
     AlreadyStartedError,

@@ -6,7 +6,9 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, node_loss, options, tasks
+from swarmd.api import defaults, tasks
+from swarmd.api.lifecycle import node_loss
+from swarmd.api.settings import options
 from swarmd.state.peers_file import Remote
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs

@@ -8,17 +8,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import (
-    canaries,
-    defaults,
-    dependencies,
-    network_addresses,
-    nodes,
-    runs,
-    tasks,
-    times,
-)
+from swarmd.api import defaults, nodes, tasks, times
 from swarmd.api.conditions import TaskLabel
+from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import dependencies
+from swarmd.api.networking import network_addresses
+from swarmd.api.releases import canaries
 from workers.simulation import coverage, model
 from workers.simulation.model import ClusterModel
 

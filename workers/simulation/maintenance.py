@@ -5,14 +5,16 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import moves, options, services, tasks
+from swarmd.api import services, tasks
 from swarmd.api.conditions import TaskLabel
+from swarmd.api.lifecycle import moves
 from swarmd.api.protos.maintenance_pb2 import (
     PlanRequest,
     RebalanceRequest,
     ReplaceTasksRequest,
     TaskChange,
 )
+from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.store import Store

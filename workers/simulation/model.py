@@ -10,12 +10,14 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults, network_addresses, options
+from swarmd.api import defaults
 from swarmd.api.conditions import TaskLabel
-from swarmd.api.options import Scope
+from swarmd.api.jobs.runs import is_failure_hook
+from swarmd.api.networking import network_addresses
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.pins_pb2 import Pin
-from swarmd.api.runs import is_failure_hook
+from swarmd.api.settings import options
+from swarmd.api.settings.options import Scope
 from workers.simulation.run_tracker import RunTracker
 
 SlotKey = tuple[str, int, str]  # service ID, slot number, and node ID for a global service

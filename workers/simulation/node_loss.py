@@ -6,10 +6,12 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import node_loss, nodes, options, services, tasks
+from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition, TaskLabel, predecessor_id
-from swarmd.api.option_types import NodeLoss
+from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.node_loss_pb2 import Pause
+from swarmd.api.settings import options
+from swarmd.api.settings.option_types import NodeLoss
 from swarmd.store import Created, ReadTx, Updated
 from workers.manager.placement import fit
 from workers.simulation import coverage

@@ -1,9 +1,12 @@
 """The invariants of canary updates, paused updates and waiting runs."""
 
 from swarmd import api
-from swarmd.api import canaries, runs, services, stopping, tasks
+from swarmd.api import services, tasks
 from swarmd.api.conditions import TaskLabel
-from swarmd.api.options import Scope
+from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import stopping
+from swarmd.api.releases import canaries
+from swarmd.api.settings.options import Scope
 from workers.manager.placement.dirty import is_dirty
 from workers.simulation import coverage, model
 from workers.simulation.invariants import Violations, describe_task

@@ -4,8 +4,9 @@ from collections.abc import Callable
 from random import Random
 
 from swarmd import api
-from swarmd.api import canaries, services
+from swarmd.api import services
 from swarmd.api.protos import revisions_pb2 as messages
+from swarmd.api.releases import canaries
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.store import Store

@@ -9,7 +9,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, runs, services, times
+from swarmd.api import labels, services, times
+from swarmd.api.jobs import runs
 from workers.simulation import coverage, timetable
 from workers.simulation.timetable import Timetable
 

@@ -6,7 +6,9 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import defaults, options, resources, times
+from swarmd.api import defaults, times
+from swarmd.api.scheduling import resources
+from swarmd.api.settings import options
 from workers.simulation import node_loss, timing
 
 _GIB: Final = 1 << 30

@@ -9,7 +9,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import stopping
+from swarmd.api.lifecycle import stopping
 from swarmd.errors import SwarmError
 from workers.manager.control.server import ControlServicer
 from workers.simulation import coverage, specs

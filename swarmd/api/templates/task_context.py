@@ -3,8 +3,9 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import images, tasks
+from swarmd.api import tasks
 from swarmd.api.networks import is_ingress
+from swarmd.api.runtime import images
 from swarmd.api.templates.values import Struct
 
 _SERVICE: Final = "struct { ID string; Name string; Labels map[string]string }"

@@ -13,8 +13,9 @@ from typing import Final, Self
 import click
 
 from swarmd import api
-from swarmd.api import artifacts, options
-from swarmd.api.artifact_sources import UPLOAD, Source
+from swarmd.api.releases import artifacts
+from swarmd.api.releases.artifact_sources import UPLOAD, Source
+from swarmd.api.settings import options
 from swarmd.artifacts import limits
 from swarmd.ctl.client.connection import CALL_TIMEOUT_SECONDS, Control
 from swarmd.ctl.client.image_digests import SpecChange

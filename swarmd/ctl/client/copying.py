@@ -6,7 +6,7 @@ from typing import Final
 
 import click
 
-from swarmd.api import exec_requests
+from swarmd.api.runtime import exec_requests
 from swarmd.ctl.output.table import printable_text
 from swarmd.errors import SwarmError
 from swarmd.rpc.exec_calls import RemoteCommand

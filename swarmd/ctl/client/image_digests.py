@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from swarmd import api, registry_login
-from swarmd.api import images
+from swarmd.api.runtime import images
 from swarmd.errors import SwarmError
 
 if TYPE_CHECKING:

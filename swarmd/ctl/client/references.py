@@ -6,8 +6,8 @@ from typing import Any, Final
 import click
 
 from swarmd import api, registry_login
-from swarmd.api import images
-from swarmd.api.payload_versions import is_version_name
+from swarmd.api.releases.payload_versions import is_version_name
+from swarmd.api.runtime import images
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import resolve

@@ -17,7 +17,7 @@ import requests
 from requests.utils import parse_dict_header
 from urllib3.exceptions import InsecureRequestWarning
 
-from swarmd.api.images import HUB, ImageName
+from swarmd.api.runtime.images import HUB, ImageName
 
 Platform = tuple[str, str]
 """Operating system and architecture."""

@@ -4,7 +4,12 @@ from typing import Any
 
 from swarmd import api
 from swarmd.api.labels import VERSION_OF
-from swarmd.api.payload_versions import base_name, next_version, update_references, version_number
+from swarmd.api.releases.payload_versions import (
+    base_name,
+    next_version,
+    update_references,
+    version_number,
+)
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_labelled
 from swarmd.ctl.client.updating import update_service

@@ -1,7 +1,7 @@
 """Update a service after checking that all managers support its options."""
 
 from swarmd import api
-from swarmd.api import option_support
+from swarmd.api.settings import option_support
 from swarmd.ctl.client.connection import Control
 from swarmd.rpc.updates import update_object
 

@@ -5,8 +5,8 @@ from typing import Any, Final
 
 import click
 
+from swarmd.api.display.words import counted
 from swarmd.api.protos.alerts_pb2 import ListAlertsRequest, TestAlertRequest
-from swarmd.api.words import counted
 from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.output.formats import list_format_option, show_list

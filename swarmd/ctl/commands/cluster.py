@@ -9,8 +9,8 @@ import click
 import durationpy
 
 from swarmd import api
-from swarmd.api import cluster_settings
 from swarmd.api.enums import enum_name
+from swarmd.api.settings import cluster_settings
 from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client.cluster_settings import get_settings, update_settings
 from swarmd.ctl.client.condition import cluster_details, get_condition

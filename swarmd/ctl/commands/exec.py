@@ -5,8 +5,8 @@ from contextlib import AsyncExitStack
 
 import click
 
-from swarmd.api import exec_requests
 from swarmd.api.protos.exec_pb2 import ExecRequest
+from swarmd.api.runtime import exec_requests
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.exec_targets import find_task, invoking_user, one_off_task

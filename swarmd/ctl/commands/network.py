@@ -8,7 +8,9 @@ from typing import Any
 import click
 
 from swarmd import api
-from swarmd.api import addresses, network_addresses, networks, service_warnings
+from swarmd.api import networks
+from swarmd.api.networking import addresses, network_addresses
+from swarmd.api.settings import service_warnings
 from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve

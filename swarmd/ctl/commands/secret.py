@@ -7,7 +7,7 @@ from typing import Any, BinaryIO
 import click
 
 from swarmd import api
-from swarmd.api.payloads import SIZE_LIMITS, size_error
+from swarmd.api.releases.payloads import SIZE_LIMITS, size_error
 from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control, with_control

@@ -4,7 +4,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from swarmd import api
-from swarmd.api import artifact_sources, artifacts, options
+from swarmd.api.releases import artifact_sources, artifacts
+from swarmd.api.settings import options
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.mounts import absolute_path
 from swarmd.ctl.compose.project import LoadContext

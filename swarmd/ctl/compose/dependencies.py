@@ -8,8 +8,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from swarmd.api import dependencies
-from swarmd.api.dependencies import Condition
+from swarmd.api.lifecycle import dependencies
+from swarmd.api.lifecycle.dependencies import Condition
 from swarmd.ctl.compose.errors import ComposeError, excerpt
 
 _CONDITIONS: Final = {

@@ -2,8 +2,9 @@
 
 from typing import Final
 
-from swarmd.api import host_tasks, labels
+from swarmd.api import labels
 from swarmd.api.networks import NODES
+from swarmd.api.runtime import host_tasks
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.project import LoadContext, Project
 from swarmd.ctl.compose.stack import Stack

@@ -5,9 +5,10 @@ from dataclasses import replace
 from typing import Final
 
 from swarmd import api
-from swarmd.api import images, routing_mesh
-from swarmd.api.engines import EngineKind
+from swarmd.api.networking import routing_mesh
 from swarmd.api.networks import NODES, OVERLAY, overlay_drivers
+from swarmd.api.runtime import images
+from swarmd.api.scheduling.engines import EngineKind
 from swarmd.ctl.compose.objects import LOCAL_NETWORKS
 from swarmd.ctl.compose.project import LoadContext
 from swarmd.ctl.compose.stack import Stack

@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import images
 from swarmd.api.labels import STACK
 from swarmd.api.networks import CARRIER, NODES
+from swarmd.api.runtime import images
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.project import LoadContext, Project
 

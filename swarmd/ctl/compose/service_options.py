@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import options, schedules
+from swarmd.api.jobs import schedules
+from swarmd.api.settings import options
 from swarmd.ctl.compose.errors import ComposeError, KeyPath
 from swarmd.ctl.compose.validators import Diagnostics, Fields, Pairs, format_scalar
 from swarmd.ctl.compose.yaml_reader import Octal

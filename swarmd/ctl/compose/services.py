@@ -9,15 +9,10 @@ from decimal import Decimal
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import (
-    constraints,
-    images,
-    listening,
-    resources,
-    routing_mesh,
-    security_options,
-    times,
-)
+from swarmd.api import times
+from swarmd.api.networking import listening, routing_mesh
+from swarmd.api.runtime import images, security_options
+from swarmd.api.scheduling import constraints, resources
 from swarmd.ctl.compose import artifacts, service_options
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.mounts import absolute_path, build_mounts

@@ -5,8 +5,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import dependencies, labels, options, service_warnings
-from swarmd.api.placement_keys import find_mistakes
+from swarmd.api import labels
+from swarmd.api.lifecycle import dependencies
+from swarmd.api.scheduling.placement_keys import find_mistakes
+from swarmd.api.settings import options, service_warnings
 from swarmd.ctl.compose import ignored
 from swarmd.ctl.compose.dependencies import resolve_dependencies
 from swarmd.ctl.compose.dotenv import add_dotenv_hint

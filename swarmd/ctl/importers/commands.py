@@ -12,7 +12,7 @@ from typing import Any, Final
 import click
 import grpc
 
-from swarmd.api import calendars
+from swarmd.api.jobs import calendars
 from swarmd.clock import time_limit
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_settings

@@ -7,8 +7,9 @@ import re
 import shlex
 from typing import Any, Final, NamedTuple
 
-from swarmd.api import calendars, labels
-from swarmd.api.options import OPTIONS
+from swarmd.api import labels
+from swarmd.api.jobs import calendars
+from swarmd.api.settings.options import OPTIONS
 from swarmd.ctl.importers.directives import Directive, Notice, Section
 from swarmd.ctl.importers.draft import Draft, Service, service_name
 from swarmd.ctl.importers.owners import Owner

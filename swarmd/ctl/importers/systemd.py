@@ -5,8 +5,10 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from swarmd.api import dependencies, host_tasks, labels
-from swarmd.api.options import OPTIONS
+from swarmd.api import labels
+from swarmd.api.lifecycle import dependencies
+from swarmd.api.runtime import host_tasks
+from swarmd.api.settings.options import OPTIONS
 from swarmd.ctl.importers import systemd_calendar, systemd_command, systemd_logging, systemd_process
 from swarmd.ctl.importers import systemd_syntax as syntax
 from swarmd.ctl.importers.directives import Directive, Notice, Section, UnsupportedValueError

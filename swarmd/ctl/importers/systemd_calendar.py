@@ -3,7 +3,8 @@
 import re
 from typing import Final
 
-from swarmd.api import calendars, labels
+from swarmd.api import labels
+from swarmd.api.jobs import calendars
 from swarmd.ctl.importers import systemd_syntax
 from swarmd.ctl.importers.draft import duration
 from swarmd.ctl.importers.sources import ConversionError

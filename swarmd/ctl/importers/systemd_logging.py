@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from swarmd.api import log_drivers
+from swarmd.api.runtime import log_drivers
 from swarmd.ctl.importers.directives import Directive, UnsupportedValueError
 from swarmd.ctl.importers.placeholders import render_templates
 from swarmd.ctl.importers.systemd_file import Unit

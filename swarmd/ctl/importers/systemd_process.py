@@ -8,8 +8,9 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any, Final
 
-from swarmd.api import capabilities, labels
-from swarmd.api.options import OPTIONS
+from swarmd.api import labels
+from swarmd.api.runtime import capabilities
+from swarmd.api.settings.options import OPTIONS
 from swarmd.ctl.importers import systemd_syntax as syntax
 from swarmd.ctl.importers.directives import Section, UnsupportedValueError
 from swarmd.ctl.importers.draft import byte_size, ulimit

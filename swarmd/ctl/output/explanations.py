@@ -4,10 +4,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import journal, node_problems, runs, services, tasks
-from swarmd.api.engines import EngineKind
+from swarmd.api import services, tasks
+from swarmd.api.display import journal
 from swarmd.api.enums import enum_name
-from swarmd.api.node_problems import ProblemKind
+from swarmd.api.jobs import runs
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeResponse,
     ExplainServiceResponse,
@@ -15,6 +15,9 @@ from swarmd.api.protos.explain_pb2 import (
     Placement,
 )
 from swarmd.api.protos.journal_pb2 import JournalEntry
+from swarmd.api.scheduling import node_problems
+from swarmd.api.scheduling.engines import EngineKind
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.ctl.output.render import (
     color_state,
     format_age,

@@ -6,7 +6,7 @@ from typing import Any, Final
 import click
 
 from swarmd.api.protos.revisions_pb2 import RevisionNote
-from swarmd.api.spec_diff import HIDDEN, Difference
+from swarmd.api.releases.spec_diff import HIDDEN, Difference
 from swarmd.ctl.output.formats import show_list
 from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable

@@ -16,7 +16,7 @@ def _format_scheduled_run(service: api.Service, now: float) -> str:
     # These modules add about 10% to the import time, and few services have a schedule.
     from datetime import datetime  # noqa: PLC0415
 
-    from swarmd.api import runs, schedules  # noqa: PLC0415
+    from swarmd.api.jobs import runs, schedules  # noqa: PLC0415
 
     try:
         schedule = schedules.read(service.spec)

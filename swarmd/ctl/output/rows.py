@@ -5,8 +5,10 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import networks, node_problems, services, stopping
+from swarmd.api import networks, services
 from swarmd.api.enums import enum_name
+from swarmd.api.lifecycle import stopping
+from swarmd.api.scheduling import node_problems
 from swarmd.ctl.client.resolve import display_name
 from swarmd.ctl.output.render import color_state, format_age
 

@@ -8,7 +8,7 @@ import click
 from swarmd import api
 from swarmd.api import conditions
 from swarmd.api import tasks as api_tasks
-from swarmd.api.words import counted
+from swarmd.api.display.words import counted
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache
 from swarmd.ctl.output.filtering import (

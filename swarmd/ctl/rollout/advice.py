@@ -7,12 +7,14 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import canaries, labels, listening, services
+from swarmd.api import labels, services
 from swarmd.api import tasks as api_tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.placement_keys import unmet
+from swarmd.api.display.words import counted
+from swarmd.api.networking import listening
 from swarmd.api.protos.explain_pb2 import ExplainServiceRequest, NodeVerdict, Placement
-from swarmd.api.words import counted
+from swarmd.api.releases import canaries
+from swarmd.api.scheduling.placement_keys import unmet
 from swarmd.clock import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks

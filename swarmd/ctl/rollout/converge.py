@@ -16,8 +16,11 @@ from typing import Final
 import click
 
 from swarmd import api
-from swarmd.api import breakers, canaries, defaults, nodes, runs, services
+from swarmd.api import defaults, nodes, services
 from swarmd.api.enums import ANY_ACTION
+from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import breakers
+from swarmd.api.releases import canaries
 from swarmd.clock import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_tasks

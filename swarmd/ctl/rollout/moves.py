@@ -10,9 +10,10 @@ from typing import Final
 import click
 
 from swarmd import api
-from swarmd.api import defaults, moves, nodes, tasks
-from swarmd.api.moves import Outcome, State
-from swarmd.api.words import counted
+from swarmd.api import defaults, nodes, tasks
+from swarmd.api.display.words import counted
+from swarmd.api.lifecycle import moves
+from swarmd.api.lifecycle.moves import Outcome, State
 from swarmd.clock import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks

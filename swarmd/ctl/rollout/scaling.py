@@ -3,7 +3,9 @@
 from collections.abc import Collection
 
 from swarmd import api
-from swarmd.api import canaries, moves, services
+from swarmd.api import services
+from swarmd.api.lifecycle import moves
+from swarmd.api.releases import canaries
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_tasks
 

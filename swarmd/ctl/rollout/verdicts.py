@@ -21,8 +21,9 @@ from itertools import takewhile
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, runs, services, tasks
+from swarmd.api import defaults, services, tasks
 from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.jobs import runs
 
 CRASH_LOOP_THRESHOLD: Final = 3
 """The number of consecutive short-lived tasks in a slot that indicates a crash loop."""

@@ -17,7 +17,7 @@ async def get_dependency_waits(control: Control, services: Iterable[api.Service]
     if not dependents:
         return {}
     # Few services have dependencies, so avoid this import in ordinary list commands.
-    from swarmd.api import dependencies  # noqa: PLC0415
+    from swarmd.api.lifecycle import dependencies  # noqa: PLC0415
 
     required = {service.id: dependencies.read(service.spec) for service in dependents}
     by_name = await list_named(

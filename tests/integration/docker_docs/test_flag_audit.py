@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 import pytest
 
-from swarmd.api.options import OPTIONS
+from swarmd.api.settings.options import OPTIONS
 from swarmd.ctl.commands.cluster import parse_external_ca
 from swarmd.ctl.commands.service import change
 from tests.integration.docker_docs.conftest import Swarm

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from swarmd import api
-from swarmd.api import task_logs
+from swarmd.api.runtime import task_logs
 from swarmd.clock import SystemClock
 from tests.support.docker_engine import DockerEngine, container_task, read_output
 from workers.agent.task_logs.archive import LogArchive

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.api import resources
+from swarmd.api.scheduling import resources
 from tests.support import builders
 from tests.support.docker_engine import (
     DockerEngine,

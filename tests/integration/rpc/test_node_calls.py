@@ -7,9 +7,9 @@ from random import Random
 import pytest
 
 from swarmd import api, ids
-from swarmd.api import kinds
 from swarmd.api.protos.node_calls_pb2 import CallFrame
 from swarmd.api.protos.node_calls_pb2_grpc import NodeCallsStub
+from swarmd.api.settings import kinds
 from swarmd.clock import SystemClock
 from swarmd.errors import (
     NotFoundError,

@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api.node_problems import ProblemKind
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundNode
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock
 from workers.agent.executors.choose import choose_engines

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmd.api.node_problems import ProblemKind
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock
 from tests.support.disks import fill, tmpfs_mounts

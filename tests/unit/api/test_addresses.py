@@ -4,7 +4,7 @@ from ipaddress import ip_address
 
 import pytest
 
-from swarmd.api import addresses
+from swarmd.api.networking import addresses
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from swarmd.api import calendars
+from swarmd.api.jobs import calendars
 
 BERLIN = ZoneInfo("Europe/Berlin")
 

@@ -44,8 +44,14 @@ MESSAGES = {
 FAILURE = "due to failure or early termination of task t1"
 UPDATES = {
     "update in progress: watching web.1 for 5 s": {UpdateCondition.MONITORING: "web.1 for 5 s"},
-    f"update paused {FAILURE}": {UpdateCondition.TASK_FAILED: "t1"},
-    f"update paused {FAILURE}: no spec to roll back to": {UpdateCondition.TASK_FAILED: "t1"},
+    f"update paused {FAILURE}": {
+        UpdateCondition.PAUSED: f" {FAILURE}",
+        UpdateCondition.TASK_FAILED: "t1",
+    },
+    f"update paused {FAILURE}: no spec to roll back to": {
+        UpdateCondition.PAUSED: f" {FAILURE}: no spec to roll back to",
+        UpdateCondition.TASK_FAILED: "t1",
+    },
     f"canary failed {FAILURE}": {UpdateCondition.TASK_FAILED: "t1"},
     "canary running on 1 replica, waiting for promotion": {},
     "run 3 began by command": {UpdateCondition.RUN: "3 began by command"},

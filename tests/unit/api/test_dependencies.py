@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from swarmd.api import dependencies
-from swarmd.api.dependencies import Condition
+from swarmd.api.lifecycle import dependencies
+from swarmd.api.lifecycle.dependencies import Condition
 from tests.support import builders
 
 State = api.TaskState

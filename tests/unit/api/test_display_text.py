@@ -2,7 +2,8 @@
 
 import pytest
 
-from swarmd.api import journal, runs
+from swarmd.api.display import journal
+from swarmd.api.jobs import runs
 from swarmd.api.protos.journal_pb2 import JournalEntry
 
 

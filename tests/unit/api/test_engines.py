@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from swarmd.api.engines import EngineKind, engine_of
+from swarmd.api.scheduling.engines import EngineKind, engine_of
 
 
 @pytest.mark.parametrize(

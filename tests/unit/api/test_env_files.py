@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmd.api import env_files
+from swarmd.api.runtime import env_files
 from swarmd.errors import InvalidArgumentError
 
 

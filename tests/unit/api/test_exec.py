@@ -3,8 +3,11 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import exec_requests, labels, one_off, options
+from swarmd.api import labels
+from swarmd.api.lifecycle import one_off
 from swarmd.api.protos.exec_pb2 import ExecRequest
+from swarmd.api.runtime import exec_requests
+from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
 from tests.support import builders
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from swarmd import api
-from swarmd.api import host_tasks
+from swarmd.api.runtime import host_tasks
 from swarmd.errors import InvalidArgumentError
 from tests.support import builders
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from swarmd.api import images
+from swarmd.api.runtime import images
 
 
 @pytest.mark.parametrize("image", ["host", "host:latest", "docker.io/library/host:latest"])

@@ -4,7 +4,8 @@ import click
 import pytest
 
 from swarmd import api
-from swarmd.api import labels, listening, networks
+from swarmd.api import labels, networks
+from swarmd.api.networking import listening
 from swarmd.ctl.commands.service.flags.ports import merge_ports
 
 

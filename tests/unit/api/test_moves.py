@@ -3,7 +3,8 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import moves, times
+from swarmd.api import times
+from swarmd.api.lifecycle import moves
 from tests.support import builders
 
 State = api.TaskState

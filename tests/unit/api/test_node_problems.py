@@ -3,8 +3,8 @@
 from random import Random
 
 from swarmd import api
-from swarmd.api import node_problems
-from swarmd.api.node_problems import ProblemKind
+from swarmd.api.scheduling import node_problems
+from swarmd.api.scheduling.node_problems import ProblemKind
 
 
 def test_problems_round_trip():

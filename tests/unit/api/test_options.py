@@ -3,7 +3,8 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import kinds, listening, options, service_warnings
+from swarmd.api.networking import listening
+from swarmd.api.settings import kinds, options, service_warnings
 
 
 def spec(labels: dict[str, str], container: dict[str, str] | None = None) -> api.ServiceSpec:

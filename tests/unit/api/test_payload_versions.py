@@ -1,7 +1,12 @@
 """Naming of secret and config versions, and updating references to them."""
 
 from swarmd import api
-from swarmd.api.payload_versions import base_name, next_version, update_references, version_number
+from swarmd.api.releases.payload_versions import (
+    base_name,
+    next_version,
+    update_references,
+    version_number,
+)
 
 
 def config(name, version_of="", **labels):

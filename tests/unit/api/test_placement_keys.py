@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from swarmd.api.placement_keys import KEYS, find_mistakes, unmet
+from swarmd.api.scheduling.placement_keys import KEYS, find_mistakes, unmet
 from workers.manager.placement import constraints
 
 

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from swarmd.api.resources import (
+from swarmd.api.scheduling.resources import (
     GenericPool,
     GenericResourceError,
     discrete,

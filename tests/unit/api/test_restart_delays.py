@@ -6,7 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from swarmd import api
-from swarmd.api import conditions, restarts, tasks
+from swarmd.api import conditions, tasks
+from swarmd.api.lifecycle import restarts
 from tests.support import builders
 
 State = api.TaskState

@@ -5,7 +5,8 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import defaults, restarts
+from swarmd.api import conditions, defaults
+from swarmd.api.lifecycle import restarts
 from tests.support import builders
 
 FAILED, COMPLETE = api.TaskState.FAILED, api.TaskState.COMPLETE
@@ -52,5 +53,8 @@ def test_inserting_defaults_does_not_give_a_host_process_a_delay():
 def test_local_restart_count_replaces_the_previous_count():
     status = api.TaskStatus(message="started")
     for count in (1, 12):
-        restarts.set_local_restarts(status, count)
-    assert (status.message, restarts.local_restarts(status)) == ("started (local restarts: 12)", 12)
+        conditions.set_local_restarts(status, count)
+    assert (status.message, conditions.local_restarts(status)) == (
+        "started (local restarts: 12)",
+        12,
+    )

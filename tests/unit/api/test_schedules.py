@@ -3,8 +3,8 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import schedules
-from swarmd.api.schedules import Missed, Overlap
+from swarmd.api.jobs import schedules
+from swarmd.api.jobs.schedules import Missed, Overlap
 from swarmd.errors import InvalidArgumentError
 
 NOW = 1_777_636_800.0  # 1 May 2026, 12:00 UTC

@@ -3,7 +3,8 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import defaults, revisions, spec_diff
+from swarmd.api import defaults
+from swarmd.api.releases import revisions, spec_diff
 
 
 def spec(container=None, task=None, **fields):

@@ -5,7 +5,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from swarmd.api import labels, schedules, service_warnings, stopping
+from swarmd.api import labels
+from swarmd.api.jobs import schedules
+from swarmd.api.lifecycle import stopping
+from swarmd.api.settings import service_warnings
 from tests.support import builders
 
 COUNTS = st.integers(0, 100_000)

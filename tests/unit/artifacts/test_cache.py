@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from swarmd.api import artifact_sources
-from swarmd.api.artifacts import Release
+from swarmd.api.releases import artifact_sources
+from swarmd.api.releases.artifacts import Release
 from swarmd.artifacts.limits import ArtifactError
 from swarmd.errors import UnavailableError
 from swarmd.state.artifact_dirs import ArtifactDirs

@@ -2,9 +2,10 @@
 
 import pytest
 
-from swarmd.api import artifacts, options
 from swarmd.api.protos.artifacts_pb2 import ListRetainedRequest
 from swarmd.api.protos.revisions_pb2 import Revision
+from swarmd.api.releases import artifacts
+from swarmd.api.settings import options
 from swarmd.errors import NotLeaderError
 from swarmd.store import MemoryBackend, Store
 from swarmd.store.backend import AlwaysHeld

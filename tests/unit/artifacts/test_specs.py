@@ -3,7 +3,8 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import artifact_sources, artifacts, options
+from swarmd.api.releases import artifact_sources, artifacts
+from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
 from tests.support.compose import service, service_error
 

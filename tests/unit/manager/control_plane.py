@@ -4,7 +4,9 @@ import asyncio
 from random import Random
 
 from swarmd import api
-from swarmd.api import kinds, shutdown, tasks, times
+from swarmd.api import tasks, times
+from swarmd.api.lifecycle import shutdown
+from swarmd.api.settings import kinds
 from swarmd.store import by
 from tests.support import builders
 from tests.unit.manager.dispatcher.agents import Agent, wait_running

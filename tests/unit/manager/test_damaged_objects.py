@@ -7,7 +7,8 @@ from random import Random
 
 import pytest
 
-from swarmd.api import labels, networks, runs, tasks
+from swarmd.api import labels, networks, tasks
+from swarmd.api.jobs import runs
 from swarmd.api.protos.alerts_pb2 import AlertDelivery
 from swarmd.api.protos.condition_pb2 import GetConditionRequest
 from swarmd.api.protos.governor_pb2 import Breaker

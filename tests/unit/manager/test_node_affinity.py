@@ -3,7 +3,8 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import restarts, services, tasks
+from swarmd.api import services, tasks
+from swarmd.api.lifecycle import restarts
 from tests.unit.manager.control_plane import (
     ControlPlane,
     State,

@@ -5,8 +5,10 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import nodes, option_support, shutdown, tasks
+from swarmd.api import nodes, tasks
+from swarmd.api.lifecycle import shutdown
 from swarmd.api.protos.node_loss_pb2 import Lease, RenewLeasesRequest, ResumeReschedulingRequest
+from swarmd.api.settings import option_support
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.store import by
 from tests.unit.manager.control_plane import (

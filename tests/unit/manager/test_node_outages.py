@@ -3,7 +3,10 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import nodes, options, restarts, runs, services, shutdown
+from swarmd.api import conditions, nodes, services
+from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import restarts, shutdown
+from swarmd.api.settings import options
 from tests.unit.manager.control_plane import (
     Condition,
     ControlPlane,
@@ -70,7 +73,7 @@ async def test_local_restarts_count_as_attempts(plane, local, expected, window):
     policy = {"condition": Condition.ANY, "max_attempts": 2, "window": {"seconds": window}}
     db = await plane.deploy(service(restart=policy))
     status = api.TaskStatus(state=State.FAILED)
-    restarts.set_local_restarts(status, local)
+    conditions.set_local_restarts(status, local)
     await plane.send(plane.agents["a"], plane.running(db)[0], status)
     await plane.wait(10)
     assert plane.nodes_of(db) == expected

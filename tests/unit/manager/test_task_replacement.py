@@ -3,7 +3,8 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import breakers, services
+from swarmd.api import services
+from swarmd.api.lifecycle import breakers
 from tests.unit.manager.control_plane import Condition, ControlPlane, State, next_release, service
 
 

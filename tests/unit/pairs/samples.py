@@ -1,8 +1,8 @@
 """A value for each option in the option table, and a service on which it takes effect."""
 
 from swarmd import api
-from swarmd.api import options
-from swarmd.api.options import OPTIONS, Scope
+from swarmd.api.settings import options
+from swarmd.api.settings.options import OPTIONS, Scope
 
 # The table's example is used unless it needs files, other services or more time than a test has.
 _VALUES = {

@@ -9,9 +9,13 @@ import asyncio
 import pytest
 
 from swarmd import api
-from swarmd.api import canaries, dependencies, labels, options, runs, service_warnings, services
-from swarmd.api.options import OPTIONS, Scope
-from swarmd.api.stopping import started, stopped
+from swarmd.api import labels, services
+from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import dependencies
+from swarmd.api.lifecycle.stopping import started, stopped
+from swarmd.api.releases import canaries
+from swarmd.api.settings import options, service_warnings
+from swarmd.api.settings.options import OPTIONS, Scope
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from tests.unit.pairs import samples
 from tests.unit.pairs.cluster import HOST_TASK, Cluster, release_of, to_release

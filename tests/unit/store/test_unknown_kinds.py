@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from swarmd.api import kinds
+from swarmd.api.settings import kinds
 from swarmd.errors import FailedPreconditionError
 from swarmd.store import MemoryBackend, Row, Store, WriteTx, backup
 from swarmd.store.backend import Backend, Change, Snapshot

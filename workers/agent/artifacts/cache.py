@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.api import artifacts
-from swarmd.api.artifacts import PREFIX_CHARS, Release
+from swarmd.api.releases import artifacts
+from swarmd.api.releases.artifacts import PREFIX_CHARS, Release
 from swarmd.artifacts import limits
 from swarmd.artifacts.incoming import PARTIAL_SUFFIX
 from swarmd.artifacts.limits import ArtifactError

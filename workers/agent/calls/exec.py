@@ -5,8 +5,8 @@ from contextlib import suppress
 from typing import Final
 
 from swarmd import api
-from swarmd.api import exec_requests
 from swarmd.api.protos.exec_pb2 import ExecInput, ExecRequest
+from swarmd.api.runtime import exec_requests
 from swarmd.errors import (
     FailedPreconditionError,
     PermissionDeniedError,

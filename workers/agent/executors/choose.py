@@ -11,7 +11,7 @@ from typing import Final, Protocol, runtime_checkable
 from urllib.parse import urlsplit
 
 from swarmd import api
-from swarmd.api.engines import EngineKind, engine_of
+from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.clock import Clock
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, SwarmError

@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.api import node_loss, tasks
+from swarmd.api import tasks
+from swarmd.api.lifecycle import node_loss
 from swarmd.state.state_dir import PRIVATE_DIR, PRIVATE_FILE, StateDir
 from swarmd.state.task_dirs import on_disk
 from workers.agent.executors.errors import RejectedError

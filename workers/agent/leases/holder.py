@@ -13,7 +13,8 @@ from typing import Final, Protocol
 from grpc import aio
 
 from swarmd import api
-from swarmd.api import defaults, node_loss, tasks
+from swarmd.api import defaults, tasks
+from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.node_loss_pb2 import RenewLeasesRequest, RenewLeasesResponse
 from swarmd.api.protos.node_loss_pb2_grpc import NodeLossStub
 from swarmd.clock import Clock, wait_event

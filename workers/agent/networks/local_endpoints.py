@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from swarmd import api
-from swarmd.api import endpoints
+from swarmd.api.networking import endpoints
 from swarmd.api.protos.discovery_pb2 import FollowResponse
 from swarmd.clock import Clock
 from workers.agent.agent import Agent

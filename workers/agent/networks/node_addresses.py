@@ -6,7 +6,7 @@ Its agent connects over loopback, and other hosts cannot use that address.
 
 from collections.abc import Callable, Iterable
 
-from swarmd.api import addresses
+from swarmd.api.networking import addresses
 from swarmd.api.protos.discovery_pb2 import FoundNode
 from swarmd.rpc.sockets import join_host_port, source_host, split_host_port
 

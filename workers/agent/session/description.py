@@ -10,8 +10,9 @@ import psutil
 
 import swarmd
 from swarmd import api
-from swarmd.api import kinds, resources
 from swarmd.api.nodes import QUORUM_PLUGIN
+from swarmd.api.scheduling import resources
+from swarmd.api.settings import kinds
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, InvalidArgumentError
 from swarmd.system.etcd_program import require_etcd

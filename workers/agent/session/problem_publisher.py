@@ -6,7 +6,7 @@ from typing import Final
 from grpc import aio
 
 from swarmd import api
-from swarmd.api import node_problems
+from swarmd.api.scheduling import node_problems
 from swarmd.clock import Clock, wait_event
 from workers.agent.agent import DescriptionChangedError
 from workers.agent.problems import Problems

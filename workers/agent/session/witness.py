@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from grpc import aio
 
-from swarmd.api import addresses
+from swarmd.api.networking import addresses
 from swarmd.api.protos.node_loss_pb2 import FollowProbesRequest, ReportProbesRequest
 from swarmd.api.protos.node_loss_pb2_grpc import NodeLossStub
 from swarmd.clock import Clock

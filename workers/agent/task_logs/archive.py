@@ -15,7 +15,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.engines import EngineKind, engine_of
+from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.clock import Clock, time_limit
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger

@@ -7,7 +7,8 @@ from functools import partial
 from typing import Final
 
 from swarmd import api
-from swarmd.api import task_logs, times
+from swarmd.api import times
+from swarmd.api.runtime import task_logs
 from swarmd.clock import Clock
 from workers.agent.executors.supervisor import output
 from workers.agent.task_logs.archive import LogArchive

@@ -7,7 +7,8 @@ from dataclasses import dataclass, field
 from typing import Final, Self
 
 from swarmd import api
-from swarmd.api import options, times
+from swarmd.api import times
+from swarmd.api.settings import options
 
 MAX_ENTRIES: Final = 20_000
 """The number of removed tasks per node, which bounds memory use and the scan at startup."""

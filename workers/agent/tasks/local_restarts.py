@@ -19,8 +19,10 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import conditions, defaults, node_loss, options, restarts, tasks, times
+from swarmd.api import conditions, defaults, tasks, times
 from swarmd.api.conditions import TaskLabel
+from swarmd.api.lifecycle import node_loss, restarts
+from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from workers.agent.session.manager_contact import ManagerContact

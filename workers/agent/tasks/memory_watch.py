@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from swarmd import api
-from swarmd.api import memory_restarts
+from swarmd.api.lifecycle import memory_restarts
 from swarmd.clock import Clock
 from workers.agent import usage
 

@@ -8,8 +8,10 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final
 
-from swarmd.api import defaults, dependencies, options, tasks
-from swarmd.api.shutdown import Phase
+from swarmd.api import defaults, tasks
+from swarmd.api.lifecycle import dependencies
+from swarmd.api.lifecycle.shutdown import Phase
+from swarmd.api.settings import options
 from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
 from workers.agent.agent import Agent

@@ -4,8 +4,9 @@ from collections.abc import Callable
 from typing import Final
 
 from swarmd import api
-from swarmd.api import options, tasks
+from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
+from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from workers.agent.executors import Controller, Reloadable

@@ -17,7 +17,7 @@ from functools import partial
 from typing import Final, Self, TypeVar
 
 from swarmd import api
-from swarmd.api.node_problems import ProblemKind
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock
 from swarmd.state.state_dir import StateDir
 from swarmd.state.write_behind import WriteBehind

@@ -12,15 +12,10 @@ from typing import Final
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd import api
-from swarmd.api import (
-    conditions,
-    equality,
-    options,
-    reloads,
-    tasks,
-    times,
-)
+from swarmd.api import conditions, equality, tasks, times
 from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.lifecycle import reloads
+from swarmd.api.settings import options
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger

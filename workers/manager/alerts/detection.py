@@ -6,21 +6,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import (
-    breakers,
-    node_loss,
-    node_problems,
-    nodes,
-    restarts,
-    runs,
-    services,
-    stopping,
-    tasks,
-    times,
-)
+from swarmd.api import nodes, services, tasks, times
 from swarmd.api.conditions import TaskLabel, UpdateCondition
-from swarmd.api.node_problems import ProblemKind
+from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import breakers, node_loss, restarts, stopping
 from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
+from swarmd.api.scheduling import node_problems
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.store import ReadTx, by
 
 HEALTH: Final = "service"

@@ -8,11 +8,13 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import node_problems, restarts, times
+from swarmd.api import times
+from swarmd.api.lifecycle import restarts
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.api.protos.settings_pb2 import Setting
+from swarmd.api.scheduling import node_problems
 from swarmd.clock import Clock, iter_cooperatively, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger

@@ -4,7 +4,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from swarmd import api
-from swarmd.api import network_addresses, networks, tasks
+from swarmd.api import networks, tasks
+from swarmd.api.networking import network_addresses
 from swarmd.store import Created, Deleted, Updated
 from swarmd.store.events import AnyChange
 from workers.manager.ipam import drivers

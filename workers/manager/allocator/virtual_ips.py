@@ -3,7 +3,9 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import kinds, network_addresses, networks
+from swarmd.api import networks
+from swarmd.api.networking import network_addresses
+from swarmd.api.settings import kinds
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.ipam import address_pool
 from workers.manager.ipam.address_pool import AddressPool

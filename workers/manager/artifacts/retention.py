@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from swarmd.api import artifacts
 from swarmd.api.protos.artifacts_pb2 import ListRetainedRequest, ListRetainedResponse
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactRetentionServicer
+from swarmd.api.releases import artifacts
 from swarmd.clock import iter_cooperatively
 from swarmd.errors import NotLeaderError
 from swarmd.store import ReadTx, Store

@@ -6,9 +6,10 @@ import os
 from collections.abc import AsyncIterator, Iterator
 from typing import Any, Final
 
-from swarmd.api import artifact_sources, artifacts, tasks
+from swarmd.api import tasks
 from swarmd.api.protos import artifacts_pb2 as pb
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactsServicer
+from swarmd.api.releases import artifact_sources, artifacts
 from swarmd.artifacts import formats, limits
 from swarmd.artifacts.incoming import IncomingFile
 from swarmd.clock import Clock

@@ -6,7 +6,8 @@ import os
 from pathlib import Path
 from typing import Final
 
-from swarmd.api import artifact_sources, artifacts, tasks
+from swarmd.api import tasks
+from swarmd.api.releases import artifact_sources, artifacts
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.errors import InvalidArgumentError
 from swarmd.logs import fields, get_logger

@@ -6,14 +6,15 @@ from functools import lru_cache
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import node_loss, nodes, times
+from swarmd.api import nodes, times
+from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.condition_pb2 import (
     GetConditionRequest,
     GetConditionResponse,
     NodeCondition,
 )
 from swarmd.api.protos.condition_pb2_grpc import ConditionServicer
-from swarmd.api.vitals import Vitals
+from swarmd.api.scheduling.vitals import Vitals
 from swarmd.clock import Clock
 from swarmd.security.certificates import BadCertificateError, parse_chain
 from swarmd.store import Store, get_cluster

@@ -7,9 +7,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from swarmd.api.node_loss import RESUME_COMMAND
+from swarmd.api.display.words import counted
+from swarmd.api.lifecycle.node_loss import RESUME_COMMAND
 from swarmd.api.protos.condition_pb2 import Warning as WarningMessage
-from swarmd.api.words import counted
 from swarmd.store.faults import Fault
 
 LAG_SECONDS: Final = 5.0

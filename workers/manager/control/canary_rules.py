@@ -1,9 +1,10 @@
 """Start, scale and promote canary updates."""
 
 from swarmd import api
-from swarmd.api import canaries, revisions, services, tasks, times
-from swarmd.api.moves import slot_of, source_id
-from swarmd.api.words import counted
+from swarmd.api import services, tasks, times
+from swarmd.api.display.words import counted
+from swarmd.api.lifecycle.moves import slot_of, source_id
+from swarmd.api.releases import canaries, revisions
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.placement.dirty import is_dirty

@@ -10,7 +10,7 @@ from typing import Final
 from google.protobuf.duration_pb2 import Duration
 
 from swarmd import api
-from swarmd.api.images import is_host, is_image_name
+from swarmd.api.runtime.images import is_host, is_image_name
 from swarmd.api.templates import TemplateError, context, expand_container
 from swarmd.errors import InvalidArgumentError
 from workers.manager.control.durations import nanos

@@ -1,7 +1,8 @@
 """Validation of service dependencies."""
 
 from swarmd import api
-from swarmd.api import dependencies, labels
+from swarmd.api import labels
+from swarmd.api.lifecycle import dependencies
 from swarmd.errors import InvalidArgumentError
 from swarmd.store import ReadTx, by
 

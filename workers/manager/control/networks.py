@@ -12,7 +12,7 @@ from collections.abc import Collection, Sequence
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import addresses
+from swarmd.api.networking import addresses
 from swarmd.api.networks import (
     NODES,
     OVERLAY,

@@ -1,8 +1,10 @@
 """Validation of a service's node-loss options."""
 
 from swarmd import api
-from swarmd.api import node_loss, nodes, options, services, tasks
-from swarmd.api.option_types import NodeLoss
+from swarmd.api import nodes, services, tasks
+from swarmd.api.lifecycle import node_loss
+from swarmd.api.settings import options
+from swarmd.api.settings.option_types import NodeLoss
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.store import ReadTx, by
 

@@ -7,7 +7,8 @@ from typing import Final
 from cryptography import x509
 
 from swarmd import api
-from swarmd.api import nodes, option_support, times
+from swarmd.api import nodes, times
+from swarmd.api.settings import option_support
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.rpc.forward import FORCE
 from swarmd.store import ReadTx, WriteTx, by, get_cluster

@@ -1,7 +1,7 @@
 """Validation and update rules shared by secrets and configs."""
 
 from swarmd import api
-from swarmd.api import payloads
+from swarmd.api.releases import payloads
 from swarmd.errors import InvalidArgumentError
 
 Spec = api.SecretSpec | api.ConfigSpec

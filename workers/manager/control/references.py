@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Sized
 
 from swarmd import api
-from swarmd.api import canaries
 from swarmd.api.networks import is_ingress
+from swarmd.api.releases import canaries
 from swarmd.errors import InvalidArgumentError
 from swarmd.store import ReadTable, ReadTx, by
 

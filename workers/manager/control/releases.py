@@ -5,10 +5,11 @@ import hmac
 from random import Random
 
 from swarmd import api, ids
-from swarmd.api import kinds, revisions
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.api.protos.revisions_pb2_grpc import ReleasesServicer
+from swarmd.api.releases import revisions
+from swarmd.api.settings import kinds
 from swarmd.clock import Clock
 from swarmd.errors import NotFoundError
 from swarmd.store import ReadTx, Store, WriteTx

@@ -4,13 +4,15 @@ from collections.abc import Mapping
 from random import Random
 
 from swarmd import api
-from swarmd.api import dependencies, revisions, services, stopping
+from swarmd.api import services
+from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.protos.revisions_pb2 import (
     RestoreStackResponse,
     Revision,
     RevisionNote,
     StackRevision,
 )
+from swarmd.api.releases import revisions
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmError
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.control import service_writes

@@ -8,7 +8,10 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import artifacts, host_tasks, schedules, services
+from swarmd.api import services
+from swarmd.api.jobs import schedules
+from swarmd.api.releases import artifacts
+from swarmd.api.runtime import host_tasks
 from swarmd.errors import InvalidArgumentError, ResourceExhaustedError, Status, SwarmError
 from swarmd.store.transaction import MAX_BYTES
 from workers.manager.control import names, port_checks, task_checks

@@ -5,20 +5,13 @@ from random import Random
 from typing import Final
 
 from swarmd import api, ids
-from swarmd.api import (
-    canaries,
-    images,
-    moves,
-    networks,
-    option_support,
-    options,
-    revisions,
-    runs,
-    services,
-    stopping,
-    times,
-)
+from swarmd.api import networks, services, times
+from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import moves, stopping
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StartCanaryRequest
+from swarmd.api.releases import canaries, revisions
+from swarmd.api.runtime import images
+from swarmd.api.settings import option_support, options
 from swarmd.errors import (
     AlreadyExistsError,
     FailedPreconditionError,

@@ -4,8 +4,10 @@ from collections import Counter
 from functools import partial
 
 from swarmd import api
-from swarmd.api import canaries, defaults, nodes, runs, services, tasks
+from swarmd.api import defaults, nodes, services, tasks
+from swarmd.api.jobs import runs
 from swarmd.api.protos.revisions_pb2 import RevisionNote
+from swarmd.api.releases import canaries
 from swarmd.store import ReadTx, by
 from workers.manager.control import filters, service_writes
 from workers.manager.control.handlers import Context, Handlers, invalid_argument

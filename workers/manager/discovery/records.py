@@ -7,17 +7,10 @@ from collections.abc import Iterator
 from typing import Any
 
 from swarmd import api
-from swarmd.api import (
-    addresses,
-    endpoints,
-    labels,
-    listening,
-    network_addresses,
-    networks,
-    options,
-    tasks,
-)
+from swarmd.api import labels, networks, tasks
+from swarmd.api.networking import addresses, endpoints, listening, network_addresses
 from swarmd.api.protos.discovery_pb2 import FoundNetwork, FoundNode, FoundService, FoundTask
+from swarmd.api.settings import options
 from swarmd.rpc.sockets import split_host_port
 from swarmd.store import Created, Deleted, ReadTx, Updated
 from swarmd.store.events import Change

@@ -22,8 +22,11 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import addresses, kinds, node_loss, nodes
+from swarmd.api import nodes
+from swarmd.api.lifecycle import node_loss
+from swarmd.api.networking import addresses
 from swarmd.api.protos.node_loss_pb2 import FollowProbesResponse, ReportProbesRequest
+from swarmd.api.settings import kinds
 from swarmd.clock import Clock
 from swarmd.rpc.sockets import split_host_port
 from swarmd.store import Committed, Select, Store, Watcher, get_cluster

@@ -15,7 +15,8 @@ from functools import partial
 from typing import Final
 
 from swarmd import api
-from swarmd.api import node_loss, tasks, times
+from swarmd.api import tasks, times
+from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.node_loss_pb2 import Lease, RenewLeasesRequest, RenewLeasesResponse
 from swarmd.clock import Clock
 from swarmd.errors import FailedPreconditionError, NotLeaderError, SwarmError

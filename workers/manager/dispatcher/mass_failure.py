@@ -12,7 +12,8 @@ from collections.abc import Callable, Collection, Iterable
 from typing import Final
 
 from swarmd import api
-from swarmd.api import node_loss, times
+from swarmd.api import times
+from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.clock import Clock
 from swarmd.errors import FailedPreconditionError, SwarmError

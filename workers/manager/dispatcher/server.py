@@ -7,9 +7,11 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import shutdown, tasks, times, vitals
+from swarmd.api import tasks, times
 from swarmd.api.conditions import NodeCondition
+from swarmd.api.lifecycle import shutdown
 from swarmd.api.protos import dispatcher_pb2_grpc
+from swarmd.api.scheduling import vitals
 from swarmd.clock import Clock
 from swarmd.errors import PermissionDeniedError, Status, SwarmError
 from swarmd.logs import fields, get_logger

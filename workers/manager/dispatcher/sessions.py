@@ -8,8 +8,8 @@ from random import Random
 from typing import Final
 
 from swarmd import ids
-from swarmd.api.shutdown import Phase
-from swarmd.api.vitals import Vitals
+from swarmd.api.lifecycle.shutdown import Phase
+from swarmd.api.scheduling.vitals import Vitals
 from swarmd.clock import Clock
 from swarmd.errors import Status, SwarmError, UnavailableError
 from workers.manager.dispatcher.heartbeats import DEFAULT_PERIOD_SECONDS

@@ -9,7 +9,8 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import nodes, resources, tasks
+from swarmd.api import nodes, tasks
+from swarmd.api.scheduling import resources
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Select, Store, Updated, Watcher, by

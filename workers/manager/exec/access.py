@@ -2,9 +2,10 @@
 
 from typing import Final
 
-from swarmd.api import exec_requests, one_off
+from swarmd.api.lifecycle import one_off
 from swarmd.api.protos.exec_pb2 import ExecRequest, LastCommand
 from swarmd.api.protos.node_calls_pb2 import CallFrame
+from swarmd.api.runtime import exec_requests
 from swarmd.errors import NotFoundError, PermissionDeniedError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.node_calls import decode

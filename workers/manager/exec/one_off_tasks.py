@@ -7,9 +7,11 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import kinds, one_off, times
+from swarmd.api import times
+from swarmd.api.lifecycle import one_off
 from swarmd.api.protos.exec_pb2 import RunOneOffRequest, RunOneOffResponse
 from swarmd.api.protos.exec_pb2_grpc import OneOffTasksServicer
+from swarmd.api.settings import kinds
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.errors import FailedPreconditionError, NotFoundError, SwarmError
 from swarmd.logs import fields, get_logger

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from swarmd.api import tasks, times
 from swarmd.api.labels import VERSION_OF
-from swarmd.api.payload_versions import base_name, version_number
+from swarmd.api.releases.payload_versions import base_name, version_number
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger

@@ -13,7 +13,9 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults, endpoints, runs, services, tasks
+from swarmd.api import defaults, services, tasks
+from swarmd.api.jobs import runs
+from swarmd.api.networking import endpoints
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, iter_cooperatively, wait_event
 from swarmd.errors import SwarmError

@@ -7,7 +7,8 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import addresses, networks, nodes
+from swarmd.api import networks, nodes
+from swarmd.api.networking import addresses
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, wait_event
 from swarmd.logs import fields, get_logger

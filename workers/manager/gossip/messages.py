@@ -18,7 +18,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from swarmd import api
-from swarmd.api import addresses
+from swarmd.api.networking import addresses
 from workers.manager.gossip.lzw import decompress
 from workers.manager.gossip.msgpack import Reader
 

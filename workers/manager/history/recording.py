@@ -3,8 +3,9 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import kinds, revisions
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory, StackRevision
+from swarmd.api.releases import revisions
+from swarmd.api.settings import kinds
 from swarmd.store import ReadTx, WriteTx, by
 from swarmd.store.transaction import MAX_BYTES
 from workers.manager.history import retention, service_history, stack_history

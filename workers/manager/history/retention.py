@@ -7,8 +7,8 @@ latter outlive the service.
 from collections.abc import Iterator
 
 from swarmd import api
-from swarmd.api import revisions
 from swarmd.api.protos.revisions_pb2 import StackHistory
+from swarmd.api.releases import revisions
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.history import service_history, stack_history
 

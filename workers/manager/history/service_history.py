@@ -3,8 +3,8 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import revisions
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote
+from swarmd.api.releases import revisions
 from swarmd.store import ReadTx, by
 
 _MAX_CHANGES: Final = 20

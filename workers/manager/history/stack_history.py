@@ -10,8 +10,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, revisions, times
+from swarmd.api import labels, times
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
+from swarmd.api.releases import revisions
 from swarmd.store import ReadTx
 from workers.manager.history import service_history
 

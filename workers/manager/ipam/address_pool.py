@@ -14,7 +14,8 @@ from ipaddress import IPv4Address
 from typing import Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import addresses, network_addresses, networks
+from swarmd.api import networks
+from swarmd.api.networking import addresses, network_addresses
 from swarmd.errors import ResourceExhaustedError
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, WriteTx, by

@@ -16,7 +16,9 @@ from collections.abc import Set as AbstractSet
 from typing import Final
 
 from swarmd import api
-from swarmd.api import images, kinds, networks
+from swarmd.api import networks
+from swarmd.api.runtime import images
+from swarmd.api.settings import kinds
 from swarmd.errors import InvalidArgumentError
 from swarmd.store import ReadTx, by
 

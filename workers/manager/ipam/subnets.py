@@ -11,7 +11,8 @@ from ipaddress import IPv4Network
 from typing import Final
 
 from swarmd import api
-from swarmd.api import addresses, networks
+from swarmd.api import networks
+from swarmd.api.networking import addresses
 from swarmd.errors import InvalidArgumentError
 from swarmd.rpc.sockets import split_host_port
 from swarmd.store import ReadTx, WriteTx, by

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from google.protobuf.message import Message
 
 from swarmd import api
-from swarmd.api import options
-from swarmd.api.words import counted
+from swarmd.api.display.words import counted
+from swarmd.api.settings import options
 
 _NESTED_FIELDS = {"container", "restart", "placement", "resources"}
 

@@ -4,11 +4,13 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import breakers, runs, services
+from swarmd.api import services
 from swarmd.api.conditions import UpdateCondition
+from swarmd.api.display.words import counted
 from swarmd.api.enums import enum_name
+from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.governor_pb2 import Breaker
-from swarmd.api.words import counted
 from swarmd.store import Created, Deleted, Updated
 from workers.manager.journal.changes import describe_changes
 from workers.manager.journal.entries import Note

@@ -7,7 +7,9 @@ from typing import Final
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd import api
-from swarmd.api import kinds, task_logs, tasks, times
+from swarmd.api import tasks, times
+from swarmd.api.runtime import task_logs
+from swarmd.api.settings import kinds
 from swarmd.errors import SwarmError
 from swarmd.store import ReadTx, by
 from workers.manager.log_broker.outbox import Outbox

@@ -9,7 +9,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import options
+from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger

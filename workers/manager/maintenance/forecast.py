@@ -11,7 +11,8 @@ from random import Random
 from typing import Any, Final, Self
 
 from swarmd import api
-from swarmd.api import node_loss, nodes, services, tasks
+from swarmd.api import nodes, services, tasks
+from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.maintenance_pb2 import PlanRequest, PlanResponse, TaskChange
 from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError, NotFoundError

@@ -15,9 +15,10 @@ from itertools import islice
 from typing import Final, Self
 
 from swarmd import api
-from swarmd.api import defaults, moves, nodes, services, tasks
-from swarmd.api.engines import engine_of
+from swarmd.api import defaults, nodes, services, tasks
+from swarmd.api.lifecycle import moves
 from swarmd.api.protos.maintenance_pb2 import RebalanceResponse, TaskChange
+from swarmd.api.scheduling.engines import engine_of
 from swarmd.clock import iter_cooperatively
 from swarmd.store import ReadTx, Store, WriteTx
 from workers.manager.orchestrators import move_plan

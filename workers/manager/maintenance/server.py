@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import services
-from swarmd.api.moves import Reason
+from swarmd.api.lifecycle.moves import Reason
 from swarmd.api.protos.maintenance_pb2 import (
     PlanRequest,
     PlanResponse,

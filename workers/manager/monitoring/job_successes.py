@@ -4,8 +4,9 @@ from functools import partial
 from typing import Any
 
 from swarmd import api
-from swarmd.api import runs, times
+from swarmd.api import times
 from swarmd.api.conditions import UpdateCondition
+from swarmd.api.jobs import runs
 from swarmd.api.protos.stats_pb2 import JobSuccess
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger

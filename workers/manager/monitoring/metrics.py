@@ -13,16 +13,12 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.registry import Collector
 
 from swarmd import api
-from swarmd.api import (
-    breakers,
-    network_addresses,
-    networks,
-    node_problems,
-    runs,
-    services,
-    tasks,
-)
+from swarmd.api import networks, services, tasks
 from swarmd.api.conditions import TaskLabel
+from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import breakers
+from swarmd.api.networking import network_addresses
+from swarmd.api.scheduling import node_problems
 from swarmd.clock import iter_cooperatively
 from swarmd.store import Created, Deleted, ReadTx, Select, Store, Updated, Watcher, by
 from workers.manager.guard import Guard

@@ -12,9 +12,10 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import kinds, nodes
+from swarmd.api import nodes
 from swarmd.api.protos.node_calls_pb2 import CallFrame, WatchCallsRequest, WatchCallsResponse
 from swarmd.api.protos.node_calls_pb2_grpc import NodeCallsServicer
+from swarmd.api.settings import kinds
 from swarmd.clock import Clock
 from swarmd.errors import (
     InvalidArgumentError,

@@ -5,7 +5,7 @@ from random import Random
 from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.moves import describe_failure, is_draining
+from swarmd.api.lifecycle.moves import describe_failure, is_draining
 from swarmd.store import ReadTx, WriteTx
 from workers.manager import slots
 from workers.manager.orchestrators import moves, restarts

@@ -11,9 +11,11 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import images, schedules, services, tasks, times
-from swarmd.api.runs import LATE_SECONDS
-from swarmd.api.schedules import Overlap, Schedule, is_for_swarm_cronjob
+from swarmd.api import services, tasks, times
+from swarmd.api.jobs import schedules
+from swarmd.api.jobs.runs import LATE_SECONDS
+from swarmd.api.jobs.schedules import Overlap, Schedule, is_for_swarm_cronjob
+from swarmd.api.runtime import images
 from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError
 from swarmd.logs import fields, get_logger

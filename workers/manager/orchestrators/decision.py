@@ -12,8 +12,10 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import canaries, defaults, moves, services, tasks
+from swarmd.api import defaults, services, tasks
 from swarmd.api.conditions import TaskLabel
+from swarmd.api.lifecycle import moves
+from swarmd.api.releases import canaries
 from workers.manager.orchestrators import job_plan, new_task, restart_policy
 from workers.manager.placement import causes, fit
 from workers.manager.placement.causes import Cause

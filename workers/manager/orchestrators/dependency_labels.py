@@ -10,7 +10,8 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, options, tasks
+from swarmd.api import labels, tasks
+from swarmd.api.settings import options
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.store import AnyChange, Created, ReadTx, Select, Store, Updated, WriteTx, by
 from workers.manager.orchestrators.loop import Loop

@@ -6,9 +6,11 @@ from random import Random
 from typing import Any
 
 from swarmd import api, ids
-from swarmd.api import canaries, nodes, options, services, tasks
+from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskLabel
-from swarmd.api.moves import find_pair
+from swarmd.api.lifecycle.moves import find_pair
+from swarmd.api.releases import canaries
+from swarmd.api.settings import options
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.store import (
     AnyChange,

@@ -11,7 +11,8 @@ from itertools import islice
 from typing import Final
 
 from swarmd import api
-from swarmd.api import nodes, runs, services, tasks
+from swarmd.api import nodes, services, tasks
+from swarmd.api.jobs import runs
 from swarmd.store import ReadTable
 from workers.manager import slots
 from workers.manager.orchestrators import restart_policy

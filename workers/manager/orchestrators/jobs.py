@@ -11,7 +11,8 @@ from random import Random
 from typing import Any
 
 from swarmd import api, ids
-from swarmd.api import labels, runs, services, tasks
+from swarmd.api import labels, services, tasks
+from swarmd.api.jobs import runs
 from swarmd.store import (
     AnyChange,
     ReadTx,

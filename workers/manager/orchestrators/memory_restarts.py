@@ -7,7 +7,7 @@ from typing import Any
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.moves import Reason
+from swarmd.api.lifecycle.moves import Reason
 from swarmd.clock import iter_cooperatively
 from swarmd.errors import FailedPreconditionError
 from swarmd.logs import fields, get_logger

@@ -10,9 +10,12 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from swarmd import api
-from swarmd.api import breakers, canaries, defaults, moves, nodes, options, services, tasks, times
+from swarmd.api import defaults, nodes, services, tasks, times
 from swarmd.api.conditions import TaskLabel
-from swarmd.api.moves import Reason
+from swarmd.api.lifecycle import breakers, moves
+from swarmd.api.lifecycle.moves import Reason
+from swarmd.api.releases import canaries
+from swarmd.api.settings import options
 from swarmd.store import ReadTx, by
 from workers.manager import slots
 from workers.manager.orchestrators import recovery, update_plan

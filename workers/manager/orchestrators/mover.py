@@ -9,7 +9,7 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskLabel
-from swarmd.api.moves import source_id
+from swarmd.api.lifecycle.moves import source_id
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.store import AnyChange, Select, Store, by
 from workers.manager.orchestrators import actions, event_filters, move_plan, moves

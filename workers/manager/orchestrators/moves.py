@@ -1,4 +1,4 @@
-"""The store changes that request, begin and end a move. See `swarmd.api.moves`.
+"""The store changes that request, begin and end a move. See `swarmd.api.lifecycle.moves`.
 
 Each change verifies its preconditions, because the slot may have changed since it was planned.
 """
@@ -8,9 +8,10 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import moves, node_loss, nodes, services, tasks
+from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskLabel
-from swarmd.api.moves import Reason
+from swarmd.api.lifecycle import moves, node_loss
+from swarmd.api.lifecycle.moves import Reason
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import ReadTx, WriteTx
 from workers.manager import slots

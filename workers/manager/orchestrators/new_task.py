@@ -8,8 +8,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from swarmd import api
-from swarmd.api import breakers, canaries, services, tasks, times
+from swarmd.api import services, tasks, times
 from swarmd.api.conditions import TaskLabel
+from swarmd.api.lifecycle import breakers
+from swarmd.api.releases import canaries
 from swarmd.store import ReadTx, WriteTx, get_cluster
 from workers.manager import slots
 from workers.manager.orchestrators import start_order

@@ -6,8 +6,10 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import kinds, options, runs, tasks
+from swarmd.api import tasks
+from swarmd.api.jobs import runs
 from swarmd.api.protos.pins_pb2 import Pin
+from swarmd.api.settings import kinds, options
 from swarmd.clock import Clock
 from swarmd.store import AnyChange, Deleted, Select, Store, Updated, WriteTx, by
 from workers.manager.orchestrators.loop import Change, Loop

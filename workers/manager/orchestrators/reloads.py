@@ -3,8 +3,10 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import options, reloads, tasks
+from swarmd.api import tasks
 from swarmd.api.conditions import TaskLabel
+from swarmd.api.lifecycle import reloads
+from swarmd.api.settings import options
 from swarmd.store import WriteTx
 from workers.manager.orchestrators import new_task
 from workers.manager.placement.dirty import is_dirty

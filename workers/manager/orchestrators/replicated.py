@@ -6,8 +6,9 @@ from random import Random
 from typing import Any, NamedTuple
 
 from swarmd import api, ids
-from swarmd.api import images, nodes, services, tasks
+from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition
+from swarmd.api.runtime import images
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.logs import fields, get_logger
 from swarmd.store import (

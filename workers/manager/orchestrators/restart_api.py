@@ -5,8 +5,8 @@ from functools import partial
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import breakers
 from swarmd.api.conditions import TaskLabel
+from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.governor_pb2 import (
     Breaker,
     ListBreakersRequest,

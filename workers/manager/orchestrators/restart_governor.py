@@ -11,10 +11,11 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import breakers, services, tasks, times
+from swarmd.api import services, tasks, times
 from swarmd.api.conditions import TaskLabel
+from swarmd.api.lifecycle import breakers
+from swarmd.api.lifecycle.restarts import max_delay
 from swarmd.api.protos.governor_pb2 import Breaker
-from swarmd.api.restarts import max_delay
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.store import (

@@ -1,4 +1,4 @@
-"""Application of the rules in `swarmd.api.restarts` to the history of a slot.
+"""Application of the rules in `swarmd.api.lifecycle.restarts` to the history of a slot.
 
 Attempts and failures are stored in labels of the replacement, where a new leader can read them.
 """
@@ -8,8 +8,9 @@ from dataclasses import dataclass
 from random import Random
 
 from swarmd import api
-from swarmd.api import conditions, nodes, restarts, services, tasks, times
+from swarmd.api import conditions, nodes, services, tasks, times
 from swarmd.api.conditions import TaskLabel
+from swarmd.api.lifecycle import restarts
 from workers.manager import slots
 
 

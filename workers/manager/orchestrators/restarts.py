@@ -11,10 +11,12 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import breakers, conditions, defaults, nodes, runs, services, tasks
+from swarmd.api import conditions, defaults, nodes, services, tasks
 from swarmd.api.conditions import TaskLabel
+from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import breakers
+from swarmd.api.lifecycle.restarts import max_delay
 from swarmd.api.protos.governor_pb2 import Breaker
-from swarmd.api.restarts import max_delay
 from swarmd.clock import Clock
 from swarmd.store import (
     AnyChange,

@@ -6,9 +6,10 @@ stored in the service, so a new leader reaches the same decisions.
 """
 
 from swarmd import api
-from swarmd.api import runs, times
-from swarmd.api.runs import BY_SCHEDULE
-from swarmd.api.schedules import Overlap, Schedule
+from swarmd.api import times
+from swarmd.api.jobs import runs
+from swarmd.api.jobs.runs import BY_SCHEDULE
+from swarmd.api.jobs.schedules import Overlap, Schedule
 
 
 def step(

@@ -7,7 +7,8 @@ from random import Random
 from typing import Any
 
 from swarmd import api
-from swarmd.api import runs, schedules, tasks
+from swarmd.api import tasks
+from swarmd.api.jobs import runs, schedules
 from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError
 from swarmd.logs import fields, get_logger

@@ -3,9 +3,11 @@
 from collections.abc import Iterable
 
 from swarmd import api
-from swarmd.api import canaries, dependencies, nodes, services, tasks
+from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import StartReason, TaskLabel
-from swarmd.api.dependencies import Condition
+from swarmd.api.lifecycle import dependencies
+from swarmd.api.lifecycle.dependencies import Condition
+from swarmd.api.releases import canaries
 from swarmd.store import ReadTx, by
 from workers.manager.placement import causes, dirty
 

@@ -18,8 +18,9 @@ from enum import Enum, auto
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, moves, node_loss, reloads, services, tasks, times
+from swarmd.api import defaults, services, tasks, times
 from swarmd.api.conditions import TaskLabel, UpdateCondition
+from swarmd.api.lifecycle import moves, node_loss, reloads
 from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.new_task import belongs_to_update
 from workers.manager.placement.dirty import is_dirty

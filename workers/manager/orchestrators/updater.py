@@ -12,9 +12,11 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import canaries, services, stopping, tasks, times
+from swarmd.api import services, tasks, times
 from swarmd.api.conditions import TaskLabel
+from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.revisions_pb2 import RevisionNote
+from swarmd.api.releases import canaries
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.logs import fields, get_logger
 from swarmd.store import AnyChange, ReadTx, Select, Store, WriteTx, by

@@ -9,9 +9,12 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import node_problems, nodes, options, runs, services, tasks
+from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition, TaskLabel
-from swarmd.api.engines import engine_of
+from swarmd.api.jobs import runs
+from swarmd.api.scheduling import node_problems
+from swarmd.api.scheduling.engines import engine_of
+from swarmd.api.settings import options
 from swarmd.store import ReadTx
 from workers.manager.placement import fit, loss_policy
 

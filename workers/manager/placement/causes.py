@@ -4,8 +4,10 @@ from enum import Enum, auto
 from typing import Final
 
 from swarmd import api
-from swarmd.api import moves, nodes, options, services, tasks
+from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition
+from swarmd.api.lifecycle import moves
+from swarmd.api.settings import options
 from workers.manager.placement.dirty import is_dirty, with_placement_of
 
 

@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from swarmd import api
-from swarmd.api import addresses
-from swarmd.api.constraints import Constraint, InvalidConstraintError, parse
 from swarmd.api.enums import enum_name
-from swarmd.api.placement_keys import ENGINE_LABELS, NODE_LABELS
+from swarmd.api.networking import addresses
+from swarmd.api.scheduling.constraints import Constraint, InvalidConstraintError, parse
+from swarmd.api.scheduling.placement_keys import ENGINE_LABELS, NODE_LABELS
 
 __all__ = ["Constraint", "InvalidConstraintError", "label", "matches", "parse", "value"]
 

@@ -4,9 +4,11 @@ import math
 from typing import Final
 
 from swarmd import api
-from swarmd.api import node_loss, nodes, options, services, tasks, times
+from swarmd.api import nodes, services, tasks, times
 from swarmd.api.conditions import TaskLabel
-from swarmd.api.option_types import NodeLoss
+from swarmd.api.lifecycle import node_loss
+from swarmd.api.settings import options
+from swarmd.api.settings.option_types import NodeLoss
 from swarmd.store import ReadTx, get_cluster
 
 _MAX_DEFAULT_PERIODS: Final = 3  # a shorter heartbeat period asks for faster replacement

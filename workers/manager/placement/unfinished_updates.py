@@ -9,8 +9,10 @@ from itertools import islice
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, options, restarts, services, stopping, tasks, times
+from swarmd.api import defaults, services, tasks, times
 from swarmd.api.conditions import TaskLabel
+from swarmd.api.lifecycle import restarts, stopping
+from swarmd.api.settings import options
 from swarmd.store import ReadTx, by
 from workers.manager.placement import fit
 from workers.manager.placement.dirty import is_dirty

@@ -12,8 +12,9 @@ from dataclasses import dataclass
 from typing import Any, Final, Self
 
 from swarmd import api
-from swarmd.api import network_addresses, nodes
+from swarmd.api import nodes
 from swarmd.api.conditions import TaskCondition
+from swarmd.api.networking import network_addresses
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeRequest,
     ExplainNodeResponse,

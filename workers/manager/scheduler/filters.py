@@ -12,9 +12,11 @@ from functools import lru_cache
 from typing import Final
 
 from swarmd import api
-from swarmd.api import images, kinds, log_drivers, networks, options, task_logs
-from swarmd.api.engines import EngineKind, engine_of
-from swarmd.api.node_problems import ProblemKind
+from swarmd.api import networks
+from swarmd.api.runtime import images, log_drivers, task_logs
+from swarmd.api.scheduling.engines import EngineKind, engine_of
+from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.api.settings import kinds, options
 from workers.manager.placement import constraints
 from workers.manager.scheduler.node_info import Demand, NodeInfo
 from workers.manager.scheduler.volumes import VolumeSet, cluster_mounts

@@ -6,10 +6,11 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import node_problems, nodes
-from swarmd.api.engines import EngineKind
-from swarmd.api.host_tasks import taken_ports
-from swarmd.api.resources import GenericPool, wanted
+from swarmd.api import nodes
+from swarmd.api.runtime.host_tasks import taken_ports
+from swarmd.api.scheduling import node_problems
+from swarmd.api.scheduling.engines import EngineKind
+from swarmd.api.scheduling.resources import GenericPool, wanted
 
 UNLIMITED: Final = 1 << 62
 FAILURE_WINDOW_SECONDS: Final = 5 * 60.0

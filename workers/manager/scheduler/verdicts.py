@@ -9,12 +9,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import kinds, networks, nodes, options, tasks
+from swarmd.api import networks, nodes, tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.engines import engine_of
 from swarmd.api.enums import enum_name
-from swarmd.api.node_problems import ProblemKind
 from swarmd.api.protos.explain_pb2 import FilterVerdict, NodeVerdict, Placement
+from swarmd.api.scheduling.engines import engine_of
+from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.api.settings import kinds, options
 from workers.manager.placement import constraints
 from workers.manager.scheduler import filters
 from workers.manager.scheduler.filters import Filter

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import stopping
+from swarmd.api.lifecycle import stopping
 from swarmd.rpc.updates import update_object
 from workers.web.cluster import Cluster
 from workers.web.http.messages import HttpError

@@ -8,7 +8,8 @@ from typing import Any, Final
 from grpc import aio
 
 from swarmd import api
-from swarmd.api import journal, task_logs, tasks, times
+from swarmd.api import tasks, times
+from swarmd.api.display import journal
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeRequest,
     ExplainServiceRequest,
@@ -19,6 +20,7 @@ from swarmd.api.protos.explain_pb2 import (
 from swarmd.api.protos.explain_pb2_grpc import ExplainStub
 from swarmd.api.protos.journal_pb2 import JournalEntry, ListJournalRequest
 from swarmd.api.protos.journal_pb2_grpc import JournalStub
+from swarmd.api.runtime import task_logs
 from swarmd.docker_json.enums import TASK_STATES
 from workers.web.cluster import Cluster
 from workers.web.dashboard.views import View

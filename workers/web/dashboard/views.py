@@ -6,21 +6,15 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import (
-    canaries,
-    labels,
-    listening,
-    node_problems,
-    nodes,
-    runs,
-    services,
-    stopping,
-    tasks,
-    times,
-)
+from swarmd.api import labels, nodes, services, tasks, times
 from swarmd.api.enums import enum_name
+from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import stopping
+from swarmd.api.networking import listening
 from swarmd.api.protos.condition_pb2 import GetConditionResponse, NodeCondition
 from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.api.releases import canaries
+from swarmd.api.scheduling import node_problems
 from swarmd.docker_json.enums import AVAILABILITIES, NODE_STATES
 
 View = dict[str, Any]

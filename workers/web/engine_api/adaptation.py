@@ -8,7 +8,7 @@ network. Ports are then published in host mode, so that the service can still ru
 from collections.abc import Mapping
 
 from swarmd import api
-from swarmd.api import routing_mesh
+from swarmd.api.networking import routing_mesh
 from swarmd.api.networks import is_predefined
 
 

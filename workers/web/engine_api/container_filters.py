@@ -4,7 +4,8 @@ from collections.abc import Callable
 from typing import Final
 
 from swarmd import api
-from swarmd.api import host_tasks, tasks
+from swarmd.api import tasks
+from swarmd.api.runtime import host_tasks
 from swarmd.docker_json.enums import PROTOCOLS
 from swarmd.docker_json.tables import JsonObject
 from workers.web.engine_api import queries

@@ -11,8 +11,9 @@ from typing import Any, Final, TypeVar
 from grpc import aio
 
 from swarmd import api
-from swarmd.api import exec_requests, tasks
+from swarmd.api import tasks
 from swarmd.api.protos.exec_pb2 import ExecOutput, ExecRequest, TerminalSize
+from swarmd.api.runtime import exec_requests
 from swarmd.errors import SwarmError
 from swarmd.rpc.exec_calls import RemoteCommand, start_command
 from workers.web.engine_api import passthrough, queries

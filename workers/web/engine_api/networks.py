@@ -8,8 +8,10 @@ from urllib.parse import quote, urlencode
 from grpc import StatusCode, aio
 
 from swarmd import api
-from swarmd.api import network_addresses, service_warnings, tasks
+from swarmd.api import tasks
+from swarmd.api.networking import network_addresses
 from swarmd.api.networks import OVERLAY, is_encrypted, is_ingress, is_predefined, overlay_drivers
+from swarmd.api.settings import service_warnings
 from swarmd.docker_json.networks import network_to_json, read_network
 from swarmd.docker_json.tables import lowercase_keys
 from swarmd.errors import NotFoundError, UnavailableError

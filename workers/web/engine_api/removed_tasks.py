@@ -7,7 +7,7 @@ from collections import OrderedDict
 from typing import Final
 
 from swarmd import api
-from swarmd.api import task_logs
+from swarmd.api.runtime import task_logs
 
 _MAX_TASKS: Final = 50_000
 _recent: Final[OrderedDict[str, tuple[str, str, int]]] = OrderedDict()

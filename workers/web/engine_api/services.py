@@ -5,7 +5,10 @@ from random import SystemRandom
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults, option_support, revisions, routing_mesh, service_warnings
+from swarmd.api import defaults
+from swarmd.api.networking import routing_mesh
+from swarmd.api.releases import revisions
+from swarmd.api.settings import option_support, service_warnings
 from swarmd.docker_json.services import SERVICE, STATUS, read_service
 from swarmd.docker_json.tables import JsonObject, to_json
 from workers.web.cluster import Cluster

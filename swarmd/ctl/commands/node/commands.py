@@ -6,9 +6,10 @@ from typing import Any
 import click
 
 from swarmd import api
-from swarmd.api import node_problems, nodes
+from swarmd.api import nodes
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.condition_pb2 import NodeCondition
+from swarmd.api.scheduling import node_problems
 from swarmd.ctl.click_extensions import AliasedGroup, LazyCommand
 from swarmd.ctl.client.condition import (
     certificate_expiry,

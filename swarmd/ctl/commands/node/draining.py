@@ -5,7 +5,8 @@ from collections.abc import Iterable, Sequence
 import click
 
 from swarmd import api
-from swarmd.api import moves, tasks
+from swarmd.api import tasks
+from swarmd.api.lifecycle import moves
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_tasks
 from swarmd.ctl.output.table import printable

@@ -1,7 +1,7 @@
 """Messages that explain the effect of changing a node."""
 
 from swarmd import api
-from swarmd.api.words import counted
+from swarmd.api.display.words import counted
 from swarmd.ctl.client.resolve import display_name
 
 _Availability = api.NodeSpec.Availability

@@ -8,19 +8,14 @@ import click
 from click.core import ParameterSource
 
 from swarmd import api
-from swarmd.api import (
-    images,
-    labels,
-    networks,
-    option_support,
-    revisions,
-    routing_mesh,
-    runs,
-    service_warnings,
-    services,
-    stopping,
-)
-from swarmd.api.placement_keys import find_mistakes
+from swarmd.api import labels, networks, services
+from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import stopping
+from swarmd.api.networking import routing_mesh
+from swarmd.api.releases import revisions
+from swarmd.api.runtime import images
+from swarmd.api.scheduling.placement_keys import find_mistakes
+from swarmd.api.settings import option_support, service_warnings
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.artifacts import resolve_artifact_flags
 from swarmd.ctl.client.connection import Control, with_control

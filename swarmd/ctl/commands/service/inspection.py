@@ -5,8 +5,9 @@ from typing import Any
 import click
 
 from swarmd import api
-from swarmd.api import runs, services
+from swarmd.api import services
 from swarmd.api.enums import enum_name
+from swarmd.api.jobs import runs
 from swarmd.api.times import seconds
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control

@@ -20,7 +20,8 @@ import click
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd import api
-from swarmd.api import task_logs, times
+from swarmd.api import times
+from swarmd.api.runtime import task_logs
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve

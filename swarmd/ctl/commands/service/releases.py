@@ -6,9 +6,9 @@ from typing import Any, Final
 import click
 
 from swarmd import api
-from swarmd.api import revisions
+from swarmd.api.display.words import counted
 from swarmd.api.protos import revisions_pb2 as messages
-from swarmd.api.words import counted
+from swarmd.api.releases import revisions
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.releases import call_releases

@@ -6,13 +6,13 @@ from collections.abc import Iterable
 import click
 
 from swarmd import api
+from swarmd.api.display.words import counted
 from swarmd.api.protos.governor_pb2 import (
     Breaker,
     ListBreakersRequest,
     ListBreakersResponse,
     ResumeServiceRequest,
 )
-from swarmd.api.words import counted
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import resolve
@@ -44,7 +44,7 @@ async def get_suspensions(control: Control, service_ids: Iterable[str]) -> dict[
 
 def describe_breakers(states: Iterable[Breaker], now: float) -> dict[str, str]:
     """Describe each open circuit breaker, by service ID."""
-    from swarmd.api import breakers  # noqa: PLC0415 - deferred for startup time
+    from swarmd.api.lifecycle import breakers  # noqa: PLC0415 - deferred for startup time
 
     return {
         breaker.id: breakers.describe(breaker, now)

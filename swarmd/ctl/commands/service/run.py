@@ -5,8 +5,9 @@ import asyncio
 import click
 
 from swarmd import api
-from swarmd.api import runs, schedules, services
-from swarmd.api.schedules import Overlap, Schedule
+from swarmd.api import services
+from swarmd.api.jobs import runs, schedules
+from swarmd.api.jobs.schedules import Overlap, Schedule
 from swarmd.clock import time_limit
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control

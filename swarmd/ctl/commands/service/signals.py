@@ -7,8 +7,9 @@ from typing import Final
 import click
 
 from swarmd import api
-from swarmd.api import signals, tasks
+from swarmd.api import tasks
 from swarmd.api.protos.signals_pb2 import SignalReply, SignalRequest
+from swarmd.api.runtime import signals
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client import replicas
 from swarmd.ctl.client.connection import Control, with_control

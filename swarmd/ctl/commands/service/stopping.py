@@ -6,7 +6,9 @@ from collections.abc import Iterable
 import click
 
 from swarmd import api
-from swarmd.api import runs, services, stopping, tasks
+from swarmd.api import services, tasks
+from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import stopping
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_tasks, resolve

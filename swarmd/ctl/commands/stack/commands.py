@@ -10,8 +10,8 @@ from typing import Any, Final
 
 import click
 
-from swarmd.api import images
 from swarmd.api.labels import STACK
+from swarmd.api.runtime import images
 from swarmd.ctl.click_extensions import AliasedGroup, LazyCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.image_digests import RESOLVE_IMAGE_ENV

@@ -11,9 +11,12 @@ from typing import Any, Final, NamedTuple
 from grpc import aio
 
 from swarmd import api
-from swarmd.api import canaries, dependencies, networks, option_support, service_warnings
+from swarmd.api import networks
 from swarmd.api.labels import STACK, VERSION_OF
-from swarmd.api.payload_versions import base_name, version_number
+from swarmd.api.lifecycle import dependencies
+from swarmd.api.releases import canaries
+from swarmd.api.releases.payload_versions import base_name, version_number
+from swarmd.api.settings import option_support, service_warnings
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.artifacts import pin_artifacts
 from swarmd.ctl.client.connection import Control

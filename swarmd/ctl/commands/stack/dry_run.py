@@ -5,10 +5,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import options, revisions, runs, services, spec_diff
-from swarmd.api.payload_versions import next_version
+from swarmd.api import services
+from swarmd.api.display.words import counted
+from swarmd.api.jobs import runs
 from swarmd.api.protos import revisions_pb2 as messages
-from swarmd.api.words import counted
+from swarmd.api.releases import revisions, spec_diff
+from swarmd.api.releases.payload_versions import next_version
+from swarmd.api.settings import options
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks

@@ -6,7 +6,8 @@ from collections.abc import Collection
 from typing import Final
 
 from swarmd import api
-from swarmd.api import canaries, labels, services, tasks
+from swarmd.api import labels, services, tasks
+from swarmd.api.releases import canaries
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_tasks
 from swarmd.ctl.commands.stack.deploy import Deployment, list_stack_objects

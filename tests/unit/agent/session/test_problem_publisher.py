@@ -5,8 +5,8 @@ import contextlib
 from collections.abc import Callable
 
 from swarmd import api
-from swarmd.api import node_problems
-from swarmd.api.node_problems import ProblemKind
+from swarmd.api.scheduling import node_problems
+from swarmd.api.scheduling.node_problems import ProblemKind
 from tests.fakes.clock import FakeClock
 from workers.agent.agent import DescriptionChangedError
 from workers.agent.problems import Problems

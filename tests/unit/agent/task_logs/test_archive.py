@@ -11,7 +11,8 @@ from types import SimpleNamespace
 import pytest
 
 from swarmd import api
-from swarmd.api import task_logs, times
+from swarmd.api import times
+from swarmd.api.runtime import task_logs
 from tests.fakes.clock import START, FakeClock
 from tests.support import builders
 from workers.agent.executors.errors import GoneError

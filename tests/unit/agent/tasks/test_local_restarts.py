@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import labels, restarts, tasks, times
+from swarmd.api import conditions, labels, tasks, times
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from tests.fakes.dispatcher import Type, change
@@ -133,7 +133,7 @@ async def test_restart_condition_applies(tmp_path, condition, code, starts):
         assert node.starts(task) == [starts]
         await asyncio.sleep(60)
         reported = (await node.receive_reports())[task.id]
-        assert restarts.local_restarts(reported) == starts - 1
+        assert conditions.local_restarts(reported) == starts - 1
         assert (reported.state == State.RUNNING) == (starts == 2)
 
 
@@ -186,7 +186,7 @@ async def test_max_attempts_counts_manager_and_earlier_agents(tmp_path):
         for _ in range(3):
             await node.exit(task, then=60)
         assert node.starts(task) == [3]
-        assert restarts.local_restarts(node.status(task)) == 2
+        assert conditions.local_restarts(node.status(task)) == 2
 
 
 @virtual_time
@@ -290,7 +290,7 @@ async def test_only_immovable_tasks_resume_after_a_shutdown(tmp_path):
         assert all(tasks.reports_shutdown(node.status(task)) for task in assigned)
     async with node.agent():
         assert node.starts(*assigned) == [2, 2, 1]
-        assert restarts.local_restarts(node.status(pinned)) == 0
+        assert conditions.local_restarts(node.status(pinned)) == 0
         assert node.tasks.restarts.waiting() == [
             "web.1 needs a manager because it may have been moved to another node"
         ]
@@ -392,4 +392,4 @@ async def test_exit_after_an_incomplete_shutdown_is_not_the_tasks_own(tmp_path):
     await node.exit(task, 0)
     async with node.agent():
         assert node.starts(task) == [2]
-        assert restarts.local_restarts(node.status(task)) == 0
+        assert conditions.local_restarts(node.status(task)) == 0

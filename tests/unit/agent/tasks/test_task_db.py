@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.api.node_problems import ProblemKind
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.errors import CannotBootError
 from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock

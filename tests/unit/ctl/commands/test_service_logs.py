@@ -5,7 +5,7 @@ import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd import api
-from swarmd.api import task_logs
+from swarmd.api.runtime import task_logs
 from swarmd.ctl.commands.service import logs
 from swarmd.ctl.commands.service.logs import TextPrinter, subscription_options
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from swarmd import api
-from swarmd.api import stopping
+from swarmd.api.lifecycle import stopping
 from swarmd.ctl.commands.service import stopping as commands
 from tests.support import builders
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import yaml
 
-from swarmd.api.options import OPTIONS
+from swarmd.api.settings.options import OPTIONS
 from swarmd.ctl.compose import validators
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, format_path
 from swarmd.ctl.compose.project import load

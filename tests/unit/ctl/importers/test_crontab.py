@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from swarmd.api import options
+from swarmd.api.settings import options
 
 needs_root = pytest.mark.skipif(os.getuid() != 0, reason="requires root")
 

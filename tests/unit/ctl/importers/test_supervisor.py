@@ -6,7 +6,7 @@ import resource
 import pytest
 
 from swarmd import api
-from swarmd.api import options
+from swarmd.api.settings import options
 
 WEB = "[program:web]\ncommand=web\n"
 EXPECTED_FILE = """\

@@ -8,7 +8,8 @@ from textwrap import dedent
 import pytest
 
 from swarmd import api
-from swarmd.api import capabilities, options
+from swarmd.api.runtime import capabilities
+from swarmd.api.settings import options
 from swarmd.ctl.importers import systemd_calendar, systemd_syntax
 from tests.fuzz import unit_files
 from tests.fuzz.run import mutations

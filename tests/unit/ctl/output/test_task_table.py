@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import restarts
+from swarmd.api import conditions
 from swarmd.ctl.output import task_table
 from tests.support import builders
 
@@ -14,6 +14,6 @@ from tests.support import builders
 def test_current_state_shows_local_restarts(count, suffix):
     task = builders.task(state=api.TaskState.RUNNING)
     task.status.timestamp.seconds = 1_700_000_000
-    restarts.set_local_restarts(task.status, count)
+    conditions.set_local_restarts(task.status, count)
     row = task_table._row(task_table.NamedTask(task, {}, {}), no_trunc=False, brief=False)
     assert str(row["CurrentState"]).endswith(suffix)

@@ -10,10 +10,14 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import canaries, labels, node_problems, runs, stopping, tasks, times
-from swarmd.api.node_problems import ProblemKind
+from swarmd.api import labels, tasks, times
+from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
 from swarmd.api.protos.node_loss_pb2 import Pause
+from swarmd.api.releases import canaries
+from swarmd.api.scheduling import node_problems
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.store import MemoryBackend, Store, WriteTx
 from tests.fakes.clock import FakeClock
 from tests.support import builders

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import network_addresses
+from swarmd.api.networking import network_addresses
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders, store_helpers

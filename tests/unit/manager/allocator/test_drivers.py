@@ -1,7 +1,8 @@
 """Native overlay networks, and clusters that mix swarmd nodes with Docker Engines."""
 
 from swarmd import api
-from swarmd.api import kinds, networks
+from swarmd.api import networks
+from swarmd.api.settings import kinds
 from tests.support import builders, store_helpers
 from tests.unit.manager.allocator.test_addresses import (
     docker_node,

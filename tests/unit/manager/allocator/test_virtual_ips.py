@@ -1,7 +1,7 @@
 """Virtual IPs for services that a 0.2.0 manager created or may take over."""
 
 from swarmd import api
-from swarmd.api import kinds
+from swarmd.api.settings import kinds
 from tests.support import builders
 from tests.unit.manager.allocator.test_addresses import network, running, service_on, settle
 from tests.unit.manager.allocator.test_drivers import MANAGER, swarmd_node

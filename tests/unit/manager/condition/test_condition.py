@@ -5,10 +5,11 @@ from collections.abc import AsyncIterator
 import pytest
 
 from swarmd import api
-from swarmd.api import kinds, times
+from swarmd.api import times
 from swarmd.api.protos.backup_pb2 import TakeBackupRequest
 from swarmd.api.protos.condition_pb2 import GetConditionRequest, GetConditionResponse
-from swarmd.api.vitals import Vitals
+from swarmd.api.scheduling.vitals import Vitals
+from swarmd.api.settings import kinds
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders

@@ -6,7 +6,8 @@ import pytest
 from google.protobuf import json_format
 
 from swarmd import api
-from swarmd.api import listening, networks, nodes
+from swarmd.api import networks, nodes
+from swarmd.api.networking import listening
 from tests.support import builders
 from tests.support.corruption import corrupt
 from tests.unit.manager.dispatcher.agents import RUNNING, Cluster, assigned

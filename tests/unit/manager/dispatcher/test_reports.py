@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from swarmd import api
-from swarmd.api import vitals
-from swarmd.api.vitals import Vitals
+from swarmd.api.scheduling import vitals
+from swarmd.api.scheduling.vitals import Vitals
 from swarmd.errors import InvalidArgumentError, PermissionDeniedError
 from swarmd.store import Store
 from swarmd.store.transaction import MAX_BYTES

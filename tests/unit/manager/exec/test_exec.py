@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import one_off
+from swarmd.api.lifecycle import one_off
 from swarmd.api.protos.exec_pb2 import ExecRequest, RunOneOffRequest
 from swarmd.api.protos.node_calls_pb2 import CallFrame
 from swarmd.errors import NotFoundError

@@ -3,7 +3,9 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import canaries, services, stopping
+from swarmd.api import services
+from swarmd.api.lifecycle import stopping
+from swarmd.api.releases import canaries
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from tests.support import builders
 from tests.unit.manager.control_plane import State

@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from swarmd.api import stopping
+from swarmd.api.lifecycle import stopping
 from tests.support import builders
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.history.releases import spec, version_of

@@ -3,8 +3,10 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import defaults, labels, revisions, stopping
+from swarmd.api import defaults, labels
+from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.revisions_pb2 import RevisionNote
+from swarmd.api.releases import revisions
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.store.redaction import redact
 from tests.support import builders

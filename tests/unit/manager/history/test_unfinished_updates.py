@@ -3,7 +3,8 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import labels, services, stopping
+from swarmd.api import labels, services
+from swarmd.api.lifecycle import stopping
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.history.releases import spec, version_of
 from tests.unit.manager.history.test_canaries import every_kind, fail_version_2

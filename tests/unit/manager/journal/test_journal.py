@@ -9,7 +9,8 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import memory_restarts, restarts, times
+from swarmd.api import conditions, times
+from swarmd.api.lifecycle import memory_restarts
 from swarmd.api.protos.journal_pb2 import ListJournalRequest, WatchJournalRequest
 from swarmd.store import WriteTx
 from tests.support import builders
@@ -277,7 +278,9 @@ async def test_each_local_restart_is_recorded_once(web):
     async with start_cluster(web) as cluster:
         task = cluster.running(web)[0]
         for count in (2, 2, 3):
-            await cluster.change(task, lambda t, n=count: restarts.set_local_restarts(t.status, n))
+            await cluster.change(
+                task, lambda t, n=count: conditions.set_local_restarts(t.status, n)
+            )
             await cluster.advance(1)
         assert [
             line for line in await cluster.read_journal(task_id=task.id) if "restarted" in line

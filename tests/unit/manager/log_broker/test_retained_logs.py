@@ -3,7 +3,9 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import kinds, task_logs, times
+from swarmd.api import times
+from swarmd.api.runtime import task_logs
+from swarmd.api.settings import kinds
 from tests.unit.manager.log_broker.harness import DOWN, Agent, BrokerHarness, run_pending
 from workers.manager.log_broker.server import ORDER_TIMEOUT_SECONDS, RESPONSE_TIMEOUT_SECONDS
 from workers.manager.log_broker.subscriptions import IncompleteError

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import moves
+from swarmd.api.lifecycle import moves
 from tests.unit.manager.control_plane import State, next_release
 from tests.unit.manager.maintenance.cluster import web
 from tests.unit.manager.scheduler.cluster import node

@@ -5,8 +5,9 @@ import math
 from random import Random
 
 from swarmd import api
-from swarmd.api import kinds, nodes, tasks, times
+from swarmd.api import nodes, tasks, times
 from swarmd.api.protos.maintenance_pb2 import ReplaceTasksRequest
+from swarmd.api.settings import kinds
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from tests.unit.manager.scheduler.cluster import node

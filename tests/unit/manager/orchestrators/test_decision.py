@@ -6,8 +6,9 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import memory_restarts, tasks
+from swarmd.api import tasks
 from swarmd.api.conditions import NodeCondition, TaskLabel
+from swarmd.api.lifecycle import memory_restarts
 from tests.support import builders
 from tests.support.paths import ROOT
 from workers.manager.orchestrators import new_task, restart_policy

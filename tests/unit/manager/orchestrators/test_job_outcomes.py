@@ -3,7 +3,8 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import runs, tasks, times
+from swarmd.api import tasks, times
+from swarmd.api.jobs import runs
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import job, policy, service, version
 

@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import kinds
+from swarmd.api.settings import kinds
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import service
 from tests.unit.manager.scheduler.cluster import node

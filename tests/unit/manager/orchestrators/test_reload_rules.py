@@ -2,7 +2,8 @@
 
 import pytest
 
-from swarmd.api import reloads, tasks, times
+from swarmd.api import tasks, times
+from swarmd.api.lifecycle import reloads
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import Update, config, service
 

@@ -3,7 +3,10 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import kinds, memory_restarts, reloads, times
+from swarmd.api import times
+from swarmd.api.conditions import TaskCondition
+from swarmd.api.lifecycle import memory_restarts, reloads
+from swarmd.api.settings import kinds
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from tests.unit.manager.orchestrators.test_updater import config, fails, image, service
@@ -67,7 +70,9 @@ async def test_failed_reload_pauses_the_update():
     async with Cluster() as cluster:
         web = await begin(cluster)
         await cluster.update(web, new_config)
-        await acknowledge(cluster, cluster.running(web)[0], f"{reloads.FAILED}no space")
+        await acknowledge(
+            cluster, cluster.running(web)[0], f"{TaskCondition.RELOAD_FAILED.prefix}no space"
+        )
         assert Update.PAUSED == cluster.get(web).update_status.state
         assert ["two", "one", "one"] == config_ids(cluster, web)
 

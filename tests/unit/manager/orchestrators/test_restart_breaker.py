@@ -7,7 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from swarmd.api import breakers, tasks, times
+from swarmd.api import tasks, times
+from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.governor_pb2 import Breaker
 from tests.support import builders
 from workers.manager.orchestrators import restart_breaker

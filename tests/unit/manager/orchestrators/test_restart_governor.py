@@ -3,7 +3,8 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import breakers, services, times
+from swarmd.api import services, times
+from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.governor_pb2 import ListBreakersRequest, ResumeServiceRequest
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State, keep_running

@@ -7,8 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from swarmd.api import restarts, services, tasks, times
+from swarmd.api import services, tasks, times
 from swarmd.api.conditions import TaskLabel
+from swarmd.api.lifecycle import restarts
 from tests.support import builders
 from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.restart_policy import Restart

@@ -3,7 +3,8 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import runs, times
+from swarmd.api import times
+from swarmd.api.jobs import runs
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 

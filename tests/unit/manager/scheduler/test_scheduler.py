@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api.resources import discrete, named
+from swarmd.api.scheduling.resources import discrete, named
 from swarmd.store import MemoryBackend, Select, Store, Updated, WriteTx
 from tests.fakes.clock import FakeClock
 from tests.support import builders

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import options
+from swarmd.api.settings import options
 from swarmd.config import ENGINE_API_SOCKET, NodeConfig
 from swarmd.logs import fields, get_logger
 from workers.agent.executors.docker import socket_relay

@@ -11,8 +11,9 @@ from typing import Any, Final
 from docker.utils import parse_repository_tag
 
 from swarmd import api
-from swarmd.api import defaults, networks, resources, tasks, times
+from swarmd.api import defaults, networks, tasks, times
 from swarmd.api.enums import enum_name
+from swarmd.api.scheduling import resources
 from workers.agent.executors import AttachedNetwork, MountedVolume, engine_bridges
 from workers.agent.executors.docker import mounts, ports
 from workers.agent.executors.errors import RejectedError

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import exec_requests
 from swarmd.api.protos.exec_pb2 import ExecOutput, ExecRequest
+from swarmd.api.runtime import exec_requests
 from swarmd.clock import time_limit
 from swarmd.system import archives, libc
 from workers.agent.executors.docker.engine import Engine

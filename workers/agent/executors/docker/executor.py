@@ -9,8 +9,8 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from swarmd import api
-from swarmd.api.engines import EngineKind, engine_of
-from swarmd.api.node_problems import ProblemKind
+from swarmd.api.scheduling.engines import EngineKind, engine_of
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock, time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError

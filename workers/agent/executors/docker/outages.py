@@ -7,7 +7,8 @@ import enum
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, node_loss, tasks
+from swarmd.api import defaults, tasks
+from swarmd.api.lifecycle import node_loss
 
 UNSTARTED_SECONDS: Final = 5.0
 UNCERTAIN_SECONDS: Final = 10.0

@@ -7,7 +7,7 @@ from random import Random
 from typing import Final
 
 from swarmd import ids
-from swarmd.api.node_problems import ProblemKind
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.state import mirror
 from swarmd.state.state_dir import PRIVATE_DIR, StateDir
 from workers.agent.problems import Problems

@@ -12,9 +12,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import node_loss, options, tasks, times
+from swarmd.api import tasks, times
 from swarmd.api.conditions import TaskLabel
+from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.exec_pb2 import ExecRequest
+from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import PRIVATE_DIR

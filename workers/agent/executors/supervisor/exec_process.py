@@ -13,8 +13,8 @@ from contextlib import ExitStack, suppress
 from dataclasses import replace
 from typing import Final
 
-from swarmd.api import exec_requests
 from swarmd.api.protos.exec_pb2 import ExecOutput, ExecRequest
+from swarmd.api.runtime import exec_requests
 from swarmd.errors import FailedPreconditionError, UnavailableError
 from swarmd.system import libc
 from workers.agent.executors.exec import HANGUP_GRACE_SECONDS

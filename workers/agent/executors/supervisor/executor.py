@@ -10,7 +10,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api.node_problems import ProblemKind
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock, time_limit
 from swarmd.errors import CannotBootError
 from swarmd.logs import fields, get_logger

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from swarmd import api
-from swarmd.api import host_tasks, log_drivers
+from swarmd.api.runtime import host_tasks, log_drivers
 from swarmd.errors import InvalidArgumentError
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor import log_paths, program

@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from swarmd import api
-from swarmd.api import capabilities, env_files
-from swarmd.api.capabilities import Capabilities
-from swarmd.api.options import ServiceOptions
+from swarmd.api.runtime import capabilities, env_files
+from swarmd.api.runtime.capabilities import Capabilities
+from swarmd.api.settings.options import ServiceOptions
 from swarmd.errors import InvalidArgumentError
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor import account

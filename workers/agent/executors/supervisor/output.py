@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from swarmd import api
-from swarmd.api import task_logs
+from swarmd.api.runtime import task_logs
 from swarmd.clock import Clock
 from workers.agent.executors.supervisor import log_files
 from workers.agent.executors.supervisor.line_times import IndexReader

@@ -8,8 +8,11 @@ from pathlib import Path
 from typing import Final, ParamSpec, TypeVar
 
 from swarmd import api
-from swarmd.api import defaults, host_tasks, networks, options, resources
-from swarmd.api.engines import EngineKind, engine_of
+from swarmd.api import defaults, networks
+from swarmd.api.runtime import host_tasks
+from swarmd.api.scheduling import resources
+from swarmd.api.scheduling.engines import EngineKind, engine_of
+from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
 from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import RejectedError

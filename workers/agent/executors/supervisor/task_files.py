@@ -14,9 +14,10 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.api import artifacts, options
-from swarmd.api.artifacts import Release
 from swarmd.api.conditions import TaskCondition
+from swarmd.api.releases import artifacts
+from swarmd.api.releases.artifacts import Release
+from swarmd.api.settings import options
 from swarmd.artifacts.limits import ArtifactError
 from swarmd.clock import time_limit
 from swarmd.state.artifact_dirs import make_traversable

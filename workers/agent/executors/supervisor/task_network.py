@@ -7,7 +7,7 @@ from functools import cached_property
 from typing import Final
 
 from swarmd import api
-from swarmd.api import host_tasks
+from swarmd.api.runtime import host_tasks
 from swarmd.clock import Clock, sleep_aligned
 from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClients

@@ -10,7 +10,8 @@ import contextlib
 from typing import Final
 
 from swarmd import api
-from swarmd.api import networks, options
+from swarmd.api import networks
+from swarmd.api.settings import options
 from swarmd.clock import Clock, time_limit
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress import conntrack

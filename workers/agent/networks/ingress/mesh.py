@@ -9,8 +9,9 @@ from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from swarmd import api
-from swarmd.api import endpoints, networks
-from swarmd.api.engines import EngineKind, engine_of
+from swarmd.api import networks
+from swarmd.api.networking import endpoints
+from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.api.tasks import is_wanted_job
 from swarmd.clock import Clock, run_in_task, time_limit, wait_event
 from swarmd.errors import SwarmError

@@ -8,8 +8,8 @@ from ipaddress import IPv4Address
 from typing import Final
 
 from swarmd import api
-from swarmd.api import listening
-from swarmd.api.addresses import parse as parse_address
+from swarmd.api.networking import listening
+from swarmd.api.networking.addresses import parse as parse_address
 from swarmd.api.protos.discovery_pb2 import FoundService, FoundTask
 from workers.agent.networks.discovery import Discovery
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.api import endpoints
+from swarmd.api.networking import endpoints
 from swarmd.clock import Clock
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress.listeners import list_listeners

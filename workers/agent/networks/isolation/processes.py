@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, networks, options
-from swarmd.api.engines import EngineKind, engine_of
+from swarmd.api import labels, networks
+from swarmd.api.scheduling.engines import EngineKind, engine_of
+from swarmd.api.settings import options
 from workers.agent.executors.supervisor import cgroup
 from workers.agent.executors.supervisor.port_allocator import PORT_RANGE
 from workers.agent.networks.overlay.desired import is_managed

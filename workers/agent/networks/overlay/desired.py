@@ -7,8 +7,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.engines import EngineKind, engine_of
 from swarmd.api.protos.discovery_pb2 import FoundNode, FoundService
+from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from workers.agent.networks.overlay import wireguard
 

@@ -14,7 +14,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.engines import EngineKind, engine_of
+from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.clock import Clock, wait_event
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.errors import SwarmError

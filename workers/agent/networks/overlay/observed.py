@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Interface, IPv4Network, IPv6Interface
 from typing import Any, Final
 
-from swarmd.api import addresses
+from swarmd.api.networking import addresses
 
 _ALIAS_PREFIX: Final = "swarmd"
 _BRIDGE_NAME: Final = re.compile(r"sw\d{4,}")  # Docker Engine recreates bridges without the alias

@@ -5,7 +5,7 @@ import socket
 from collections.abc import Mapping
 from typing import Final
 
-from swarmd.api import addresses
+from swarmd.api.networking import addresses
 from swarmd.api.protos.discovery_pb2 import FoundNode
 from swarmd.clock import time_limit
 

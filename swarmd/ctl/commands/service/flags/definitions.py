@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import click
 
-from swarmd.api.options import OPTIONS, Option, Scope
+from swarmd.api.settings.options import OPTIONS, Option, Scope
 from swarmd.ctl.click_extensions import option_group
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.values import PairStrings, Strings

@@ -12,8 +12,8 @@ from typing import Any
 import click
 
 from swarmd import api
-from swarmd.api import resources
-from swarmd.api.security_options import capability, capability_list
+from swarmd.api.runtime.security_options import capability, capability_list
+from swarmd.api.scheduling import resources
 from swarmd.ctl.compose import env_file, short_syntax
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.text import MAX_FILE_BYTES

@@ -7,7 +7,8 @@ from typing import Any, Final
 import click
 
 from swarmd import api
-from swarmd.api import labels, listening, routing_mesh
+from swarmd.api import labels
+from swarmd.api.networking import listening, routing_mesh
 from swarmd.ctl.commands.service.flags.list_flags import labels_from_flags
 from swarmd.ctl.values import flatten, is_long_syntax, parse_long_syntax
 

@@ -10,8 +10,8 @@ from typing import Any, Final
 import click
 
 from swarmd import api
-from swarmd.api import images, security_options
-from swarmd.api.options import OPTIONS, PREFIX, InvalidOptionError, set_option
+from swarmd.api.runtime import images, security_options
+from swarmd.api.settings.options import OPTIONS, PREFIX, InvalidOptionError, set_option
 from swarmd.ctl.commands.service.flags.list_flags import (
     edit_map,
     labels_from_flags,

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from swarmd import api
-from swarmd.api import host_tasks
+from swarmd.api.runtime import host_tasks
 from swarmd.errors import InvalidArgumentError
 from tests.support import builders
 from workers.agent.executors.errors import RejectedError

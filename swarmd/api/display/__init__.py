@@ -1,0 +1,1 @@
+"""Text that commands, the dashboard and the manager show to users."""

@@ -1,0 +1,1 @@
+"""Rules for starting, restarting, moving and stopping tasks."""

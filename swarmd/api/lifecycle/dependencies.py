@@ -1,0 +1,105 @@
+"""Start-order dependencies between services.
+
+The label `swarmd.depends-on=db=healthy,migrate=completed` lists services and conditions; the
+default condition is `started`. Running tasks are not stopped if a dependency fails later.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from graphlib import CycleError, TopologicalSorter
+from typing import Final
+
+from swarmd import api
+from swarmd.api import services, tasks
+from swarmd.api.jobs import runs
+from swarmd.api.settings import options
+from swarmd.api.settings.option_types import Condition as Condition  # noqa: PLC0414 - re-exported
+
+_RUNNING: Final = api.TaskState.RUNNING
+_COMPLETE: Final = api.TaskState.COMPLETE
+_STARTED: Final = (api.TaskState.STARTING, _RUNNING, _COMPLETE, api.TaskState.FAILED)
+
+
+def read(spec: api.ServiceSpec) -> dict[str, Condition]:
+    """Return the condition that each dependency must meet, by service name."""
+    return dict(options.of_service(spec).depends_on)
+
+
+def to_label(wanted: Mapping[str, Condition]) -> str:
+    return ",".join(f"{name}={condition}" for name, condition in sorted(wanted.items()))
+
+
+def is_met(condition: Condition, one: api.Service | None, found: Iterable[api.Task]) -> bool:
+    """Return whether a service and its tasks meet the condition.
+
+    A service that is missing, scaled to zero or scheduled never blocks its dependents.
+    """
+    service, service_tasks = one, found  # the parameter names are public
+    if service is None or runs.has_schedule(service):
+        return True
+    if services.is_replicated(service) and not service.spec.replicated.replicas:
+        return True
+    if condition is Condition.COMPLETED:
+        return _has_completed(
+            service, [task for task in service_tasks if _is_current(task, service)]
+        )
+    states = _STARTED if condition is Condition.STARTED else (_RUNNING, _COMPLETE)
+    return any(
+        task.status.state in states
+        and not tasks.was_interrupted(task)
+        and not tasks.is_unreachable(task)
+        and (tasks.is_running(task) or _is_current(task, service))
+        for task in service_tasks
+    )
+
+
+def _is_current(task: api.Task, service: api.Service) -> bool:
+    """Return whether the task belongs to the service's current spec or job iteration."""
+    if services.is_job(service):
+        return task.job_iteration.index == services.job_iteration(service)
+    return task.spec == service.spec.task
+
+
+def _has_completed(service: api.Service, current_tasks: Collection[api.Task]) -> bool:
+    completed = [task for task in current_tasks if task.status.state == _COMPLETE]
+    if services.is_per_node(service):
+        return bool(completed) and {task.node_id for task in completed} == {
+            task.node_id for task in current_tasks
+        }
+    return len({task.slot for task in completed}) >= (
+        service.spec.replicated_job.total_completions or service.spec.replicated.replicas
+    )
+
+
+def describe_unmet(unmet: Mapping[str, Condition]) -> str:
+    """Return a phrase such as "waits until db is healthy", or "" if nothing is unmet."""
+    phrases = {
+        Condition.STARTED: "has started",
+        Condition.HEALTHY: "is healthy",
+        Condition.COMPLETED: "has completed",
+    }
+    parts = [f"{name} {phrases[condition]}" for name, condition in sorted(unmet.items())]
+    return f"waits until {' and '.join(parts)}" if parts else ""
+
+
+def cycle(graph: Mapping[str, Collection[str]]) -> list[str]:
+    """Return a dependency cycle in which each service depends on the next, or an empty list."""
+    try:
+        TopologicalSorter(graph).prepare()
+    except CycleError as error:
+        return list(reversed(error.args[1]))
+    return []
+
+
+def in_order(graph: Mapping[str, Collection[str]]) -> list[str]:
+    """Sort an acyclic graph so that dependencies come first, breaking ties by name."""
+    ordered: dict[str, None] = {}
+
+    def add(name: str) -> None:
+        if name in graph and name not in ordered:
+            for dependency in sorted(graph[name]):
+                add(dependency)
+            ordered[name] = None
+
+    for name in sorted(graph):
+        add(name)
+    return list(ordered)

@@ -1,0 +1,101 @@
+"""Restart rules shared by the manager and by an agent that cannot reach a manager.
+
+Conditions, attempts and windows are SwarmKit's. swarmd adds exponential backoff for crash loops and
+immediate restarts for host processes. Each function takes the task with its final status.
+"""
+
+from random import Random
+from typing import Final
+
+from swarmd import api
+from swarmd.api import conditions, defaults, tasks
+from swarmd.api.conditions import TaskLabel
+from swarmd.api.runtime import images
+from swarmd.api.settings import options
+from swarmd.backoff import Backoff
+
+FAILURES_BEFORE_BACKOFF: Final = 2
+MAX_BACKOFF_SECONDS: Final = 300.0
+"""The default of `swarmd.restart-max-delay` for containers, which are expensive to create."""
+HOST_MAX_BACKOFF_SECONDS: Final = 30.0
+STABLE_SECONDS: Final = 60.0
+"""The uptime after which a failure is no longer part of a crash loop."""
+HOST_STABLE_SECONDS: Final = 5.0
+"""The same for a host process without an explicit restart delay."""
+
+_MIN_BACKOFF_SECONDS: Final = 1.0
+_MIN_UPTIME_SECONDS: Final = 1.0  # supervisord's default startsecs
+_FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
+_Condition = api.RestartPolicy.RestartCondition
+
+
+def should_restart(task: api.Task, attempts: int) -> bool:
+    """Return whether the task runs again, given the attempts already used within its window."""
+    if tasks.is_excused(task):
+        return True
+    condition = defaults.restart_condition(task.spec)
+    if condition == _Condition.NONE:
+        return False
+    completed = task.status.state == api.TaskState.COMPLETE
+    if completed and (condition == _Condition.ON_FAILURE or tasks.belongs_to_job(task)):
+        return False
+    max_attempts = task.spec.restart.max_attempts
+    return max_attempts == 0 or attempts < max_attempts
+
+
+def was_stable(task: api.Task, uptime: float, last_delay: float = 0.0) -> bool:
+    """Return whether the task ran long enough to end a crash loop."""
+    if _restarts_immediately(task):
+        return uptime >= HOST_STABLE_SECONDS
+    return uptime >= max(STABLE_SECONDS, last_delay)
+
+
+def count_failures(task: api.Task, previous: int, uptime: float, last_delay: float = 0.0) -> int:
+    """Return the number of consecutive early failures, including this exit."""
+    if task.status.state not in _FAILED or was_stable(task, uptime, last_delay):
+        return 0
+    return previous + (not tasks.is_excused(task))
+
+
+def delay(task: api.Task, failures: int, uptime: float, rng: Random) -> float:
+    """Return the seconds to wait before the restart; `failures` comes from `count_failures`."""
+    if tasks.was_stopped_by_shutdown(task) or tasks.was_skipped(task):
+        return 0.0
+    base = _base_delay(task, failures, uptime)
+    if failures <= FAILURES_BEFORE_BACKOFF or task.spec.restart.max_attempts:
+        return base
+    # Jitter takes off up to half, so start at twice the base delay.
+    backoff = Backoff(2 * max(base, _MIN_BACKOFF_SECONDS), max_delay(task), rng)
+    backoff.failures = failures - FAILURES_BEFORE_BACKOFF - 1
+    return max(base, backoff.next())
+
+
+def max_delay(owner: api.Task | api.Service) -> float:
+    """Return the limit of the backoff. A longer restart delay takes precedence."""
+    if isinstance(owner, api.Task):
+        spec, values = owner.spec, options.of_task(owner)
+    else:
+        spec, values = owner.spec.task, options.of_service(owner.spec)
+    is_host = images.is_host(spec.container.image)
+    return values.restart_max_delay or (
+        HOST_MAX_BACKOFF_SECONDS if is_host else MAX_BACKOFF_SECONDS
+    )
+
+
+def _base_delay(task: api.Task, failures: int, uptime: float) -> float:
+    # Neither case backs off. Without a delay, the first would restart in a tight loop and the
+    # second would use up all its attempts within a second.
+    exits_at_once = task.status.state == api.TaskState.COMPLETE and uptime < _MIN_UPTIME_SECONDS
+    uses_up_attempts = task.spec.restart.max_attempts > 0 and failures > 1
+    if _restarts_immediately(task) and not (exits_at_once or uses_up_attempts):
+        return 0.0
+    return defaults.restart_delay(task.spec)
+
+
+def _restarts_immediately(task: api.Task) -> bool:
+    return defaults.restarts_immediately(task.spec) and not tasks.belongs_to_job(task)
+
+
+def attempts_used(task: api.Task) -> int:
+    """Return the restarts of this replica so far, by the manager and by the agent."""
+    return TaskLabel.RESTART_ATTEMPT.read(task) + conditions.local_restarts(task.status)

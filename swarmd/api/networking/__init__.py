@@ -1,0 +1,1 @@
+"""Rules for addresses, published ports and service discovery."""

@@ -1,0 +1,1 @@
+"""Facts about tasks and nodes that placement depends on."""

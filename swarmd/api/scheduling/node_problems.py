@@ -1,0 +1,87 @@
+"""The problems that a degraded node reports in its description.
+
+Each is an engine plugin entry named `KIND: MESSAGE`, which every manager stores unchanged and every
+Docker client can display.
+"""
+
+from collections.abc import Collection, Mapping
+from enum import StrEnum
+from typing import Final
+
+from swarmd import api
+from swarmd.api import nodes
+from swarmd.api.scheduling.engines import EngineKind
+
+PLUGIN: Final = "Problem"
+MAX_MESSAGE_LENGTH: Final = 300
+
+
+class ProblemKind(StrEnum):
+    """The kinds of problems, in the order in which they are displayed."""
+
+    STORAGE = "storage"
+    """The task database or task files cannot be written, or the disk is stalled."""
+    PROCESSES = "processes"
+    """supervisord is unreachable, or cannot fork or open files."""
+    CONTAINERS = "containers"
+    """Docker Engine is unreachable."""
+    DISK_SPACE = "disk-space"
+    """A file system is nearly full."""
+    STATE = "state"
+    """A damaged file was set aside."""
+
+    @property
+    def is_warning(self) -> bool:
+        """Whether the node still runs tasks normally."""
+        return self in (ProblemKind.DISK_SPACE, ProblemKind.STATE)
+
+
+_OBSTACLES: Final = {
+    EngineKind.SUPERVISOR: (ProblemKind.STORAGE, ProblemKind.PROCESSES),
+    EngineKind.DOCKER: (ProblemKind.STORAGE, ProblemKind.CONTAINERS),
+}
+
+
+def clean(message: str) -> str:
+    """Return the message as one printable line of limited length."""
+    if len(message) > MAX_MESSAGE_LENGTH:
+        half = (MAX_MESSAGE_LENGTH - 1) // 2  # The end often holds the cause.
+        message = f"{message[:half]}…{message[-half:]}"
+    return " ".join("".join(char if char.isprintable() else " " for char in message).split())
+
+
+def describe(description: api.NodeDescription, problems: Mapping[ProblemKind, str]) -> None:
+    """Add the problems to a node description."""
+    for kind, message in problems.items():
+        description.engine.plugins.add(type=PLUGIN, name=f"{kind}: {message}")
+
+
+def of(node: api.Node) -> dict[ProblemKind, str]:
+    """Return the node's problems, without unknown kinds. Those of a down node are outdated."""
+    reported: dict[str, str] = {}
+    for plugin in () if nodes.is_down(node) else node.description.engine.plugins:
+        if plugin.type == PLUGIN:
+            name, _, message = plugin.name.partition(":")
+            reported.setdefault(name, message)
+    return {
+        kind: clean(reported[kind]) or "no reason given" for kind in ProblemKind if kind in reported
+    }
+
+
+def summaries(node: api.Node) -> list[str]:
+    """Return a line for each of the node's problems."""
+    return [f"{kind}: {message}" for kind, message in of(node).items()]
+
+
+def is_degraded(node: api.Node) -> bool:
+    """Return whether the node has a problem that is more than a warning."""
+    return not all(kind.is_warning for kind in of(node))
+
+
+def impaired_engines(kinds: Collection[ProblemKind]) -> frozenset[EngineKind]:
+    """Return the engines whose tasks should run elsewhere if a node has these problems."""
+    return frozenset(
+        engine
+        for engine, obstacles in _OBSTACLES.items()
+        if any(kind in kinds for kind in obstacles)
+    )

@@ -1,0 +1,203 @@
+"""The value types of service options. Each parser raises ValueError with the expected form."""
+
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final, Generic, TypeVar
+
+from swarmd.api import sizes, times
+from swarmd.api.jobs import calendars
+from swarmd.api.networking import listening
+from swarmd.api.releases import artifact_sources
+from swarmd.api.runtime import signals
+
+_T_co = TypeVar("_T_co", covariant=True)
+_Choice = TypeVar("_Choice", bound=StrEnum)
+_TRUE: Final = ("true", "t", "yes", "on", "1")
+_FALSE: Final = ("false", "f", "no", "off", "0")
+_DAY_SECONDS: Final = 24 * 3600
+
+
+class Condition(StrEnum):
+    """The state that a dependency must reach."""
+
+    STARTED = "started"
+    HEALTHY = "healthy"
+    COMPLETED = "completed"
+
+
+class NodeLoss(StrEnum):
+    """The action taken if a task's node is down."""
+
+    REPLACE = "replace"
+    NEVER = "never"
+    AT_MOST_ONE = "at-most-one"
+
+
+class Overlap(StrEnum):
+    """The action taken if a run is due while the previous run is still active."""
+
+    SKIP = "skip"
+    QUEUE = "queue"
+    REPLACE = "replace"
+
+
+class Missed(StrEnum):
+    """The action taken if a run was due while the cluster had no leader."""
+
+    RUN = "run"
+    SKIP = "skip"
+
+
+@dataclass(frozen=True, slots=True)
+class OptionType(Generic[_T_co]):
+    """The syntax of an option's value."""
+
+    metavar: str
+    parse: Callable[[str], _T_co]
+    is_list: bool = False
+    """Whether the label holds comma-separated items, so that the flag can be repeated."""
+    switch: tuple[str, str] | None = None
+    """For a Boolean, the label values written by `--no-FLAG` and by `--FLAG`."""
+    is_octal: bool = False
+
+
+def integer(minimum: int, maximum: int) -> OptionType[int]:
+    """Return the type of decimal integers in an inclusive range."""
+
+    def parse(text: str) -> int:
+        if not (re.fullmatch("[-+]?[0-9]{1,18}", text) and minimum <= int(text) <= maximum):
+            raise ValueError(f"must be an integer from {minimum} to {maximum}")
+        return int(text)
+
+    return OptionType(f"{minimum}..{maximum}", parse)
+
+
+def interval(min_seconds: int) -> OptionType[float]:
+    """Return the type of durations from a minimum up to a day."""
+
+    def parse(text: str) -> float:
+        seconds = times.seconds(times.read_duration(text))
+        if not min_seconds <= seconds <= _DAY_SECONDS:
+            raise ValueError(f"must be from {min_seconds}s to 24h")
+        return seconds
+
+    return OptionType("DURATION", parse)
+
+
+def octal(maximum: int) -> OptionType[int]:
+    """Return the type of file modes and masks."""
+
+    def parse(text: str) -> int:
+        if not (re.fullmatch("[0-7]{1,5}", text) and int(text, 8) <= maximum):
+            raise ValueError(f"must be an octal number from 0 to {maximum:o}")
+        return int(text, 8)
+
+    return OptionType("OCTAL", parse, is_octal=True)
+
+
+def choice(choices: type[_Choice]) -> OptionType[_Choice]:
+    """Return the type of an enumeration's values."""
+
+    def parse(text: str) -> _Choice:
+        if text not in list(choices):
+            raise ValueError(f"must be one of {', '.join(choices)}")
+        return choices(text)
+
+    return OptionType("|".join(choices), parse)
+
+
+def _boolean(text: str) -> bool:
+    if text.lower() not in _TRUE + _FALSE:
+        raise ValueError("must be true or false")
+    return text.lower() in _TRUE
+
+
+def _auto(text: str) -> bool:
+    if text != "auto":
+        raise ValueError("must be auto")
+    return True
+
+
+def _duration(text: str) -> float:
+    seconds = times.seconds(times.read_duration(text))
+    if seconds <= 0:
+        raise ValueError("must be greater than 0")
+    return seconds
+
+
+def _timeout(text: str) -> float:
+    seconds = times.seconds(times.read_duration(text))
+    if seconds < 0:
+        raise ValueError("must not be negative")
+    return seconds
+
+
+def _memory(text: str) -> int:
+    size = sizes.read_size(text)
+    if size < 1 << 20:
+        raise ValueError("must be at least 1 MiB, with a unit, such as 512m")
+    return size
+
+
+def _schedule(text: str) -> str:
+    calendars.read(text)
+    return text
+
+
+def _items(text: str) -> tuple[str, ...]:
+    return tuple(item.strip() for item in text.split(","))
+
+
+def _exit_codes(text: str) -> frozenset[int]:
+    try:
+        return frozenset(map(integer(0, 255).parse, _items(text)))
+    except ValueError as error:
+        raise ValueError("must be a list of exit codes from 0 to 255, such as 0,2") from error
+
+
+def _relative_paths(text: str) -> tuple[str, ...]:
+    paths = tuple(path.rstrip("/") for path in _items(text))
+    for path in paths:
+        if not path.isprintable() or ":" in path or {"", ".", ".."} & set(path.split("/")):
+            raise ValueError('must be relative paths without ":", "." or "..", such as redis')
+    return paths
+
+
+def _files(text: str) -> tuple[str, ...]:
+    paths = _items(text)
+    if not all(path.isprintable() and path.startswith(("/", "-/")) for path in paths):
+        raise ValueError('must be absolute paths, with "-" before those that are optional')
+    return paths
+
+
+def _dependencies(text: str) -> Mapping[str, Condition]:
+    conditions = {}
+    for entry in text.replace(",", " ").split():
+        name, _, condition = entry.partition("=")
+        if not name or (condition and condition not in list(Condition)):
+            raise ValueError(f"{entry} is not NAME={'|'.join(Condition)}")
+        conditions[name] = Condition(condition or Condition.STARTED)
+    return conditions
+
+
+BOOLEAN: Final = OptionType("true|false", _boolean, switch=("false", "true"))
+ON_OFF: Final = OptionType("on|off", _boolean, switch=("off", "on"))
+AUTO: Final = OptionType("auto", _auto, switch=("", "auto"))
+COMMAND: Final = OptionType("COMMAND", str)
+SECRET: Final = OptionType("SECRET", str)
+ARTIFACT: Final = OptionType("URL|PATH", artifact_sources.parse)
+DURATION: Final = OptionType("DURATION", _duration)
+LEASE: Final = interval(5)
+TIMEOUT: Final = OptionType("DURATION", _timeout)
+MEMORY: Final = OptionType("SIZE", _memory)
+SIGNAL: Final = OptionType("SIGNAL", signals.parse)
+SCHEDULE: Final = OptionType("CRON", _schedule)
+BYTES: Final = OptionType("SIZE", sizes.read_size)
+TIME_ZONE: Final = OptionType("ZONE", calendars.read_zone)
+EXIT_CODES: Final = OptionType("CODE", _exit_codes, is_list=True)
+RELATIVE_PATHS: Final = OptionType("NAME", _relative_paths, is_list=True)
+FILES: Final = OptionType("[-]PATH", _files, is_list=True)
+DEPENDENCIES: Final = OptionType("SERVICE[=CONDITION]", _dependencies, is_list=True)
+BIND_ADDRESSES: Final = OptionType("PORT/PROTOCOL=ADDRESS", listening.parse, is_list=True)

@@ -1,0 +1,658 @@
+"""Service options: the settings that swarmd adds to SwarmKit's service spec.
+
+They are stored as `swarmd.*` labels, which Docker clients and older releases preserve.
+`ServiceOptions` is the table of all options. A field named `exit_codes` defines the flag
+`--exit-codes`, the Compose key `x-swarmd.exit_codes`, the validation in the manager and an entry in
+docs/reference/service-options.md. To add an option, add a field and run docs.generate.
+"""
+# ruff: noqa: RUF009 - _option() returns a dataclasses.field()
+
+import difflib
+import functools
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, fields
+from datetime import UTC, tzinfo
+from enum import Enum, StrEnum
+from typing import Any, Final
+
+from swarmd import api
+from swarmd.api import labels
+from swarmd.api.networking import listening
+from swarmd.api.releases.artifact_sources import Source
+from swarmd.api.runtime import images
+from swarmd.api.settings import kinds, option_types
+from swarmd.api.settings.option_types import Condition, Missed, NodeLoss, OptionType, Overlap
+from swarmd.errors import InvalidArgumentError
+
+PREFIX: Final = "swarmd."
+_SINCE_0_3: Final = "service.option"
+_ARTIFACTS: Final = "service.artifact"
+_MAX_QUOTED_CHARS: Final = 200
+_FIXED_AT_START: Final = ("restart_memory", "docker_socket", "node_loss", "node_loss_lease")
+
+
+class Scope(Enum):
+    """The services that an option applies to."""
+
+    SERVICE = "All services"
+    PROCESS = "Host processes"
+    """Read when a process starts. These may also be container labels, which take precedence."""
+    SCHEDULE = "Scheduled jobs"
+
+
+class DockerSocket(StrEnum):
+    """The API behind a container's mount of the Docker socket."""
+
+    CLUSTER = "cluster"
+    ENGINE = "engine"
+
+
+class InvalidOptionError(InvalidArgumentError):
+    """An option has an invalid value, or conflicts with the rest of the spec."""
+
+    def __init__(self, label: str, text: str, reason: object) -> None:
+        super().__init__(f'invalid {label} "{text[:_MAX_QUOTED_CHARS]}": {reason}')
+        self.label = label
+        self.reason = str(reason)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Option:
+    """The definition of one option."""
+
+    name: str
+    label: str
+    type: OptionType[Any]
+    scope: Scope
+    help: str
+    example: str
+    default: str = ""
+    """The default, written as a label value."""
+    unset: Any = None
+    """The value if the option is not set and has no default."""
+    requires: str = ""
+    """The name of an option without which this one has no effect."""
+    rejects_task: bool = False
+    """Whether an invalid stored value prevents tasks from starting."""
+    if_invalid: Any = None
+    """Replaces an invalid stored value, if the default would be unsafe."""
+    feature: str = ""
+    """The key in `kinds.SINCE` that nodes advertise if they implement the option."""
+
+    @property
+    def flag(self) -> str:
+        return "--" + self.name.replace("_", "-")
+
+    @property
+    def replaces_tasks(self) -> bool:
+        return self.scope is Scope.PROCESS or self.name in _FIXED_AT_START
+
+    @property
+    def default_value(self) -> Any:
+        return self.type.parse(self.default) if self.default else self.unset
+
+    def parse(self, text: str) -> Any:
+        """Return the typed value of a label, or raise InvalidOptionError."""
+        # A job with an empty schedule must not become an ordinary job, which runs at once.
+        if not text and self.label != labels.CRON:
+            return self.default_value
+        try:
+            return self.type.parse(text.strip())
+        except ValueError as error:
+            raise InvalidOptionError(self.label, text, error) from error
+
+
+def _option(*args: Any, **kwargs: Any) -> Any:
+    """Declare a field with the arguments of `Option`, except for the name."""
+    return field(metadata={"define": lambda name: Option(name, *args, **kwargs)})
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ServiceOptions:
+    """The typed options of a service or task."""
+
+    pin: bool = _option(
+        "swarmd.pin",
+        option_types.BOOLEAN,
+        Scope.SERVICE,
+        "Keep each replica on its first node, even while that node is down",
+        default="false",
+        example="true",
+        if_invalid=True,
+        feature=_SINCE_0_3,
+    )
+    auto_rebalance: bool = _option(
+        "swarmd.auto-rebalance",
+        option_types.BOOLEAN,
+        Scope.SERVICE,
+        "Spread the tasks evenly again after a node joins, returns or changes",
+        default="false",
+        example="true",
+        feature=_SINCE_0_3,
+    )
+    drain_timeout: float = _option(
+        "swarmd.drain-timeout",
+        option_types.TIMEOUT,
+        Scope.SERVICE,
+        "Stop the tasks on a drained node if none has moved for this long; 0 stops them at once",
+        default="10m",
+        example="30m",
+        feature=_SINCE_0_3,
+    )
+    node_loss: NodeLoss = _option(
+        "swarmd.node-loss",
+        option_types.choice(NodeLoss),
+        Scope.SERVICE,
+        "Whether to replace the tasks of a node that is down. With at-most-one, the node stops"
+        " them first",
+        default="replace",
+        example="at-most-one",
+        if_invalid=NodeLoss.NEVER,
+        feature="service.node-loss",
+    )
+    node_loss_delay: float = _option(
+        "swarmd.node-loss.delay",
+        option_types.TIMEOUT,
+        Scope.SERVICE,
+        "Time to wait for a node that is down before its tasks are replaced; 0 replaces them at"
+        " once",
+        default="15s",
+        example="5m",
+        feature="service.node-loss",
+    )
+    node_loss_lease: float = _option(
+        "swarmd.node-loss.lease",
+        option_types.LEASE,
+        Scope.SERVICE,
+        "Time within which a node without a manager stops an at-most-one task",
+        default="60s",
+        example="2m",
+        requires="node_loss",
+    )
+    depends_on: Mapping[str, Condition] = _option(
+        labels.DEPENDS_ON,
+        option_types.DEPENDENCIES,
+        Scope.SERVICE,
+        "Start tasks only after these services are started, healthy or completed",
+        unset={},
+        example="db=healthy,migrate=completed",
+    )
+    restart_max_delay: float | None = _option(
+        "swarmd.restart-max-delay",
+        option_types.interval(1),
+        Scope.SERVICE,
+        "Limit of the restart backoff and of the circuit breaker's probe interval. 30s by default"
+        " for host processes, or 5m for containers",
+        example="2m",
+        feature="service.restart-max-delay",
+    )
+    breaker: bool = _option(
+        labels.BREAKER,
+        option_types.ON_OFF,
+        Scope.SERVICE,
+        "Suspend restarts if many tasks fail in the same way",
+        default="on",
+        example="off",
+    )
+    log_retention: float = _option(
+        "swarmd.log-retention",
+        option_types.DURATION,
+        Scope.SERVICE,
+        "Time to keep the logs of a task after the task is removed",
+        default="168h",
+        example="720h",
+        feature="task.logs",
+    )
+    log_retention_size: int = _option(
+        "swarmd.log-retention-size",
+        option_types.BYTES,
+        Scope.SERVICE,
+        "Total size of the logs of removed tasks to keep on each node; 0 keeps none",
+        default="100m",
+        example="500m",
+        feature="task.logs",
+    )
+    reload_signal: int | None = _option(
+        "swarmd.reload-signal",
+        option_types.SIGNAL,
+        Scope.SERVICE,
+        "If only the contents of secrets or configs change, replace the files and send this signal"
+        " instead of restarting the tasks",
+        example="HUP",
+        feature=_SINCE_0_3,
+    )
+    restart_memory: int | None = _option(
+        "swarmd.restart-memory",
+        option_types.MEMORY,
+        Scope.SERVICE,
+        "Gracefully restart a replica whose memory use stays above this size",
+        example="512m",
+        feature=_SINCE_0_3,
+    )
+    listen: Mapping[str, str] = _option(
+        labels.LISTEN,
+        option_types.BIND_ADDRESSES,
+        Scope.SERVICE,
+        "Open a published port on one IPv4 address or interface instead of all addresses",
+        unset={},
+        example="8080/tcp=127.0.0.1",
+    )
+    prefer_local: bool = _option(
+        "swarmd.prefer-local",
+        option_types.BOOLEAN,
+        Scope.SERVICE,
+        "Send connections to other nodes only if the receiving node has no task of the service",
+        default="false",
+        example="true",
+    )
+    stop_delay: float | None = _option(
+        "swarmd.stop-delay",
+        option_types.TIMEOUT,
+        Scope.SERVICE,
+        "Time that a task on an overlay network keeps serving after its removal from service"
+        " discovery, if the service has other tasks. 2s by default, or 20s for Traefik backends",
+        example="45s",
+    )
+    docker_socket: DockerSocket = _option(
+        "swarmd.docker-socket",
+        option_types.choice(DockerSocket),
+        Scope.SERVICE,
+        "The API that a container reaches if it mounts the Docker socket",
+        default="cluster",
+        example="engine",
+        if_invalid=DockerSocket.ENGINE,
+    )
+    isolate: bool | None = _option(
+        "swarmd.isolate",
+        option_types.BOOLEAN,
+        Scope.PROCESS,
+        "Restrict a host process to its overlay networks and published ports. On by default, unless"
+        " its only network is its stack's default network",
+        example="false",
+        if_invalid=True,
+    )
+    auto_port: bool = _option(
+        labels.PORT,
+        option_types.AUTO,
+        Scope.PROCESS,
+        "Give each task a free port in $PORT, so that a node can run several replicas",
+        unset=False,
+        example="auto",
+    )
+    artifact: Source | None = _option(
+        "swarmd.artifact",
+        option_types.ARTIFACT,
+        Scope.PROCESS,
+        "The code to run and the default working directory: a local directory, or the URL or path"
+        " of a tar archive, zip archive or executable",
+        example="./app",
+        rejects_task=True,
+        feature=_ARTIFACTS,
+    )
+    artifact_secret: str = _option(
+        "swarmd.artifact-secret",
+        option_types.SECRET,
+        Scope.PROCESS,
+        "Secret with the credentials for the artifact's URL: a token, USER:PASSWORD or headers",
+        unset="",
+        example="download-token",
+        requires="artifact",
+    )
+    artifact_setup: str = _option(
+        "swarmd.artifact-setup",
+        option_types.COMMAND,
+        Scope.PROCESS,
+        "Shell command to run once per node in the unpacked artifact, as the task's user",
+        unset="",
+        example="python3 -m venv .venv",
+        requires="artifact",
+    )
+    artifact_setup_timeout: float = _option(
+        "swarmd.artifact-setup-timeout",
+        option_types.TIMEOUT,
+        Scope.PROCESS,
+        "Time limit of the setup command; 0 means no limit",
+        default="15m",
+        example="1h",
+        requires="artifact_setup",
+    )
+    data_directory: bool = _option(
+        "swarmd.data-directory",
+        option_types.BOOLEAN,
+        Scope.PROCESS,
+        "Give each replica a persistent directory in $DATA_DIRECTORY, and pin it to its node",
+        default="false",
+        example="true",
+        rejects_task=True,
+        feature=_ARTIFACTS,
+    )
+    umask: int = _option(
+        labels.UMASK,
+        option_types.octal(0o777),
+        Scope.PROCESS,
+        "File mode creation mask",
+        default="022",
+        example="027",
+        rejects_task=True,
+    )
+    exit_codes: frozenset[int] = _option(
+        labels.EXIT_CODES,
+        option_types.EXIT_CODES,
+        Scope.PROCESS,
+        "Exit codes that count as success",
+        default="0",
+        example="0,2",
+        rejects_task=True,
+    )
+    stop_as_group: bool = _option(
+        labels.STOP_AS_GROUP,
+        option_types.BOOLEAN,
+        Scope.PROCESS,
+        "Send the stop signal to the whole process group",
+        default="false",
+        example="true",
+    )
+    nice: int | None = _option(
+        "swarmd.nice",
+        option_types.integer(-20, 19),
+        Scope.PROCESS,
+        "Scheduling priority; higher values get less CPU time",
+        example="10",
+        rejects_task=True,
+        feature=_SINCE_0_3,
+    )
+    runtime_directory: tuple[str, ...] = _option(
+        "swarmd.runtime-directory",
+        option_types.RELATIVE_PATHS,
+        Scope.PROCESS,
+        "Directories to create under /run, owned by the task's user",
+        unset=(),
+        example="redis",
+        rejects_task=True,
+        feature=_SINCE_0_3,
+    )
+    runtime_directory_mode: int = _option(
+        "swarmd.runtime-directory-mode",
+        option_types.octal(0o7777),
+        Scope.PROCESS,
+        "Permissions of the runtime directories",
+        default="755",
+        example="750",
+        requires="runtime_directory",
+        rejects_task=True,
+        feature=_SINCE_0_3,
+    )
+    notify: bool = _option(
+        "swarmd.notify",
+        option_types.BOOLEAN,
+        Scope.PROCESS,
+        "Report a task as running only after it sends READY=1 with sd_notify",
+        default="false",
+        example="true",
+        rejects_task=True,
+        feature=_SINCE_0_3,
+    )
+    notify_timeout: float = _option(
+        "swarmd.notify-timeout",
+        option_types.TIMEOUT,
+        Scope.PROCESS,
+        "Time to wait for READY=1 before the task fails; 0 means no limit",
+        default="90s",
+        example="5m",
+        requires="notify",
+        feature=_SINCE_0_3,
+    )
+    node_env_file: tuple[str, ...] = _option(
+        "swarmd.env-file",
+        option_types.FILES,
+        Scope.PROCESS,
+        "Environment files in systemd's format, read on the node at each start; a leading -"
+        " marks a file as optional",
+        unset=(),
+        example="-/etc/default/redis",
+        rejects_task=True,
+        feature=_SINCE_0_3,
+    )
+    wait_for_children: bool = _option(
+        "swarmd.wait-for-children",
+        option_types.BOOLEAN,
+        Scope.PROCESS,
+        "Keep a task running until its background processes have exited",
+        default="false",
+        example="true",
+        rejects_task=True,
+        feature=_SINCE_0_3,
+    )
+    schedule: str = _option(
+        labels.CRON,
+        option_types.SCHEDULE,
+        Scope.SCHEDULE,
+        "Run the job on a schedule: five cron fields (six with seconds first), a name such as"
+        " @daily, or @every 90m",
+        unset="",
+        example="30 3 * * *",
+        feature="service.schedule",
+    )
+    schedule_timezone: tzinfo = _option(
+        labels.CRON_TIMEZONE,
+        option_types.TIME_ZONE,
+        Scope.SCHEDULE,
+        "Time zone of the schedule, instead of UTC",
+        unset=UTC,
+        example="Europe/Berlin",
+        requires="schedule",
+    )
+    schedule_overlap: Overlap = _option(
+        labels.CRON_OVERLAP,
+        option_types.choice(Overlap),
+        Scope.SCHEDULE,
+        "Action if a run is due while the previous run is still active",
+        default="skip",
+        example="queue",
+        requires="schedule",
+    )
+    schedule_missed: Missed = _option(
+        labels.CRON_MISSED,
+        option_types.choice(Missed),
+        Scope.SCHEDULE,
+        "Action if a run was due while the cluster had no leader",
+        default="run",
+        example="skip",
+        requires="schedule",
+    )
+    schedule_timeout: float | None = _option(
+        labels.CRON_TIMEOUT,
+        option_types.DURATION,
+        Scope.SCHEDULE,
+        "Stop a run after this time and count it as failed",
+        example="2h",
+        requires="schedule",
+    )
+    schedule_keep: int | None = _option(
+        labels.CRON_KEEP,
+        option_types.integer(0, 1000),
+        Scope.SCHEDULE,
+        "Number of finished runs that keep their tasks and logs, instead of the cluster's task"
+        " history limit",
+        example="10",
+        requires="schedule",
+    )
+    schedule_on_failure: str = _option(
+        labels.CRON_ON_FAILURE,
+        option_types.COMMAND,
+        Scope.SCHEDULE,
+        "Shell command to run after a failed run, with the reason in $SWARMD_FAILURE",
+        unset="",
+        example="/srv/alert.sh",
+        requires="schedule",
+    )
+    schedule_paused: bool = _option(
+        labels.CRON_PAUSED,
+        option_types.BOOLEAN,
+        Scope.SCHEDULE,
+        "Suspend the schedule; runs that are due in the meantime are skipped",
+        default="false",
+        example="true",
+        requires="schedule",
+    )
+
+    invalid: Mapping[Option, str]
+    """Stored label values that cannot be parsed. Older releases did not validate all options."""
+    used: tuple[Option, ...] = ()
+    """The options that are invalid or differ from their defaults."""
+
+
+OPTIONS: Final[Mapping[str, Option]] = {
+    entry.name: entry.metadata["define"](entry.name)
+    for entry in fields(ServiceOptions)
+    if entry.metadata
+}
+BY_LABEL: Final[Mapping[str, Option]] = {option.label: option for option in OPTIONS.values()}
+DEFAULTS: Final[Mapping[str, Any]] = {
+    name: option.default_value for name, option in OPTIONS.items()
+}
+
+
+def of_service(spec: api.ServiceSpec) -> ServiceOptions:
+    """Return the options of a service. Never raises, so that stored services always load."""
+    return from_labels(spec.annotations.labels, spec.task.container.labels)
+
+
+def of_task(task: api.Task) -> ServiceOptions:
+    """Return the options that a task was created with. Never raises; see `check_task`."""
+    return from_labels(task.service_annotations.labels, task.spec.container.labels)
+
+
+def from_labels(service: Mapping[str, str], container: Mapping[str, str]) -> ServiceOptions:
+    """Return the options in a pair of service labels and container labels."""
+    texts = {label: service[label] for label in service if label in BY_LABEL}
+    for label in container:
+        if label in BY_LABEL and BY_LABEL[label].scope is Scope.PROCESS and container[label]:
+            texts[label] = container[label]
+    return _parse(frozenset(texts.items()))
+
+
+@functools.lru_cache(maxsize=256)  # the scheduler and the orchestrators read them for every task
+def _parse(texts: frozenset[tuple[str, str]]) -> ServiceOptions:
+    values, invalid = dict(DEFAULTS), {}
+    for label, text in sorted(texts):
+        option = BY_LABEL[label]
+        try:
+            values[option.name] = option.parse(text)
+        except InvalidOptionError:
+            invalid[option] = text
+            if option.if_invalid is not None:
+                values[option.name] = option.if_invalid
+    values["pin"] |= values["data_directory"]
+    used = tuple(
+        option
+        for name, option in OPTIONS.items()
+        if values[name] != DEFAULTS[name] or option in invalid
+    )
+    return ServiceOptions(**values, invalid=invalid, used=used)
+
+
+def set_option(spec: api.ServiceSpec, option: Option, text: str) -> None:
+    """Set an option's label, or remove it if the text is empty."""
+    container_labels = spec.task.container.labels
+    if option.scope is Scope.PROCESS and option.label in container_labels:
+        if text and container_labels[option.label] == text:
+            return  # moving the label would replace the tasks
+        del container_labels[option.label]
+    if text:
+        spec.annotations.labels[option.label] = text
+    else:
+        spec.annotations.labels.pop(option.label, None)
+
+
+def errors(spec: api.ServiceSpec) -> Iterator[InvalidOptionError]:
+    """Yield an error for each label with an invalid value."""
+    service, container = dict(spec.annotations.labels), dict(spec.task.container.labels)
+    for label in filter({*service, *container}.__contains__, BY_LABEL):
+        option = BY_LABEL[label]
+        for source in (service, container) if option.scope is Scope.PROCESS else (service,):
+            if label in source:
+                try:
+                    option.parse(source[label])
+                except InvalidOptionError as error:
+                    yield error
+
+
+def suggestion(label: str) -> str:
+    """Return a hint to append to a message about an unknown label, or "" if none is similar."""
+    spellings = {
+        spelling: option.label
+        for option in OPTIONS.values()
+        for spelling in (option.label.removeprefix(PREFIX), option.name)
+    }
+    name = label[:_MAX_QUOTED_CHARS].partition(".")[2].lower()
+    matches = difflib.get_close_matches(name, spellings, n=1)
+    return f"; did you mean {spellings[matches[0]]}?" if matches else ""
+
+
+def check_spec(spec: api.ServiceSpec, old: api.ServiceSpec | None = None) -> None:
+    """Raise InvalidOptionError for an invalid value, unless the stored spec has it too."""
+    stored = set() if old is None else set(map(str, errors(old)))
+    for error in errors(spec):
+        if str(error) not in stored:
+            raise error
+
+
+def check_task(task: api.Task) -> None:
+    """Raise InvalidOptionError if a host process must not start because of an invalid option."""
+    for option, text in of_task(task).invalid.items():
+        if option.rejects_task:
+            option.parse(text)
+
+
+def in_use(values: ServiceOptions) -> list[Option]:
+    """Return the options that are invalid or differ from their defaults."""
+    return list(values.used)
+
+
+def node_requirements(task: api.Task) -> list[Option]:
+    """Return the options of a task that the agent of an older release would ignore."""
+    values = of_task(task)
+    required = [OPTIONS["node_loss"]] if values.node_loss is NodeLoss.AT_MOST_ONE else []
+    if values.restart_memory:
+        required.append(OPTIONS["restart_memory"])
+    used = in_use(values) if images.is_host(task.spec.container.image) else []
+    return required + [
+        option for option in used if option.feature and option.scope is Scope.PROCESS
+    ]
+
+
+def is_supported(option: Option, node: api.Node) -> bool:
+    """Return whether the node's release implements the option."""
+    return not option.feature or kinds.reads(node, option.feature)
+
+
+def task_settings(spec: api.ServiceSpec) -> dict[str, object]:
+    """Return the option values that a task cannot change once it has started."""
+    values, settings = of_service(spec), _engine_settings(spec)
+    if values.node_loss is NodeLoss.AT_MOST_ONE:
+        settings["node_loss_lease"] = values.node_loss_lease
+    if values.restart_memory:
+        settings["restart_memory"] = values.restart_memory
+    return settings
+
+
+def _engine_settings(spec: api.ServiceSpec) -> dict[str, object]:
+    if not images.is_host(spec.task.container.image):
+        # The engine binds a host-mode port when it creates the container.
+        text = spec.annotations.labels.get(labels.LISTEN, "")
+        settings: dict[str, object] = {
+            listening.key(port): address
+            for port in spec.endpoint.ports
+            if port.publish_mode == api.PortConfig.PublishMode.HOST
+            and (address := listening.bind_address(text, port))
+        }
+        if of_service(spec).docker_socket is DockerSocket.ENGINE:
+            settings["docker_socket"] = DockerSocket.ENGINE
+        return settings
+    values = of_service(spec)
+    return {
+        option.name: getattr(values, option.name)
+        for option in in_use(values)
+        if option.scope is Scope.PROCESS
+    }
