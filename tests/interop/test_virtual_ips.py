@@ -229,6 +229,20 @@ def test_names_resolve_while_swarmd_is_stopped(nodes, tmp_path):
     ctl(manager, "service", "rm", "lookup")
 
 
+def test_start_first_update_of_a_single_replica_refuses_no_connection(net, tmp_path):
+    with NetNode(net.host()) as node:
+        node.environment["SWARMD_NETWORKS"] = "auto"
+        node.start()
+        ctl(node, "network", "create", "app")
+        create(node, "web", "--label=swarmd.port=auto", "-p9000:80", "host", "sh", "-c", SERVE)
+        create(node, "proxy", "-p8001:8000", "host", *nginx_command(tmp_path, "web"))
+        urls = [(f"{node.host.address}:8001", "/web"), (f"{node.host.address}:9000", "/")]
+        with traffic(net.host(), urls) as counts:
+            for _ in range(5):
+                ctl(node, "service", "update", "--force", "web")
+                wait_all_respond(node, "web", counts)
+
+
 class UpgradableNetNode(NetNode, UpgradableNode):
     """A node on a simulated host that can switch releases."""
 

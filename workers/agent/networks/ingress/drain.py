@@ -23,6 +23,21 @@ _TRAEFIK_REFRESH_SECONDS: Final = 20.0
 _TRAEFIK_USES_VIRTUAL_IP: Final = ("traefik.swarm.lbswarm", "traefik.docker.lbswarm")
 
 
+async def wait_replacement_listed(task: api.Task, discovery: Discovery) -> None:
+    """Wait while a task that the manager has stopped is the only one listed for its service.
+
+    Discovery data is sent in batches, so the order to stop can arrive before the record of a
+    start-first replacement. The service would have no task in between.
+    """
+    if task.desired_state <= api.TaskState.RUNNING:
+        return
+    with contextlib.suppress(TimeoutError):  # no manager is reachable
+        async with time_limit(_DISCOVERY_TIMEOUT):
+            async for _ in discovery.changes():
+                if [other.id for other in discovery.service_tasks(task.service_id)] != [task.id]:
+                    break
+
+
 async def wait_dns_expired(task: api.Task, discovery: Discovery, clock: Clock) -> None:
     """Wait until DNS caches and proxies no longer hold the task's address.
 

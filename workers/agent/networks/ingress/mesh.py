@@ -19,7 +19,12 @@ from swarmd.logs import fields, get_logger
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress import conntrack, liveness, plan, readiness, routes, ruleset
 from workers.agent.networks.ingress.balancer import Balancer
-from workers.agent.networks.ingress.drain import has_dns, wait_dns_expired, wait_drained
+from workers.agent.networks.ingress.drain import (
+    has_dns,
+    wait_dns_expired,
+    wait_drained,
+    wait_replacement_listed,
+)
 from workers.agent.networks.ingress.ipv6_proxy import IPv6Proxy
 from workers.agent.networks.ingress.plan import (
     Attachment,
@@ -130,6 +135,7 @@ class RoutingMesh(TrafficRouter):
 
         Returns immediately if the task has neither published ports nor a DNS name.
         """
+        await wait_replacement_listed(task, self._discovery)
         address = _ingress_address(task) if self._is_installed else ""
         if address or task.id in self._discovery.tasks:
             self._draining.add(task.id)
