@@ -249,13 +249,14 @@ def test_ctrl_c_during_shutdown_kills_subprocesses(tmp_path):
     assert "a second signal" in terminal.screen.before.splitlines()[-1]
 
 
-def test_rapid_double_ctrl_c_exits_cleanly(tmp_path):
+def test_two_signals_at_once_exit_cleanly(tmp_path):
     with Terminal(RunningNode(tmp_path, agent=["slow-stop"])) as terminal:
         terminal.screen.expect("node is ready")
         pids = [child["pid"] for child in terminal.children]
-        terminal.screen.sendintr()
-        terminal.screen.sendintr()
-        assert ExitStatus.CLEAN == terminal.wait_exit()
+        # The node is paused so that both arrive together. Two pending SIGINTs would become one.
+        for number in (signal.SIGSTOP, signal.SIGINT, signal.SIGTERM, signal.SIGCONT):
+            os.kill(terminal.screen.pid, number)
+        assert ExitStatus.CLEAN == terminal.wait_exit(), terminal.screen.before
     assert not any(map(is_alive, pids))
     assert "Traceback" not in terminal.screen.before
 

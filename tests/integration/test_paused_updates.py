@@ -18,8 +18,9 @@ def test_paused_update_survives_scaling_and_is_rolled_back():
         create = "service create -q --name web --replicas 3 -e V=1 --update-monitor 100ms host"
         script = "test $V = 1 && exec sleep 1000"
         service_id = node.ctl(*create.split(), "sh", "-c", script).stdout.strip()
-        ctl(node, "service update -e V=2 --update-monitor 1m web", 1)
-        ctl(node, "service update --update-monitor 100ms web", 1)
+        # Without the delay, the second replica is updated if the first runs before it fails.
+        ctl(node, "service update -e V=2 --update-monitor 1m --update-delay 1m web", 1)
+        ctl(node, "service update --update-monitor 100ms --update-delay 0s web", 1)
 
         assert "new replicas run the previous version" in ctl(node, "service scale web=5").stderr
         assert 4 == versions(node, service_id).count("V=1")
