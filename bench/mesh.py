@@ -157,7 +157,8 @@ def _measure_many_services(
     yield Figure("1 service: rule update", _time_update(net, node, runs), "ms")
     net.publish_many(500, task)
     yield Figure("500 services: rule update", _time_update(net, node, runs), "ms")
-    rates = [run_client(net.client, node.address, 8080, "c", seconds) for _ in range(runs)]
+    # Use a new port: earlier connections in TIME_WAIT hold most of the client's ports for 8080.
+    rates = [run_client(net.client, node.address, 10499, "c", seconds) for _ in range(runs)]
     yield Figure("500 services: new connections", statistics.median(rates), "1/s")
 
 
