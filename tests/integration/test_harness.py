@@ -18,11 +18,14 @@ from tests.support.plugins import leftovers, shared_fixtures
 leftovers.EXIT_SECONDS = shared_fixtures.READY_SECONDS = 0
 """
 LEAKING = """
-import subprocess
+import pathlib, psutil, subprocess
+from tests.support.cluster import wait
 def test_clean():
     subprocess.run("true")
 def test_leaks():
     subprocess.run("env -i setsid sleep 1000 >/dev/null 2>&1 & echo $! >pid", shell=True)
+    process = psutil.Process(int(pathlib.Path("pid").read_text()))
+    wait(lambda: process.cmdline() == ["sleep", "1000"], "sleep to start")
 """
 SHARING = """
 import pytest
@@ -134,3 +137,20 @@ def test_nginx_workers_exit_with_their_task(cause: str):
         (worker,) = master.children()
         master.kill() if cause == "crash" else node.kill_all()
         wait(lambda: not is_alive(worker.pid), "the worker to exit", 20)
+
+
+def test_teardown_kills_children_that_start_during_it():
+    with RealNode() as node:
+        node.run()
+        name = f"child-of-{node.root.name}"
+        script = f"for i in $(seq 2000); do (exec -c -a {name} sleep 1000) & done; wait"
+
+        def children():
+            return [
+                p for p in psutil.process_iter(["cmdline"]) if name in (p.info["cmdline"] or ())
+            ]
+
+        node.create_service("bash", "-c", script)
+        wait(children, "the first child")
+        node.kill_all()
+        wait(lambda: not children(), "the children to exit", 5)

@@ -420,7 +420,7 @@ class RealNode:
         """Kill all of the node's processes and remove its cgroups."""
         deadline = time.monotonic() + 10
         while (remaining := self.processes()) and time.monotonic() < deadline:
-            for pid in _with_descendants(remaining):
+            for pid in _freeze(remaining):
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
             time.sleep(0.02)
@@ -445,6 +445,17 @@ def _running(tasks: Sequence[api.Task]) -> dict[str, int]:
         for task in tasks
         if task.status.state == task.desired_state == api.TaskState.RUNNING
     }
+
+
+def _freeze(pids: Collection[int]) -> set[int]:
+    """Stop processes and their descendants, so that none can fork a child that is not returned."""
+    frozen: set[int] = set()
+    while found := set(_with_descendants({*pids, *frozen})) - frozen:
+        for pid in found:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGSTOP)
+        frozen |= found
+    return frozen
 
 
 def _with_descendants(pids: Collection[int]) -> list[int]:
