@@ -150,7 +150,7 @@ class TimedLoop(Loop):
         super().__init__(store, clock, rng)
         self.due = asyncio.Event()
         self.deadlines = Deadlines()
-        self.clock_jump = 0.0
+        self.clock_jump = 0.0  # seconds that the wall clock jumped before the last `take_due`
         self._clock_offset = clock.now() - clock.monotonic()
 
     async def run(self) -> None:
@@ -177,17 +177,10 @@ class TimedLoop(Loop):
 
     def take_due(self, now: float) -> list[str]:
         """Remove and return the keys that are due. After a `clock_jump`, that is all of them."""
-        self.clock_jump = self.detect_clock_jump()
-        return self.deadlines.take(math.inf if self.clock_jump else now)
-
-    def detect_clock_jump(self) -> float:
-        """Return how many seconds the wall clock jumped since the last call, or 0.
-
-        After a jump, previously computed deadlines are unreliable.
-        """
         before, self._clock_offset = self._clock_offset, self.clock.now() - self.clock.monotonic()
         jump = abs(self._clock_offset - before)
-        return jump if jump > _MIN_CLOCK_JUMP_SECONDS else 0.0
+        self.clock_jump = jump if jump > _MIN_CLOCK_JUMP_SECONDS else 0.0
+        return self.deadlines.take(math.inf if self.clock_jump else now)
 
     async def _run_timer(self) -> None:
         while True:

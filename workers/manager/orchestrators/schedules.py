@@ -9,23 +9,21 @@ from typing import Any
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.jobs import runs, schedules
-from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError
 from swarmd.logs import fields, get_logger
-from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, WriteTx, by
+from swarmd.store import Created, Deleted, Event, ReadTx, Select, Updated, WriteTx, by
 from workers.manager.guard import SkippedError
 from workers.manager.orchestrators import event_filters, failure_hook, job_plan, run_plan
-from workers.manager.orchestrators.loop import TimedLoop
+from workers.manager.orchestrators.loop import Deadlines, TimedLoop
 
 log = get_logger(__name__)
 
 
 class Schedules(TimedLoop):
-    """A loop that checks a scheduled job when it changes, a task exits or a deadline arrives."""
+    """A loop that checks a scheduled job when it changes, a task exits or a deadline arrives.
 
-    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
-        super().__init__(store, clock, rng)
-        self._wake_at: dict[str, float] = {}
+    Each job has a deadline, which is infinite if only an event can change the job.
+    """
 
     def selects(self) -> Sequence[Select[Any]]:
         return (
@@ -34,49 +32,42 @@ class Schedules(TimedLoop):
         )
 
     async def resync(self) -> None:
-        service_ids = [
-            service.id
-            for service in self.store.view().services.find()
-            if runs.has_schedule(service)
-        ]
-        self._wake_at = dict.fromkeys(service_ids, 0.0)
+        self.deadlines = Deadlines()
+        for service in filter(runs.has_schedule, self.store.view().services.find()):
+            self.deadlines.set(service.id, 0.0)
 
     def handle_event(self, event: Event) -> None:
         if isinstance(event, Created | Updated | Deleted):
             obj = event.object
-            self._wake_at[obj.id if isinstance(obj, api.Service) else obj.service_id] = 0.0
-
-    async def wait_due(self) -> None:
-        await self.wait_until(min(self._wake_at.values(), default=None))
+            self.deadlines.set(obj.id if isinstance(obj, api.Service) else obj.service_id, 0.0)
 
     async def reconcile(self) -> None:
         now = self.clock.now()
         change: Callable[..., Any] = partial(advance, rng=self.rng)
-        clock_jump = self.detect_clock_jump()
-        due = [service_id for service_id, at in self._wake_at.items() if at <= now or clock_jump]
-        if clock_jump > runs.CLOCK_JUMP_SECONDS:
+        due = self.take_due(now)
+        if self.clock_jump > runs.CLOCK_JUMP_SECONDS:
             change = reset_schedule
         else:
             needs_change = partial(self._needs_change, now=now)
             due = [service_id for service_id in due if self.guard.test(needs_change, service_id)]
+        for service_id in due:
+            self.deadlines.set(service_id, 0.0)  # check again after the change
         results = await self.commit([partial(change, service_id=key, now=now) for key in due])
         for service_id, result in zip(due, results, strict=True):
             if isinstance(result, SkippedError):
-                self._wake_at[service_id] = math.inf
+                self.deadlines.set(service_id, math.inf)
 
     def _needs_change(self, service_id: str, now: float) -> bool:
         """Return whether the job needs a change now. If not, schedule its next check."""
         tx = self.store.view()
         service = tx.services.get(service_id)
-        del self._wake_at[service_id]
         schedule = _read_schedule(service)
         if service is None or schedule is None:
             return False
         if _next_step(tx, service, schedule, now) is not None:
-            self._wake_at[service_id] = 0.0
             return True
         wake_at = run_plan.wake_at(service, schedule, now)
-        self._wake_at[service_id] = wake_at if wake_at is not None else math.inf
+        self.deadlines.set(service_id, wake_at if wake_at is not None else math.inf)
         return False
 
     def _may_end_run(self, event: Any) -> bool:
@@ -86,7 +77,7 @@ class Schedules(TimedLoop):
         """
         task: api.Task = event.object
         is_over = tasks.is_terminal(task) or not tasks.is_wanted_job(task)
-        return task.service_id in self._wake_at and (is_over or isinstance(event, Deleted))
+        return task.service_id in self.deadlines and (is_over or isinstance(event, Deleted))
 
 
 def advance(tx: WriteTx, service_id: str, now: float, rng: Random) -> api.Service | None:
