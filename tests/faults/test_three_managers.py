@@ -377,6 +377,7 @@ def test_force_new_cluster_keeps_acknowledged_writes(managers: DocumentedCluster
         load.wait_written(20)
         two.kill_all()
         wait(lambda: 4 == one.swarmd("status").returncode, "no quorum")
+        wait_quorum_error(one)  # a leader serves reads until its lease expires
         assert "no quorum" in one.run_documented("swarmctl node ls", status=1).stderr
         one.run_documented("swarmd stop")
         one.run_documented("swarmd start --force-new-cluster")
