@@ -116,8 +116,7 @@ def test_tasks_survive_parent_crash(cluster):
 def test_cluster_recovers_from_worker_power_failure(cluster):
     cluster.wait_converged()
     lost = cluster.worker.id
-    for pid in cluster.worker.processes():
-        os.kill(pid, signal.SIGKILL)
+    cluster.worker.kill_all()
     cluster.manager.wait_state(lost, DOWN)
     cluster.worker.start()
     assert lost == cluster.worker.id

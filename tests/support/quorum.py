@@ -260,6 +260,8 @@ def host_pids(node: RealNode) -> list[int]:
 
 def signal_all(pids: Sequence[int], number: signal.Signals) -> None:
     """Signal the processes. For SIGKILL, also wait until they have exited."""
+    if number == signal.SIGKILL:
+        signal_all(pids, signal.SIGSTOP)  # so that none reacts to the death of another
     for pid in pids:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, number)
