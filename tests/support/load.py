@@ -13,6 +13,7 @@ import random
 import threading
 import time
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from typing import Any, Final
 
 import grpc
@@ -121,6 +122,7 @@ class _Client:
         self._nodes = itertools.cycle(
             [*nodes[number % len(nodes) :], *nodes[: number % len(nodes)]]
         )
+        self._node = nodes[0]
         self._session: Any = None
         self._control: Any = None
 
@@ -199,18 +201,21 @@ class _Client:
         """Return (response, error). Both are None if the connection could not be opened."""
         method = f"{verb}{self._registers.kind}{'s' * (verb == 'List')}"
         request = getattr(api, f"{method}Request")(**fields)
+        started = datetime.now(UTC)
         try:
             if self._control is None:
-                self._session = contextlib.ExitStack()
-                self._control = self._session.enter_context(next(self._nodes).control())
+                self._node, self._session = next(self._nodes), contextlib.ExitStack()
+                self._control = self._session.enter_context(self._node.control())
             return getattr(self._control, method)(request, timeout=self._timeout), None
         except OSError:
             self._back_off()
             return None, None
         except grpc.RpcError as error:
             code = error.code()  # type: ignore[attr-defined]
-            hung = code is grpc.StatusCode.DEADLINE_EXCEEDED
-            assert not hung, f"{method} timed out after {self._timeout} s"
+            assert code is not grpc.StatusCode.DEADLINE_EXCEEDED, (
+                f"{method} on {self._node.socket} timed out:"
+                f" sent at {started:%T.%f}, failed at {datetime.now(UTC):%T.%f}"
+            )
             if code in {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED}:
                 self._back_off()
             return None, error
