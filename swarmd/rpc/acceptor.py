@@ -26,6 +26,8 @@ from swarmd.logs import fields, get_logger
 from swarmd.rpc.budgets import Account, Accounts, Budget
 from swarmd.rpc.calls import REQUEST_TIMEOUT_SECONDS, Calls
 from swarmd.rpc.etcd_handover import send_connection
+from swarmd.rpc.http2.frames import ENHANCE_YOUR_CALM, ProtocolError
+from swarmd.rpc.http2.stream import Headers, Stream
 from swarmd.rpc.limits import DescriptorLimit
 from swarmd.rpc.tls_session import TlsSession
 from swarmd.security.certificates import NodeCertificates
@@ -122,7 +124,7 @@ class Acceptor:
         """Close all connections after a grace period for their calls. Cancel `run` first."""
         for session in list(self._handshakes):
             session.drop("the server is stopping")
-        for session in self._clients:
+        for session in list(self._clients):
             session.go_away()
         try:
             await self._calls.close(grace_seconds)
@@ -137,15 +139,17 @@ class Acceptor:
         asyncio.get_running_loop().call_later(HANDSHAKE_TIMEOUT_SECONDS, self._time_out, session)
 
     def on_established(self, session: TlsSession) -> None:
-        self._end_handshake(session)
         peer = session.peer(self._clock.now())
         account = self._accounts.for_peer(peer)
-        session.serve(partial(self._calls.start, peer, account), account)
         try:
             account.open_connection()
         except ResourceExhaustedError as error:
-            session.reject(str(error))
+            # Rejected before its first call, a gRPC client would reconnect forever and report
+            # nothing. Until that call, the limits for handshakes apply to the connection.
+            session.serve(partial(_reject_call, str(error)), account)
             return
+        self._end_handshake(session)
+        session.serve(partial(self._calls.start, peer, account), account)
         self._clients[session] = _Client(peer, account, account.budget)
         if peer.is_anonymous:
             self._anonymous[session] = None
@@ -266,3 +270,7 @@ class Acceptor:
             with contextlib.suppress(TimeoutError):
                 async with time_limit(remaining):
                     await self._handshake_ended.wait()
+
+
+def _reject_call(reason: str, _stream: Stream, _headers: Headers) -> None:
+    raise ProtocolError(reason, ENHANCE_YOUR_CALM)

@@ -100,8 +100,15 @@ class TlsSession(asyncio.BufferedProtocol):
             self._http2.ping()
 
     def go_away(self) -> None:
-        if self._http2 is not None:
+        """Refuse new calls, or close the connection if it has had none.
+
+        grpcio can miss a GOAWAY that arrives while it sets up a connection. It then retries its
+        call on that connection in a busy loop, until the call's deadline if there is one.
+        """
+        if self._http2 is not None and self._http2.is_used:
             self._http2.go_away()
+        else:
+            self.close()
 
     def close(self) -> None:
         """Close the connection and cancel its calls. Buffered output is still sent."""

@@ -88,6 +88,11 @@ class Connection:
         """The ID of the stream with an unfinished header block, or 0 during the preface."""
         return (self._block_id or None) if self._has_settings else 0
 
+    @property
+    def is_used(self) -> bool:
+        """Whether the client has opened a stream."""
+        return self._last_id > 0
+
     def set_limits(self, limits: Limits) -> None:
         self._advertise(limits)
         self._flush()

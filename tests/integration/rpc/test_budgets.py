@@ -6,6 +6,7 @@ from dataclasses import replace
 from random import Random
 
 import pytest
+from grpc import aio
 
 from swarmd import api
 from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherServicer, DispatcherStub
@@ -151,9 +152,25 @@ async def test_connection_limit(remote):
         for _ in range(32):
             client = await stack.enter_async_context(connect(remote, NODE))
             await client.sync()
-        async with connect(remote, NODE, preface=b"") as extra:
+        async with connect(remote, NODE) as extra:
+            extra.call(HEARTBEAT, prefix(0), end=True)
             await extra.wait(lambda: extra.closed)
         assert "limit of 32 connections reached for node w" in extra.goaway
+        async with dial_manager(remote, NODE) as channel:
+            with pytest.raises(aio.AioRpcError, match="limit of 32 connections reached for node w"):
+                await DispatcherStub(channel).Heartbeat(api.HeartbeatRequest(), timeout=30)
+        assert OK == await heartbeat(client)
+
+
+async def test_idle_connection_over_the_limit_is_closed(remote, monkeypatch):
+    async with contextlib.AsyncExitStack() as stack:
+        for _ in range(32):
+            client = await stack.enter_async_context(connect(remote, NODE))
+            await client.sync()
+        monkeypatch.setattr(acceptor, "HANDSHAKE_TIMEOUT_SECONDS", 1.0)
+        async with connect(remote, NODE) as extra:
+            await extra.wait(lambda: extra.closed)
+        assert extra.goaway is None
         assert OK == await heartbeat(client)
 
 

@@ -36,6 +36,7 @@ from tests.integration.rpc.probe import (
     get_root,
     run_server,
 )
+from tests.integration.rpc.raw_client import connect, prefix
 from tests.unit.security.builders import CLUSTER, make_certificates
 
 
@@ -174,6 +175,18 @@ async def test_shutdown_cancels_calls_after_grace_period(server_factory, control
             await call
         await channel.close()
     assert not control.exists()
+
+
+async def test_shutdown_sends_goaway_only_after_a_first_call(server_factory, control):
+    server = server_factory()
+    server.listen_control(control)
+    async with run_server(server) as task, connect(control) as used, connect(control) as unused:
+        await used.status(used.call("Control/ListNodes", prefix(0), end=True))
+        await unused.sync()
+        task.cancel()
+        for client in (used, unused):
+            await client.wait(lambda client=client: client.closed)
+    assert ("", None) == (used.goaway, unused.goaway)
 
 
 async def test_shutdown_releases_port_and_socket(server_factory, control):
