@@ -52,6 +52,8 @@ _CONNECTION_BROKEN: Final = re.compile(
     r"(Stream removed|recvmsg|sendmsg|ping timeout|keepalive (watchdog )?timeout|GOAWAY received"
     r"|Connection (reset|timed out)|Broken pipe|Received RST_STREAM|Endpoint closing|End of TCP)"
 )
+# grpcio quotes the reason in a GOAWAY with the code ENHANCE_YOUR_CALM.
+_LIMIT_EXCEEDED: Final = re.compile(r"GOAWAY received; Error code: 11; Debug Text: ([^)]+)")
 _TRANSPORT_STATUSES: Final = (Status.UNAVAILABLE, Status.UNKNOWN, Status.INTERNAL, Status.CANCELLED)
 _OUT_OF_SEQUENCE: Final = str(OutOfSequenceError())
 _NOT_LEADER: Final = str(NotLeaderError())
@@ -77,15 +79,23 @@ def from_rpc_error(error: aio.AioRpcError) -> SwarmError:
         return NoHttp2Error()
     if status is Status.UNAVAILABLE and message == _NOT_LEADER:
         return NotLeaderError()
-    if status is Status.UNAVAILABLE and any(marker in message for marker in _CONNECTION_LOST):
-        return UnavailableError(MANAGER_STOPPED)
-    if status in _TRANSPORT_STATUSES and _CONNECTION_BROKEN.match(message):
-        return UnavailableError(_CONNECTION_FAILED)
+    if description := _describe_lost_connection(status, message):
+        return UnavailableError(description)
     if status is Status.DEADLINE_EXCEEDED and message.lower() == "deadline exceeded":
         message = _TIMED_OUT
     if status is Status.UNKNOWN and message.endswith(_OUT_OF_SEQUENCE):
         return OutOfSequenceError()
     return from_status(status, message)
+
+
+def _describe_lost_connection(status: Status, message: str) -> str | None:
+    if status is Status.UNAVAILABLE and (limit := _LIMIT_EXCEEDED.search(message)):
+        return f"{_CONNECTION_FAILED} ({limit[1]})"
+    if status is Status.UNAVAILABLE and any(marker in message for marker in _CONNECTION_LOST):
+        return MANAGER_STOPPED
+    if status in _TRANSPORT_STATUSES and _CONNECTION_BROKEN.match(message):
+        return _CONNECTION_FAILED
+    return None
 
 
 @contextmanager

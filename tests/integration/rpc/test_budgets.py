@@ -17,6 +17,7 @@ from swarmd.rpc import acceptor, calls
 from swarmd.rpc.authorize import Authorizer, NodeStatus
 from swarmd.rpc.budgets import BUDGETS, Amounts
 from swarmd.rpc.channel import dial_manager
+from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.forward import encode_caller
 from swarmd.rpc.http2 import frames
 from swarmd.rpc.server import make_server
@@ -157,8 +158,9 @@ async def test_connection_limit(remote):
             await extra.wait(lambda: extra.closed)
         assert "limit of 32 connections reached for node w" in extra.goaway
         async with dial_manager(remote, NODE) as channel:
-            with pytest.raises(aio.AioRpcError, match="limit of 32 connections reached for node w"):
+            with pytest.raises(aio.AioRpcError) as raised:
                 await DispatcherStub(channel).Heartbeat(api.HeartbeatRequest(), timeout=30)
+        assert "limit of 32 connections reached for node w" in str(from_rpc_error(raised.value))
         assert OK == await heartbeat(client)
 
 
