@@ -97,7 +97,8 @@ def test_drain_moves_tasks_to_other_node(manager, worker, service):
 
 def test_cloned_state_directory_is_rejected(net, manager, worker, service):
     with NetNode(net.host()) as clone:
-        shutil.copytree(worker.state_dir, clone.state_dir, ignore=shutil.ignore_patterns("*.sock"))
+        sockets_and_temporary_files = shutil.ignore_patterns("*.sock", ".*")
+        shutil.copytree(worker.state_dir, clone.state_dir, ignore=sockets_and_temporary_files)
         before = manager.tasks_by_node(service)
         clone.spawn()
         message = f"node {worker.id} is already running at {worker.host.address}"

@@ -52,8 +52,9 @@ class Operator(NetNode):
         self._page = page
         self._start_process: subprocess.Popen[bytes] | None = None
         self._install_dir = self.root / "installed"
-        for part in ("swarmd", "workers"):
-            shutil.copytree(ROOT / part, self._install_dir / part)  # preserves mtimes for bytecode
+        temporary_files = shutil.ignore_patterns("*.pyc.*")  # may be renamed during the copy
+        for part in ("swarmd", "workers"):  # the copy preserves mtimes, so bytecode stays valid
+            shutil.copytree(ROOT / part, self._install_dir / part, ignore=temporary_files)
         shutil.copy(ROOT / "supervisord.conf", self._install_dir)
         self.environment |= {
             "PATH": f"{Path(sys.executable).parent}:{self.environment['PATH']}",
