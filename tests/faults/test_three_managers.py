@@ -383,6 +383,7 @@ def test_force_new_cluster_keeps_acknowledged_writes(managers: DocumentedCluster
         one.run_documented("swarmd start --force-new-cluster")
         load.wait_written()
     load.check()
+    wait(lambda: 0 == one.swarmd("status").returncode, "the next report of the quorum")
     output = one.run_documented("swarmd status").stdout
     assert "forced new cluster without" in output
     assert lost in output
