@@ -152,7 +152,8 @@ class _ServiceWaiter:
                 if progress.verdict is Verdict.WAITING:
                     remaining = await self._advise(service, progress)
                 with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(changed.wait(), remaining)
+                    async with time_limit(remaining):
+                        await changed.wait()
                     await asyncio.sleep(_DEBOUNCE_SECONDS)  # poll once per burst of changes
 
     def _seconds_until_stable(self, service: api.Service, progress: Progress) -> float:

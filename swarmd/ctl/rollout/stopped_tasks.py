@@ -1,6 +1,5 @@
 """Wait for the tasks of stopped or removed services to exit."""
 
-import asyncio
 from typing import Final
 
 import click
@@ -35,7 +34,8 @@ async def wait_for_tasks_to_stop(
                     _warn_unreachable(remaining, sorted(set(down.values())))
                     return 0
                 try:
-                    await asyncio.wait_for(changed.wait(), _POLL_SECONDS)
+                    async with time_limit(_POLL_SECONDS):
+                        await changed.wait()
                 except TimeoutError:  # no task changed, but a node may have gone down
                     if not announced:
                         click.echo(
