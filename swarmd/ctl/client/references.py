@@ -26,9 +26,7 @@ async def add_references(
     """Add references to the latest versions of secrets or configs, or raise NotFoundError."""
     references = [reference for parts in lists for reference in parse_references(parts, kind)]
     for name, file in references:
-        latest = await secret_versions.find_latest(
-            control, kind, await resolve(control, kind, name)
-        )
+        latest = await secret_versions.resolve_latest(control, kind, name)
         if not images.is_host(spec.task.container.image):  # Docker Engine requires an owner
             file.uid, file.gid = file.uid or "0", file.gid or "0"
         ids = {f"{kind}_id": latest.id, f"{kind}_name": latest.spec.annotations.name}

@@ -72,6 +72,7 @@ def _build_group(kind: str) -> click.Group:  # noqa: C901 - defines five command
         if driver and (source or file):
             raise click.UsageError("--driver conflicts with a file: the driver supplies the data")
         data = b"" if driver else _read_data(kind, source or file or sys.stdin.buffer)
+        await secret_versions.check_no_later_version(control, kind, name)
         spec = getattr(api, f"{type_name}Spec")(data=data)
         spec.annotations.name = name
         spec.annotations.labels.update(parse_options(flatten(label)))
@@ -91,9 +92,7 @@ def _build_group(kind: str) -> click.Group:  # noqa: C901 - defines five command
     @click.argument("source", metavar="[FILE|-]", type=click.File("rb"), required=False)
     @with_control
     async def update(control: Control, name: str, source: BinaryIO | None) -> None:
-        latest = await secret_versions.find_latest(
-            control, kind, await resolve(control, kind, name)
-        )
+        latest = await secret_versions.resolve_latest(control, kind, name)
         if kind == "secret" and latest.spec.driver.name:
             raise click.ClickException(
                 f"cannot update {name}: its data comes from the driver {latest.spec.driver.name}"
@@ -142,7 +141,7 @@ def _build_group(kind: str) -> click.Group:  # noqa: C901 - defines five command
     async def inspect(
         control: Control, names: tuple[str, ...], output_format: str, pretty: bool
     ) -> None:
-        objects = [await resolve(control, kind, name) for name in names]
+        objects = [await secret_versions.resolve_version(control, kind, name) for name in names]
         if not pretty and output_format != "pretty":
             show_objects(output_format, objects)
             return

@@ -10,6 +10,7 @@ from swarmd.api import volumes
 from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, list_all, resolve
+from swarmd.ctl.client.secret_versions import resolve_version
 from swarmd.ctl.commands.volume_spec import (
     DEFAULT_COLUMNS,
     TITLES,
@@ -107,7 +108,8 @@ async def create(
     volume_name = new_volume_name(name_argument, name, flags["driver"])
     secret_names = parse_pairs(flags["secret"], "--secret")
     secrets = {
-        key: (await resolve(control, "secret", secret)).id for key, secret in secret_names.items()
+        key: (await resolve_version(control, "secret", secret)).id
+        for key, secret in secret_names.items()
     }
     request = api.CreateVolumeRequest(spec=build_spec(volume_name, flags, secrets))
     response = await control.api.CreateVolume(request)

@@ -15,6 +15,7 @@ from swarmd.api.settings import option_support, options
 from swarmd.errors import (
     AlreadyExistsError,
     FailedPreconditionError,
+    InvalidArgumentError,
     NameConflictError,
     NotFoundError,
     OutOfSequenceError,
@@ -104,9 +105,13 @@ def recreate(tx: WriteTx, spec: api.ServiceSpec, note: RevisionNote, rng: Random
 
 def update(tx: WriteTx, request: api.UpdateServiceRequest, note: RevisionNote) -> api.Service:
     """Replace a service's spec, or roll it back to the previous one."""
-    old, service = _begin_update(tx, request.service_id, request.spec, note)
+    rolls_back = request.rollback == api.UpdateServiceRequest.Rollback.PREVIOUS
+    if rolls_back:
+        old, service = _begin_rollback(tx, request.service_id)
+    else:
+        old, service = _begin_update(tx, request.service_id, request.spec, note)
     service.meta.version.CopyFrom(request.service_version)
-    if request.rollback == api.UpdateServiceRequest.Rollback.PREVIOUS:
+    if rolls_back:
         _roll_back(service)
         _start_rollback(service, note)
     elif canaries.only_scales(old, request.spec):
@@ -163,6 +168,27 @@ def _begin_update(
     old = get_service(tx, service_id)
     _check_change(tx, old, spec)
     check_schedule(spec, times.seconds(note.time), old.spec)
+    return old, tx.services.copy(service_id)
+
+
+def _begin_rollback(tx: WriteTx, service_id: str) -> tuple[api.Service, api.Service]:
+    """Validate the previous spec, and return the stored service and a copy to modify.
+
+    The spec in the request is irrelevant, and may be invalid if it is the reason for the rollback.
+    """
+    old = get_service(tx, service_id)
+    spec = old.previous_spec
+    try:
+        references.check_secrets_exist(tx, spec.task.container)
+        references.check_configs_exist(tx, spec.task.container)
+        if spec.endpoint != old.spec.endpoint:
+            port_checks.check_conflicts(tx, spec.endpoint, service_id)
+    except InvalidArgumentError as error:
+        name = old.spec.annotations.name
+        raise FailedPreconditionError(
+            f"cannot roll back service {name}: {error};"
+            f" choose another revision from `swarmctl service history {name}`"
+        ) from error
     return old, tx.services.copy(service_id)
 
 

@@ -5,7 +5,7 @@ If a deployment is interrupted, deploying again completes it.
 """
 
 import contextlib
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from grpc import aio
@@ -15,7 +15,7 @@ from swarmd.api import networks
 from swarmd.api.labels import STACK, VERSION_OF
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.releases import canaries
-from swarmd.api.releases.payload_versions import base_name, version_number
+from swarmd.api.releases.payload_versions import base_name
 from swarmd.api.settings import option_support, service_warnings
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.artifacts import pin_artifacts
@@ -94,7 +94,8 @@ def obsolete_services(stack: Stack, existing: Mapping[str, api.Service]) -> list
 async def check_external(control: Control, stack: Stack) -> None:
     """Raise InvalidArgumentError if an external object does not exist."""
     for kind, names in stack.external.items():
-        missing = set(names) - set(await list_named(control, kind, names))
+        fetch = secret_versions.latest_versions if kind in PAYLOAD_KINDS else list_named
+        missing = set(names) - set(await fetch(control, kind, names))
         if missing:
             raise InvalidArgumentError(
                 f"external {kind} not found: {', '.join(sorted(missing))}; create it first"
@@ -140,7 +141,7 @@ async def _deploy_payloads(control: Control, kind: str, stack: Stack, report: Re
     The API never returns secret data, so a change can only be detected by attempting an update.
     """
     specs: Mapping[str, Any] = getattr(stack, f"{kind}s")
-    existing = await latest_versions(control, kind, specs)
+    existing = await secret_versions.latest_versions(control, kind, specs)
     for name, spec in specs.items():
         if name not in existing:
             report(f"Creating {kind} {name}")
@@ -148,16 +149,6 @@ async def _deploy_payloads(control: Control, kind: str, stack: Stack, report: Re
                 await _call(control, "Create", kind, spec=spec)
         else:
             await _update_payload(control, kind, existing[name], spec, report)
-
-
-async def latest_versions(control: Control, kind: str, names: Iterable[str]) -> dict[str, Any]:
-    """Fetch the latest version of each existing secret or config, by its name in the stack."""
-    objects = await list_named(control, kind, names)
-    versions = await list_labelled(control, kind, {VERSION_OF: ""}) if objects else []
-    for obj in sorted(versions, key=version_number):
-        if base_name(obj) in objects:
-            objects[base_name(obj)] = obj
-    return objects
 
 
 async def _update_payload(
@@ -184,7 +175,7 @@ async def _update_payload(
 async def fetch_references(control: Control, stack: Stack) -> dict[str, dict[str, Any]]:
     """Fetch the secrets, configs and networks that the services use, by kind and name."""
     objects = {
-        kind: await latest_versions(control, kind, _referenced_names(stack, kind))
+        kind: await secret_versions.latest_versions(control, kind, _referenced_names(stack, kind))
         for kind in PAYLOAD_KINDS
     }
     network_names = {

@@ -15,6 +15,7 @@ from swarmd.api.settings import options
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
+from swarmd.ctl.client.secret_versions import latest_versions
 from swarmd.ctl.commands.stack import deploy
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.history import format_differences
@@ -76,7 +77,7 @@ async def _plan_payloads(
 ) -> list[str]:
     """Describe the new secrets or configs, and put stand-ins for them into `referenced`."""
     specs: Mapping[str, Any] = getattr(stack, f"{kind}s")
-    latest = await deploy.latest_versions(control, kind, specs)
+    latest = await latest_versions(control, kind, specs)
     lines = []
     for name, spec in specs.items():
         if name not in latest:

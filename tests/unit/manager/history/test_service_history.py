@@ -144,6 +144,24 @@ async def test_removing_a_secret_is_allowed_and_blocks_its_revisions(plane):
         await plane.restore(1)
 
 
+async def test_rollback_to_a_spec_with_a_removed_secret_changes_nothing(plane):
+    secret = builders.secret("leaked")
+    await plane.create(secret)
+    await plane.apply(with_secret(spec(), secret))
+    await plane.apply(spec(version=2))
+    await plane.control.RemoveSecret(api.RemoveSecretRequest(secret_id=secret.id), None)
+    [service] = plane.store.view().services.find()
+    request = api.UpdateServiceRequest(
+        service_id=service.id,
+        service_version=service.meta.version,
+        spec=service.spec,
+        rollback=api.UpdateServiceRequest.Rollback.PREVIOUS,
+    )
+    with pytest.raises(FailedPreconditionError, match="roll back service web: secret not found"):
+        await plane.control.UpdateService(request, None)
+    assert [service] == plane.store.view().services.find()
+
+
 async def test_nothing_is_stored_while_a_manager_is_too_old(plane):
     old = builders.node("old", role=api.NodeRole.MANAGER)
     await plane.create(old)
