@@ -203,6 +203,69 @@ def test_credentials_are_used_for_the_download_and_hidden_from_the_task(node, se
     ctl(node, "service", "rm", "private")
 
 
+def test_named_variables_and_secrets_are_the_only_inputs_of_a_build(node, server, tmp_path):
+    def write_secret(command: str, name: str, value: str) -> None:
+        (tmp_path / name).write_text(value)
+        ctl(node, "secret", command, name, str(tmp_path / name))
+
+    def release() -> Path:
+        (pid,) = node.settled(service).values()
+        return directory_of(pid)
+
+    write_secret("create", "key", "old")
+    write_secret("create", "database", "hidden")
+    service = create(
+        node,
+        "inputs",
+        f"--artifact={server.add('run', script('inputs'))}",
+        '--artifact-setup=echo $API $OTHER $(cat "$CREDENTIALS_DIRECTORY"/*) >> built',
+        *("--env=API=one", "--env=OTHER=hidden", "--artifact-setup-env=API"),
+        *("--secret=key", "--secret=database", "--artifact-setup-secrets=key"),
+        "--reload-signal=CONT",
+    )
+    first, (pid,) = release(), node.running(service).values()
+    assert "one old\n" == (first / "built").read_text()
+    credentials = Path(environment_of(pid)["CREDENTIALS_DIRECTORY"])
+    assert {"key", "database"} == {path.name for path in credentials.iterdir()}
+
+    write_secret("update", "database", "reloaded")
+    assert [pid] == list(node.settled(service).values())
+    write_secret("update", "key", "new")
+    second = release()
+    assert "one new\n" == (second / "built").read_text()
+    ctl(node, "service", "update", "--timeout=120", "--env-add=OTHER=changed", "inputs")
+    assert second == release()
+    ctl(node, "service", "update", "--timeout=120", "--env-add=API=two", "inputs")
+    assert "two new\n" == (release() / "built").read_text()
+    ctl(node, "service", "rollback", "--timeout=120", "--to=1", "inputs")
+    assert (first, "one old\n") == (release(), (first / "built").read_text())
+    ctl(node, "service", "rm", "inputs")
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="limits require root")
+def test_build_has_the_limits_of_its_task_unless_it_is_given_more(node, server):
+    artifact = f"--artifact={server.add('run', script('limits'))}"
+    service = create(node, "limited", artifact, "--limit-memory=32m", "--limit-cpu=0.5")
+    before = node.running(service)
+    quota = (
+        "cat /sys/fs/cgroup/cpu$(sed -n 's/.*:cpu[,:][^/]*//p' /proc/self/cgroup)/cpu.cfs_quota_us"
+        " || cut -d' ' -f1 /sys/fs/cgroup$(sed -n 's/^0:://p' /proc/self/cgroup)/cpu.max"
+    )
+    setup = f"--artifact-setup=dd if=/dev/zero of=/dev/null bs=100M count=1; ({quota}) > quota"
+    update = ("service", "update", "--timeout=120", "limited")
+    result = node.ctl(*update, setup)
+    assert "out of memory at its limit of 32 MiB; raise --artifact-setup-memory" in result.stderr
+    assert (1, before) == (result.returncode, node.running(service))
+    for flags, expected in (
+        ([setup, "--artifact-setup-memory=200m"], "50000\n"),
+        ([f"{setup} ; true", "--artifact-setup-memory=0", "--artifact-setup-cpus=2"], "200000\n"),
+    ):
+        ctl(node, *update, *flags)
+        (pid,) = node.running(service).values()
+        assert expected == (directory_of(pid) / "quota").read_text()
+    ctl(node, "service", "rm", "limited")
+
+
 def test_stack_uploads_a_directory_and_keeps_data_across_releases(node, tmp_path):
     (tmp_path / "app").mkdir()
     run = tmp_path / "app/run"

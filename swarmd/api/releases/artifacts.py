@@ -18,18 +18,31 @@ PREFIX_CHARS: Final = 16
 
 
 @dataclass(frozen=True, slots=True)
+class Inputs:
+    """The variables and files that a service names for its setup command, sorted by name."""
+
+    variables: tuple[tuple[str, str], ...]
+    files: tuple[tuple[str, str], ...]
+    """The target and ID of each secret or config. An ID is random, and its data is immutable."""
+
+
+@dataclass(frozen=True, slots=True)
 class Release:
-    """An artifact, unpacked for a user and set up. Services that agree on all three share it."""
+    """An artifact, unpacked for a user and set up. Services with equal releases share the files."""
 
     source: Source
     setup: str
     user: str
+    inputs: Inputs | None = None
+    """None if the service names none. The setup command then gets everything that its task has."""
 
     @property
     def name(self) -> str:
         """The name of its directory. Running tasks depend on it, so the formula must not change."""
-        identity = json.dumps([self.source.digest, self.source.name, self.setup, self.user])
-        suffix = hashlib.sha256(identity.encode()).hexdigest()[:PREFIX_CHARS]
+        identity: list[object] = [self.source.digest, self.source.name, self.setup, self.user]
+        if self.inputs is not None:
+            identity += [self.inputs.variables, self.inputs.files]
+        suffix = hashlib.sha256(json.dumps(identity).encode()).hexdigest()[:PREFIX_CHARS]
         return f"{self.source.digest[:PREFIX_CHARS]}-{suffix}"
 
 
@@ -46,7 +59,23 @@ def of_task(task: api.Task) -> Release | None:
 def _release(values: options.ServiceOptions, container: api.ContainerSpec) -> Release | None:
     if values.artifact is None:
         return None
-    return Release(values.artifact, values.artifact_setup, container.user)
+    inputs = _inputs(values, container)
+    return Release(values.artifact, values.artifact_setup, container.user, inputs)
+
+
+def _inputs(values: options.ServiceOptions, container: api.ContainerSpec) -> Inputs | None:
+    names, targets = values.artifact_setup_env, values.artifact_setup_secrets
+    if not (values.artifact_setup and (names or targets)):
+        return None
+    entries = {entry.partition("=")[0]: entry for entry in container.env}  # the last one applies
+    variables = {name: entry.partition("=")[2] for name, entry in entries.items() if "=" in entry}
+    files = {reference.file.name: reference.config_id for reference in container.configs}
+    files |= {reference.file.name: reference.secret_id for reference in container.secrets}
+    files.pop(SECRET_TARGET, None)
+    return Inputs(
+        tuple((name, variables[name]) for name in sorted(names & variables.keys())),
+        tuple((target, files[target]) for target in sorted(targets & files.keys())),
+    )
 
 
 def secret_reference(container: api.ContainerSpec) -> api.SecretReference | None:
@@ -93,3 +122,20 @@ def check_spec(spec: api.ServiceSpec) -> None:
             f"{label}: the service must also have the secret {values.artifact_secret} with the"
             f" target {SECRET_TARGET}; swarmctl adds it"
         )
+    if inputs := _inputs(values, spec.task.container):
+        _check_inputs(inputs, values)
+
+
+def _check_inputs(inputs: Inputs, values: options.ServiceOptions) -> None:
+    if missing := sorted(values.artifact_setup_secrets - dict(inputs.files).keys()):
+        raise InvalidArgumentError(
+            f"{options.OPTIONS['artifact_setup_secrets'].label}: the service has no secret or"
+            f" config with the target {missing[0]}; add it with --secret, or under secrets in a"
+            " Compose file"
+        )
+    for name, value in inputs.variables:
+        if "{{" in value:
+            raise InvalidArgumentError(
+                f"{options.OPTIONS['artifact_setup_env'].label}: {name} contains a template, but"
+                " tasks share a build; give the variable a fixed value"
+            )

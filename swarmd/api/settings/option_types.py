@@ -141,6 +141,16 @@ def _memory(text: str) -> int:
     return size
 
 
+def _memory_limit(text: str) -> int:
+    return 0 if text == "0" else _memory(text)
+
+
+def _cpus(text: str) -> float:
+    if not re.fullmatch(r"[0-9]{1,4}(\.[0-9]{1,9})?", text):
+        raise ValueError("must be a number of CPUs, such as 2 or 0.5")
+    return float(text)
+
+
 def _schedule(text: str) -> str:
     calendars.read(text)
     return text
@@ -148,6 +158,13 @@ def _schedule(text: str) -> str:
 
 def _items(text: str) -> tuple[str, ...]:
     return tuple(item.strip() for item in text.split(","))
+
+
+def _names(text: str) -> frozenset[str]:
+    names = frozenset(_items(text))
+    if not all(name and name.isprintable() and "=" not in name for name in names):
+        raise ValueError("must be a list of names, without values")
+    return names
 
 
 def _exit_codes(text: str) -> frozenset[int]:
@@ -192,10 +209,13 @@ DURATION: Final = OptionType("DURATION", _duration)
 LEASE: Final = interval(5)
 TIMEOUT: Final = OptionType("DURATION", _timeout)
 MEMORY: Final = OptionType("SIZE", _memory)
+MEMORY_LIMIT: Final = OptionType("SIZE", _memory_limit)
+CPUS: Final = OptionType("CPUS", _cpus)
 SIGNAL: Final = OptionType("SIGNAL", signals.parse)
 SCHEDULE: Final = OptionType("CRON", _schedule)
 BYTES: Final = OptionType("SIZE", sizes.read_size)
 TIME_ZONE: Final = OptionType("ZONE", calendars.read_zone)
+NAMES: Final = OptionType("NAME", _names, is_list=True)
 EXIT_CODES: Final = OptionType("CODE", _exit_codes, is_list=True)
 RELATIVE_PATHS: Final = OptionType("NAME", _relative_paths, is_list=True)
 FILES: Final = OptionType("[-]PATH", _files, is_list=True)

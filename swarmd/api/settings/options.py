@@ -27,6 +27,7 @@ from swarmd.errors import InvalidArgumentError
 PREFIX: Final = "swarmd."
 _SINCE_0_3: Final = "service.option"
 _ARTIFACTS: Final = "service.artifact"
+_SETUP: Final = "service.artifact-setup"
 _MAX_QUOTED_CHARS: Final = 200
 _FIXED_AT_START: Final = ("restart_memory", "docker_socket", "node_loss", "node_loss_lease")
 
@@ -306,6 +307,48 @@ class ServiceOptions:
         unset="",
         example="python3 -m venv .venv",
         requires="artifact",
+    )
+    artifact_setup_env: frozenset[str] = _option(
+        "swarmd.artifact-setup-env",
+        option_types.NAMES,
+        Scope.PROCESS,
+        "Variables of the service that the setup command uses. A change to one builds again, and"
+        " the command gets only the named variables and secrets",
+        unset=frozenset(),
+        example="API_URL,NODE_ENV",
+        requires="artifact_setup",
+        rejects_task=True,
+        feature=_SETUP,
+    )
+    artifact_setup_secrets: frozenset[str] = _option(
+        "swarmd.artifact-setup-secrets",
+        option_types.NAMES,
+        Scope.PROCESS,
+        "Targets of the service's secrets and configs that the setup command uses. A new version"
+        " builds again, and the command gets only the named variables and secrets",
+        unset=frozenset(),
+        example="npmrc",
+        requires="artifact_setup",
+        rejects_task=True,
+        feature=_SETUP,
+    )
+    artifact_setup_cpus: float | None = _option(
+        "swarmd.artifact-setup-cpus",
+        option_types.CPUS,
+        Scope.PROCESS,
+        "CPU limit of the setup command, instead of the task's; 0 means no limit",
+        example="2",
+        requires="artifact_setup",
+        feature=_SETUP,
+    )
+    artifact_setup_memory: int | None = _option(
+        "swarmd.artifact-setup-memory",
+        option_types.MEMORY_LIMIT,
+        Scope.PROCESS,
+        "Memory limit of the setup command, instead of the task's; 0 means no limit",
+        example="2g",
+        requires="artifact_setup",
+        feature=_SETUP,
     )
     artifact_setup_timeout: float = _option(
         "swarmd.artifact-setup-timeout",

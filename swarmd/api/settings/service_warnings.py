@@ -9,6 +9,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import labels, networks, times
 from swarmd.api.networking import listening
+from swarmd.api.releases import artifacts
 from swarmd.api.runtime import images, log_drivers
 from swarmd.api.settings import options
 from swarmd.api.settings.options import Scope
@@ -27,7 +28,7 @@ def of_spec(spec: api.ServiceSpec) -> list[str]:
     """Return one message for each setting that is ignored."""
     checks = [_labels, _options, _bind_addresses, _placement, _restart, _rollback, _container]
     if images.is_host(spec.task.container.image):
-        checks.append(_host_process)
+        checks += [_host_process, _setup_variables]
     return [warning for check in checks for warning in check(spec)]
 
 
@@ -142,6 +143,13 @@ def _container(spec: api.ServiceSpec) -> Iterator[str]:
         yield "a negative stop grace period is not supported; use 0s to kill tasks immediately"
     if any(network.driver_attachment_opts for network in spec.task.networks):
         yield "driver options of a network attachment are ignored, except on Docker Engine nodes"
+
+
+def _setup_variables(spec: api.ServiceSpec) -> Iterator[str]:
+    if (release := artifacts.of_service(spec)) and release.inputs:
+        names = options.of_service(spec).artifact_setup_env
+        for name in sorted(names - dict(release.inputs.variables).keys()):
+            yield f"the setup command does not get {name}: the service does not set that variable"
 
 
 def _host_process(spec: api.ServiceSpec) -> Iterator[str]:

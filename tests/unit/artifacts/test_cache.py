@@ -86,6 +86,17 @@ async def test_waiting_tasks_share_a_failure_and_later_ones_try_again(cache, rel
     assert cache.is_installed(release, os.getuid())
 
 
+async def test_waiting_task_with_other_limits_makes_its_own_attempt(cache, release):
+    release = replace(release, setup="make")
+
+    async def fail() -> None:
+        raise ArtifactError("out of memory")
+
+    requests = [request(release, fail), replace(request(release), setup_limits="more")]
+    await asyncio.gather(*map(cache.install, requests), return_exceptions=True)
+    assert cache.is_installed(release, os.getuid())
+
+
 async def test_sweep_keeps_what_revisions_and_tasks_need(cache, release, leader):
     retained, unused = replace(release, setup="retained"), replace(release, setup="unused")
     for each in (release, retained, unused):

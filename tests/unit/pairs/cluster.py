@@ -70,7 +70,7 @@ class Cluster(Scenario):
         elif self.option.name == "listen":
             spec = api.NetworkSpec(annotations={"name": "ingress"}, ingress=True)
             await self.control.CreateNetwork(api.CreateNetworkRequest(spec=spec), None)
-        elif self.option.name == "artifact_secret":
+        elif self.option.name in ("artifact_secret", "artifact_setup_secrets"):
             spec = api.SecretSpec(
                 annotations={"name": samples.SECRET}, data=samples.SECRET.encode()
             )

@@ -7,6 +7,7 @@ from swarmd.api.settings.options import OPTIONS, Scope
 # The table's example is used unless it needs files, other services or more time than a test has.
 _VALUES = {
     "artifact": f"https://example.com/app.tar.gz@sha256:{'0' * 64}",
+    "artifact_setup_env": "RELEASE",
     "depends_on": "db=healthy",
     "schedule": "@every 10s",
 }
@@ -17,8 +18,9 @@ SECRET = OPTIONS["artifact_secret"].example
 
 def set_option(spec, option):
     options.set_option(spec, option, _VALUES.get(option.name, option.example))
-    if option.name == "artifact_secret":  # as swarmctl does
-        file = {"name": option.label}
+    targets = {"artifact_secret": option.label, "artifact_setup_secrets": option.example}
+    if option.name in targets:
+        file = {"name": targets[option.name]}
         spec.task.container.secrets.add(secret_id=SECRET, secret_name=SECRET, file=file)
 
 

@@ -14,7 +14,7 @@ import json
 import os
 import sys
 import weakref
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Hashable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -53,6 +53,8 @@ class Request:
     stop_setup: Callable[[], Awaitable[None]]
     """Kills a setup command that an earlier attempt left running."""
     run_setup: Callable[[], Awaitable[None]]
+    setup_limits: Hashable = None
+    """A failure under other limits does not count for this task."""
 
 
 @dataclass(slots=True, weakref_slot=True)
@@ -61,7 +63,7 @@ class _Work:
 
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     progress: str = "downloading"
-    failures: dict[str, ArtifactError] = field(default_factory=dict)  # the latest, by release
+    failures: dict[Hashable, ArtifactError] = field(default_factory=dict)  # the latest of each kind
 
     def report(self, progress: str) -> None:
         self.progress = progress
@@ -106,16 +108,17 @@ class ArtifactCache:
         """
         release = request.release
         work = self._work_for(release.name)
-        earlier_failure = work.failures.get(release.name)
+        attempt = (release.name, request.setup_limits)
+        earlier_failure = work.failures.get(attempt)
         async with work.lock:
             if self.is_installed(release, request.owner[0]):
                 return
-            if (failure := work.failures.get(release.name)) is not earlier_failure:
+            if (failure := work.failures.get(attempt)) is not earlier_failure:
                 raise ArtifactError(str(failure))
             try:
                 await self._install(request, work)
             except ArtifactError as error:
-                work.failures[release.name] = ArtifactError(str(error))  # without the traceback
+                work.failures[attempt] = ArtifactError(str(error))  # without the traceback
                 await self._delete_release(release.name)
                 raise
             finally:

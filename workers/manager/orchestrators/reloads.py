@@ -6,6 +6,7 @@ from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import reloads
+from swarmd.api.releases import artifacts
 from swarmd.api.settings import options
 from swarmd.store import WriteTx
 from workers.manager.orchestrators import new_task
@@ -30,7 +31,7 @@ def reload(tx: WriteTx, service: api.Service, task: api.Task, now: float) -> api
     del container.secrets[:], container.configs[:]
     container.secrets.extend(desired.secrets)
     container.configs.extend(desired.configs)
-    if is_dirty(service, updated, node):
+    if is_dirty(service, updated, node) or artifacts.of_task(updated) != artifacts.of_task(task):
         return None
     updated.spec_version.CopyFrom(service.spec_version)
     signal = service.spec.annotations.labels[_OPTION.label]

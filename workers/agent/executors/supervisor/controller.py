@@ -232,8 +232,12 @@ class SupervisorController:
     async def _install_files(self, files: TaskFiles) -> None:
         plan = await asyncio.to_thread(self._resolve, await self._host())
         await asyncio.to_thread(self._make_directories)
-        write_credentials = partial(self._credentials.write, plan.container, plan.context.account)
-        await files.prepare(plan.settings, write_credentials)
+        container, settings, account = plan.container, plan.settings, plan.context.account
+        if (inputs := files.setup_inputs(container)) is not None:
+            container, context = inputs, lookup.TaskContext(account)
+            environment = program.environment(self._task, container, context, settings.credentials)
+            settings = replace(settings, environment=environment)
+        await files.prepare(settings, partial(self._credentials.write, container, account))
 
     async def _reload_env_files(self) -> None:
         """Replace the prepared program: its files may have changed while it waited to start."""

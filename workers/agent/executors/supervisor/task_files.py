@@ -1,6 +1,6 @@
 """Provide a host process with its artifact and its data directory.
 
-The setup command runs as a separate supervisord program with the task's user, environment and log
+The setup command runs as a separate supervisord program with the task's user, limits and log
 files. It therefore leaves no processes behind, and its output is the start of the task's log.
 """
 
@@ -78,6 +78,18 @@ class TaskFiles:
             container.env.insert(0, f"{DATA_VARIABLE}={self._data}")
         return container
 
+    def setup_inputs(self, container: api.ContainerSpec) -> api.ContainerSpec | None:
+        """Return a spec with only the named inputs of the setup command, or None if it has none."""
+        if self._release is None or (inputs := self._release.inputs) is None:
+            return None
+        variables = [(ARTIFACT_VARIABLE, self._code_directory(self._release)), *inputs.variables]
+        targets = dict(inputs.files)
+        return api.ContainerSpec(
+            env=[f"{name}={value}" for name, value in variables],
+            secrets=[secret for secret in container.secrets if secret.file.name in targets],
+            configs=[config for config in container.configs if config.file.name in targets],
+        )
+
     async def prepare(self, settings: ProgramSettings, write_credentials: WriteCredentials) -> None:
         """Create the directories, or raise RejectedError.
 
@@ -134,6 +146,7 @@ class TaskFiles:
                 self._secrets[reference.secret_id].spec.data if reference else None,
                 stop_setup=partial(self._stop_setup, release),
                 run_setup=partial(self._run_setup, release, settings, write_credentials),
+                setup_limits=self._setup_limits(settings),
             )
             self._installation = asyncio.create_task(self._cache.install(request))
         if (installation := self._installation) is not None:
@@ -150,11 +163,21 @@ class TaskFiles:
             source = release.source
             raise ArtifactError(f"{source.name} has no directory {source.directory}")
 
+    def _setup_limits(self, settings: ProgramSettings) -> Limits:
+        """Return the build's limits. It has no process limit: compilers run in parallel."""
+        values, limits = options.of_task(self._task), settings.limits
+        cpus, memory = values.artifact_setup_cpus, values.artifact_setup_memory
+        return Limits(
+            cpus=limits.cpus if cpus is None else cpus,
+            memory_bytes=limits.memory_bytes if memory is None else memory,
+        )
+
     async def _run_setup(
         self, release: Release, settings: ProgramSettings, write_credentials: WriteCredentials
     ) -> None:
         self._check_code_directory(release)
-        setup = _setup_settings(settings, release, self._code_directory(release))
+        limits = self._setup_limits(settings)
+        setup = _setup_settings(settings, release, self._code_directory(release), limits)
         timeout = options.of_task(self._task).artifact_setup_timeout
         await asyncio.to_thread(Path(setup.started_mark).unlink, missing_ok=True)
         await write_credentials()
@@ -162,9 +185,11 @@ class TaskFiles:
         await (await self._link.wait_connected()).start(setup.id)
         try:
             async with time_limit(timeout or None):
-                failure = _describe_failure(await self._link.wait(setup.id, _has_ended))
+                failure = _describe_failure(await self._link.wait(setup.id, _has_ended), limits)
         except TimeoutError:
             failure = f"timed out after {timeout:g} s; raise --artifact-setup-timeout"
+            if limits.cpus:
+                failure += f", or --artifact-setup-cpus from {limits.cpus:g}"
         except GoneError as error:
             raise TemporaryError("supervisord exited during the artifact's setup") from error
         await self._stop_setup(release)
@@ -188,8 +213,10 @@ def _has_ended(status: ProgramStatus) -> bool:
     return status.ended
 
 
-def _setup_settings(task: ProgramSettings, release: Release, directory: Path) -> ProgramSettings:
-    """Derive the setup program from the task's. A build usually needs more than its limits."""
+def _setup_settings(
+    task: ProgramSettings, release: Release, directory: Path, limits: Limits
+) -> ProgramSettings:
+    """Derive the setup program from the task's."""
     return replace(
         task,
         id=_setup_id(release),
@@ -199,7 +226,7 @@ def _setup_settings(task: ProgramSettings, release: Release, directory: Path) ->
         directory=str(directory),
         started_mark=str(Path(task.started_mark).with_name(_SETUP_MARKER)),
         stdin_open=False,
-        limits=Limits(),
+        limits=limits,
         runtime_directories=[],
         notify=False,
         notify_timeout=0.0,
@@ -207,9 +234,17 @@ def _setup_settings(task: ProgramSettings, release: Release, directory: Path) ->
     )
 
 
-def _describe_failure(status: ProgramStatus) -> str:
+def _describe_failure(status: ProgramStatus, limits: Limits) -> str:
     if status.failure:
         return f"cannot start: {status.failure}"
+    # Even with exit code 0: a shell continues after one of its commands is killed.
+    if status.out_of_memory == "host":
+        return "was killed because the host ran out of memory; free some, or build elsewhere"
+    if status.out_of_memory:
+        return (
+            f"ran out of memory at its limit of {limits.memory_bytes / (1 << 20):g} MiB; raise"
+            " --artifact-setup-memory"
+        )
     if status.signal:
         return f"was killed by signal {status.signal}"
     if status.state == "STOPPED":
