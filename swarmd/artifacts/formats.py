@@ -10,18 +10,22 @@ HEADER_BYTES: Final = 512
 
 class Format(Enum):
     TAR = auto()
-    TAR_GZIP = auto()
-    TAR_BZIP2 = auto()
-    TAR_XZ = auto()
+    GZIP = auto()
+    BZIP2 = auto()
+    XZ = auto()
+    ZSTD = auto()
     ZIP = auto()
+    RUNNABLE_ZIP = auto()
     EXECUTABLE = auto()
 
 
 _TAR_MAGIC_OFFSET: Final = 257
 _MAGIC: Final = {
-    b"\x1f\x8b": Format.TAR_GZIP,
-    b"BZh": Format.TAR_BZIP2,
-    b"\xfd7zXZ\0": Format.TAR_XZ,
+    b"\x1f\x8b": Format.GZIP,
+    b"BZh": Format.BZIP2,
+    b"\xfd7zXZ\0": Format.XZ,
+    b"\x28\xb5\x2f\xfd": Format.ZSTD,
+    b"\x50\x2a\x4d\x18": Format.ZSTD,  # pzstd starts with a skippable frame
     b"PK\x03\x04": Format.ZIP,
     b"\x7fELF": Format.EXECUTABLE,
     b"#!": Format.EXECUTABLE,
@@ -36,9 +40,9 @@ def detect(name: str, header: bytes) -> Format:
     for magic, kind in _MAGIC.items():
         if header.startswith(magic):
             is_runnable = kind is Format.ZIP and name.lower().endswith(_RUNNABLE_ZIP_SUFFIXES)
-            return Format.EXECUTABLE if is_runnable else kind
+            return Format.RUNNABLE_ZIP if is_runnable else kind
     content = f"starts with {header[:16]!r}" if header else "is empty"
     raise ArtifactError(
-        "not a tar archive (plain, gzip, bzip2 or xz), a zip archive or an executable:"
+        "not a tar archive, a zip archive or an executable (plain, gzip, bzip2, xz or zstd):"
         f" the file {content}"
     )

@@ -12,28 +12,36 @@ import gzip
 import lzma
 import os
 import stat
+import sys
 import tarfile
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import IO, Any, Final, Self
+from typing import IO, Any, Final
 
 from swarmd.artifacts import formats, limits
 from swarmd.artifacts.formats import Format
 from swarmd.artifacts.limits import ArtifactError
+from swarmd.artifacts.zip_names import entry_name
 
-_TAR_OPENERS: Final[dict[Format, Callable[..., Any]]] = {
-    Format.TAR: open,
-    Format.TAR_GZIP: gzip.open,
-    Format.TAR_BZIP2: bz2.open,
-    Format.TAR_XZ: lzma.open,
+if sys.version_info >= (3, 14):
+    from compression import zstd
+else:
+    from backports import zstd
+
+_DECOMPRESSORS: Final[dict[Format, tuple[Callable[..., Any], str]]] = {
+    Format.GZIP: (gzip.open, ".gz"),
+    Format.BZIP2: (bz2.open, ".bz2"),
+    Format.XZ: (lzma.open, ".xz"),
+    Format.ZSTD: (zstd.open, ".zst"),
 }
 _DAMAGED: Final = (
-    *(tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError),
+    *(tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError, zstd.ZstdError),
     *(EOFError, ValueError, OverflowError, RuntimeError, MemoryError),
 )
 _CONFLICTS: Final = frozenset({errno.EEXIST, errno.EISDIR, errno.ENOTDIR})
+_END_BLOCK: Final = bytes(tarfile.BLOCKSIZE)
 _FILE_MODE: Final = 0o644
 _DIRECTORY_MODE: Final = 0o755
 _MAX_PATH_BYTES: Final = 2048
@@ -57,15 +65,7 @@ def unpack(
     tree = _Tree(root.resolve(), owner, report)
     try:
         with archive.open("rb") as file:
-            kind = formats.detect(name, file.read(formats.HEADER_BYTES))
-            file.seek(0)
-            if kind is Format.EXECUTABLE:
-                tree.add_file(name, file, archive.stat().st_size, _DIRECTORY_MODE)
-            elif kind is Format.ZIP:
-                _unpack_zip(file, tree)
-            else:
-                with _TAR_OPENERS[kind](archive, "rb") as stream:
-                    _unpack_tar(stream, tree)
+            _unpack(file, name, tree)
         tree.create_links()
     except (OSError, *_DAMAGED) as error:
         if isinstance(error, OSError) and error.errno:
@@ -74,23 +74,85 @@ def unpack(
         raise ArtifactError(f"the archive is damaged or unsupported: {reason}") from error
 
 
-class _StrictTarInfo(tarfile.TarInfo):
-    """A header whose damage is an error. `tarfile` would treat it as the end of the archive."""
+def _unpack(file: IO[bytes], name: str, tree: "_Tree") -> None:
+    kind = formats.detect(name, _read_header(file))
+    if kind not in _DECOMPRESSORS:
+        _unpack_plain(file, kind, name, tree)
+        return
+    decompress, suffix = _DECOMPRESSORS[kind]
+    if name.lower().endswith(suffix) and name[: -len(suffix)].strip("."):
+        name = name[: -len(suffix)]
+    with decompress(file) as stream:
+        header = _read_header(stream)
+        _unpack_plain(stream, _detect_compressed(name, header), name, tree)
 
-    @classmethod
-    def frombuf(cls, buf: bytes | bytearray, encoding: str, errors: str) -> Self:
-        try:
-            return super().frombuf(buf, encoding, errors)
-        except tarfile.HeaderError as error:
-            if buf == bytes(tarfile.BLOCKSIZE):
-                raise
-            raise tarfile.ReadError(f"invalid or truncated tar header ({error})") from error
+
+def _read_header(file: IO[bytes]) -> bytes:
+    header = file.read(formats.HEADER_BYTES)
+    file.seek(0)
+    return header
 
 
-def _unpack_tar(stream: IO[bytes], tree: "_Tree") -> None:
-    with tarfile.open(fileobj=stream, mode="r|", tarinfo=_StrictTarInfo) as archive:
+def _detect_compressed(name: str, header: bytes) -> Format:
+    """Return the format of decompressed content. The oldest tar format has no magic number."""
+    with contextlib.suppress(tarfile.HeaderError):
+        tarfile.TarInfo.frombuf(header, "utf-8", "surrogateescape")
+        return Format.TAR
+    return Format.TAR if header == _END_BLOCK else formats.detect(name, header)
+
+
+def _unpack_plain(file: IO[bytes], kind: Format, name: str, tree: "_Tree") -> None:
+    if kind in _DECOMPRESSORS:
+        raise ArtifactError("the file is compressed twice")
+    if kind is Format.TAR:
+        _unpack_tar(file, tree)
+    elif kind is Format.ZIP:
+        _read_to_end(file)
+        _unpack_zip(file, tree)
+    else:
+        tree.add_file(name, file, 0, _DIRECTORY_MODE)
+        if kind is Format.RUNNABLE_ZIP:
+            _open_zip(file).close()
+
+
+def _read_to_end(stream: IO[bytes]) -> None:
+    """Make a decompressor verify its checksum, within the size limit."""
+    while stream.read(limits.CHUNK_BYTES):
+        _check_unpacked_size(stream.tell())
+
+
+def _check_unpacked_size(size: int) -> None:
+    if size > limits.MAX_UNPACKED_BYTES:
+        limit = limits.MAX_UNPACKED_BYTES >> 30
+        raise ArtifactError(f"unpacks to more than the size limit of {limit} GiB")
+
+
+class _TarStream:
+    """A stream that can check why `tarfile` stopped, which treats a damaged header as the end."""
+
+    def __init__(self, stream: IO[bytes]) -> None:
+        self._stream = stream
+        self._previous = self._latest = b""
+
+    def read(self, size: int) -> bytes:
+        if data := self._stream.read(size):
+            self._previous, self._latest = self._latest, data
+        return data
+
+    def check_end(self, offset: int) -> None:
+        """Raise ReadError unless the end-of-archive blocks start at `offset`."""
+        recent = self._previous + self._latest
+        rest = recent[len(recent) - (self._stream.tell() - offset) :]
+        blocks = (rest + self._stream.read(tarfile.BLOCKSIZE))[: 2 * tarfile.BLOCKSIZE]
+        if len(blocks) < tarfile.BLOCKSIZE or any(blocks):  # some programs write only one
+            raise tarfile.ReadError(f"invalid or truncated tar header at byte {offset}")
+
+
+def _unpack_tar(file: IO[bytes], tree: "_Tree") -> None:
+    stream = _TarStream(file)
+    with tarfile.open(fileobj=stream, mode="r|") as archive:  # type: ignore[call-overload]
         while (entry := archive.next()) is not None:
-            archive.members.clear()  # type: ignore[attr-defined]  # would grow with the archive
+            archive.members.clear()  # would grow with the archive
             if entry.isdir():
                 tree.add_directory(entry.name, entry.mode)
             elif entry.issym():
@@ -101,21 +163,31 @@ def _unpack_tar(stream: IO[bytes], tree: "_Tree") -> None:
                 tree.add_file(entry.name, content, entry.size, entry.mode, entry.mtime)
             else:
                 raise _entry_error(entry.name, "is a device or another special file")
-    stream.read(limits.CHUNK_BYTES)  # reach the compression format's checksum
+        stream.check_end(archive.offset)
+    _read_to_end(file)
+
+
+def _open_zip(file: IO[bytes]) -> zipfile.ZipFile:
+    archive = zipfile.ZipFile(file)
+    # In a truncated archive, zipfile can find the index of another archive that it contains.
+    if all(entry.header_offset for entry in archive.infolist()):
+        raise zipfile.BadZipFile("the index of the zip archive is missing")
+    return archive
 
 
 def _unpack_zip(file: IO[bytes], tree: "_Tree") -> None:
-    with zipfile.ZipFile(file) as archive:
+    with _open_zip(file) as archive:
         for entry in archive.infolist():
+            name = entry_name(entry)
             mode = entry.external_attr >> 16  # 0 if the archive was created on Windows
-            if entry.filename.endswith("/"):
-                tree.add_directory(entry.filename, mode or _DIRECTORY_MODE)
+            if name.endswith("/"):
+                tree.add_directory(name, mode or _DIRECTORY_MODE)
                 continue
             with archive.open(entry) as content:
                 if stat.S_ISLNK(mode):
-                    tree.add_symlink(entry.filename, os.fsdecode(content.read(_MAX_PATH_BYTES + 1)))
+                    tree.add_symlink(name, os.fsdecode(content.read(_MAX_PATH_BYTES + 1)))
                 else:
-                    tree.add_file(entry.filename, content, entry.file_size, mode or _FILE_MODE)
+                    tree.add_file(name, content, entry.file_size, mode or _FILE_MODE)
 
 
 def _entry_error(name: str, problem: str) -> ArtifactError:
@@ -148,9 +220,8 @@ class _Tree:
     def add_file(
         self, name: str, content: IO[bytes], size: int, mode: int, mtime: float = 0
     ) -> None:
-        if self._bytes + size > limits.MAX_UNPACKED_BYTES:
-            limit = limits.MAX_UNPACKED_BYTES >> 30
-            raise ArtifactError(f"unpacks to more than the size limit of {limit} GiB")
+        """Write a file. `size` is 0 if it is unknown."""
+        _check_unpacked_size(self._bytes + size)
         limits.check_space(self._root.parent, size)
         with self._entry(name) as path:
             path.unlink(missing_ok=True)  # as in tar, a later entry replaces an earlier one
@@ -158,6 +229,9 @@ class _Tree:
                 os.fchown(file.fileno(), *self._owner)
                 os.fchmod(file.fileno(), mode & _DIRECTORY_MODE | stat.S_IRUSR)
                 while data := content.read(limits.CHUNK_BYTES):
+                    if not size:
+                        _check_unpacked_size(self._bytes + len(data))
+                        limits.check_space(self._root.parent, len(data))
                     file.write(data)
                     self._bytes += len(data)
                     self._report(self._bytes)
@@ -168,6 +242,9 @@ class _Tree:
         parts = _split(target)
         if parts is None:
             raise _entry_error(name, "is a link that points outside the directory")
+        if (symlink_target := self._symlinks.get("/".join(parts))) is not None:
+            self.add_symlink(name, symlink_target)
+            return
         with self._entry(name) as path:
             original = self._root.joinpath(*parts)
             if not original.is_file():

@@ -1,12 +1,18 @@
 """Unpacking of valid, damaged and unsafe archives."""
 
+import bz2
 import contextlib
+import gzip
 import io
+import lzma
 import os
 import stat
+import struct
+import subprocess
 import tarfile
 import tempfile
 import zipfile
+import zlib
 from pathlib import Path
 
 import pytest
@@ -15,7 +21,7 @@ from hypothesis import strategies as st
 
 from swarmd.artifacts import limits
 from swarmd.artifacts.limits import ArtifactError
-from swarmd.artifacts.unpack import unpack
+from swarmd.artifacts.unpack import unpack, zstd
 from tests.support.artifact_server import entry, tar_of
 
 SYMLINK, HARD_LINK = tarfile.SYMTYPE, tarfile.LNKTYPE
@@ -73,7 +79,111 @@ def test_single_executable(tmp_path, name, content):
     assert (content, 0o755) == (file.read_bytes(), mode_of(file))
 
 
+COMPRESSORS = {"gz": gzip, "bz2": bz2, "xz": lzma, "zst": zstd}
+
+
+@pytest.mark.parametrize("suffix", COMPRESSORS)
+@pytest.mark.parametrize(
+    ("name", "content", "path", "expected"),
+    [
+        ("tool", b"\x7fELF...", "tool", b"\x7fELF..."),
+        ("a.jar", zip_of(("x", b"", 0)), "a.jar", zip_of(("x", b"", 0))),
+        ("a.zip", zip_of(("x", b"data", 0)), "x", b"data"),
+        ("a.tar", tar_of(FILES), "data", FILES["data"]),
+    ],
+    ids=["elf", "jar", "zip", "tar"],
+)
+def test_compressed_file(tmp_path_factory, suffix, name, content, path, expected):  # noqa: PLR0917
+    compressed = COMPRESSORS[suffix].compress(content)
+    for given_name in (name, f"{name}.{suffix}"):
+        root = extract(tmp_path_factory.mktemp("whole"), compressed, given_name)
+        assert expected == (root / path).read_bytes()
+    with pytest.raises(ArtifactError, match="damaged"):
+        extract(tmp_path_factory.mktemp("cut"), compressed[:-2], name)
+
+
+def test_compressed_program_is_limited(tmp_path, monkeypatch):
+    monkeypatch.setattr(limits, "MAX_UNPACKED_BYTES", 1000)
+    with pytest.raises(ArtifactError, match="size limit"):
+        extract(tmp_path, gzip.compress(b"#!" + bytes(1000)))
+
+
+@pytest.mark.parametrize("flags", ["--format=gnu", "--format=pax", "--format=v7 -z", "-b1 -z"])
+def test_gnu_tar_with_a_hard_link_to_a_symbolic_link(tmp_path, flags):
+    command = f"echo x >a; ln -s a b; ln -P b c; tar {flags} -c a b c"
+    root = extract(tmp_path, subprocess.check_output(command, shell=True, cwd=tmp_path))
+    assert (Path("a"), Path("a")) == ((root / "b").readlink(), (root / "c").readlink())
+
+
+def test_tar_is_rejected_wherever_it_is_cut_or_a_header_is_damaged(tmp_path_factory):
+    content = tar_of({"one": b"1" * 9300, "t" * 120: b"2", "three": b"3" * 10_000, "zz": b""})
+    with tarfile.open(fileobj=io.BytesIO(content)) as archive:
+        headers = [member.offset_data - 512 for member in archive][1:]
+        end = archive.offset + 512
+    damaged = [content[:size] for size in (*range(512, end, 256), end - 1)]
+    damaged += [content[:start] + b"X" + content[start + 1 :] for start in headers]
+    damaged += [content[:start] + bytes(512) + content[start + 512 :] for start in headers[:-1]]
+    for data in (*damaged, *map(gzip.compress, damaged)):
+        with pytest.raises(ArtifactError, match="damaged"):
+            extract(tmp_path_factory.mktemp("damaged"), data)
+    assert (extract(tmp_path_factory.mktemp("one-end-block"), content[:end]) / "zz").exists()
+
+
+def zip_with_name(stored: bytes, system: int, extra: bytes = b"") -> bytes:
+    """Build an archive whose only name has these bytes, without the UTF-8 flag."""
+    buffer, info = io.BytesIO(), zipfile.ZipInfo("@" * len(stored))
+    info.create_system, info.extra = system, extra
+    with zipfile.ZipFile(buffer, "w") as archive:
+        archive.writestr(info, b"data")
+    return buffer.getvalue().replace(b"@" * len(stored), stored)
+
+
+def unicode_path(stored: bytes, name: str) -> bytes:
+    return (
+        struct.pack("<HHBL", 0x7075, 5 + len(name.encode()), 1, zlib.crc32(stored)) + name.encode()
+    )
+
+
+ZIP_NAMES = {
+    "Linux": (zip_with_name("café.txt".encode(), 3), "café.txt"),
+    "Linux, Latin-1": (zip_with_name(b"caf\xe9.txt", 3), "caf\udce9.txt"),
+    "Linux, backslash": (zip_with_name(b"a\\b.txt", 3), "a\\b.txt"),
+    "macOS": (zip_with_name("cafe\u0301/日本".encode(), 19), "cafe\u0301/日本"),
+    "Windows": (zip_with_name(b"caf\x82.txt", 0), "café.txt"),
+    "Windows, UTF-8": (zip_with_name("café.txt".encode(), 0), "café.txt"),
+    "PowerShell": (zip_with_name(b"dir\\caf\x82.txt", 0), "dir/café.txt"),
+    "Unicode field": (zip_with_name(b"??.txt", 0, unicode_path(b"??.txt", "日本.txt")), "日本.txt"),
+    "outdated field": (zip_with_name(b"new.txt", 0, unicode_path(b"old", "old")), "new.txt"),
+    "UTF-8 flag": (zip_of(("日本.txt", b"data", 0)), "日本.txt"),
+}
+
+
+@pytest.mark.parametrize("case", ZIP_NAMES)
+def test_zip_names(tmp_path, case):
+    content, name = ZIP_NAMES[case]
+    assert b"data" == (extract(tmp_path, content) / name).read_bytes()
+
+
+def zip_cut_after_a_nested_zip() -> bytes:
+    buffer = io.BytesIO()
+    with zipfile.ZipFile(buffer, "w") as archive:
+        archive.writestr("lib.jar", zip_of(("x", b"data", 0)))
+        return buffer.getvalue()
+
+
+def test_truncated_jar_is_rejected(tmp_path):
+    with pytest.raises(ArtifactError, match="damaged"):
+        extract(tmp_path, zip_cut_after_a_nested_zip(), "app.jar")
+
+
 REJECTED = {
+    "cut after a nested zip": (zip_cut_after_a_nested_zip(), "damaged"),
+    "Windows parent": (zip_with_name(b"..\\x.txt", 0), "is outside the directory"),
+    "hard link moves a link": (
+        tar_of(entry("a/up", SYMLINK, ".."), entry("up", HARD_LINK, "a/up")),
+        "'up' is a link that points outside",
+    ),
+    "compressed login page": (gzip.compress(b"<!DOCTYPE html>"), "not a tar archive.*DOCTYPE"),
     "parent": (tar_of({"a/../../x": b""}), "is outside the directory"),
     "absolute": (tar_of({"/x": b""}), "is outside the directory"),
     "zip parent": (zip_of(("../x", b"", 0)), "is outside the directory"),
