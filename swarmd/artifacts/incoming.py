@@ -15,6 +15,10 @@ from swarmd.state.state_dir import fsync_path
 PARTIAL_SUFFIX: Final = ".part"
 
 
+class ChecksumError(ArtifactError):
+    """The content does not have the expected digest."""
+
+
 class IncomingFile:
     """A file that is named after its digest. Leaving the block deletes it unless it is committed.
 
@@ -50,7 +54,7 @@ class IncomingFile:
     def commit(self) -> None:
         """Verify the content and give the file its name."""
         if (actual := self._hash.hexdigest()) != self._path.name:
-            raise ArtifactError(
+            raise ChecksumError(
                 f"checksum mismatch: expected sha256:{self._path.name}, but received"
                 f" {self.received} bytes with sha256:{actual}"
             )
