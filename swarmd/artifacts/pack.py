@@ -7,16 +7,16 @@ only whether a file is executable and whether it is private.
 import os
 import stat
 import tarfile
-from collections.abc import Iterator, Sequence
-from fnmatch import fnmatchcase
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from swarmd.artifacts import formats, limits
+from swarmd.artifacts import formats, git_ignored, limits
+from swarmd.artifacts.ignore_patterns import Patterns
 from swarmd.artifacts.limits import ArtifactError
 
 IGNORE_FILE: Final = ".swarmdignore"
-_ALWAYS_IGNORED: Final = (".git", ".hg", ".svn", "__pycache__", f"/{IGNORE_FILE}")
+_ALWAYS_IGNORED: Final = frozenset({".git", ".hg", ".svn", "__pycache__"})
 _ADVICE: Final = f"list what is not needed in {IGNORE_FILE}"
 _END: Final = bytes(2 * tarfile.BLOCKSIZE)
 
@@ -28,6 +28,7 @@ class LocalArtifact:
         self._path = path
         self._entries: list[tarfile.TarInfo] = []
         if path.is_dir():
+            self._patterns = Patterns.read(path / IGNORE_FILE)
             self._list_entries()
         else:
             self._check_file()
@@ -45,6 +46,11 @@ class LocalArtifact:
                 buffer.clear()
         yield bytes(buffer)
 
+    def ignored_by_git(self) -> list[str]:
+        """Return the packed paths that Git ignores and that the ignore file does not confirm."""
+        files = [entry.name for entry in self._entries if not entry.isdir()]
+        return git_ignored.find(self._path, files, self._patterns) if files else []
+
     def _check_file(self) -> None:
         info = self._path.stat()
         if not stat.S_ISREG(info.st_mode):
@@ -56,7 +62,7 @@ class LocalArtifact:
 
     def _list_entries(self) -> None:
         self.size = len(_END)
-        for entry in _walk(self._path.resolve(), _read_patterns(self._path)):
+        for entry in _walk(self._path.resolve(), self._patterns):
             self._entries.append(entry)
             self.size += len(_header(entry)) + entry.size + len(_padding(entry))
             if len(self._entries) > limits.MAX_ENTRIES:
@@ -94,38 +100,16 @@ def _read(path: Path, size: int) -> Iterator[bytes]:
             raise ArtifactError(f"{path} changed while it was being read; try again")
 
 
-def _read_patterns(root: Path) -> list[str]:
-    try:
-        lines = (root / IGNORE_FILE).read_text(encoding="utf-8-sig", errors="surrogateescape")
-    except FileNotFoundError:
-        lines = ""
-    patterns = [line for line in map(str.strip, lines.splitlines()) if line and line[0] != "#"]
-    for pattern in patterns:
-        if pattern.startswith("!") or "**" in pattern.removeprefix("**/"):
-            raise ArtifactError(f'{IGNORE_FILE}: {pattern}: "!" and "**" are not supported')
-    return [*_ALWAYS_IGNORED, *patterns]
-
-
-def _matches(pattern: str, parts: Sequence[str], *, is_directory: bool) -> bool:
-    """Match a path as .gitignore does: a pattern with a slash starts at the root."""
-    if pattern.endswith("/") and not is_directory:
-        return False
-    is_anchored = "/" in pattern.rstrip("/") and not pattern.startswith("**/")
-    names = pattern.removeprefix("**/").removeprefix("./").strip("/").split("/")
-    compared = parts if is_anchored else parts[-len(names) :]
-    return len(compared) == len(names) and all(map(fnmatchcase, compared, names))
-
-
-def _walk(
-    root: Path, patterns: Sequence[str], parents: tuple[str, ...] = ()
-) -> Iterator[tarfile.TarInfo]:
-    for path in sorted(root.joinpath(*parents).iterdir(), key=os.fsencode):
-        parts, info = (*parents, path.name), path.lstat()
+def _walk(root: Path, patterns: Patterns, parent: str = "") -> Iterator[tarfile.TarInfo]:
+    for path in sorted((root / parent).iterdir(), key=os.fsencode):
+        name, info = parent + path.name, path.lstat()
         is_directory = stat.S_ISDIR(info.st_mode)
-        if not any(_matches(pattern, parts, is_directory=is_directory) for pattern in patterns):
-            yield _describe(root, "/".join(parts), info)
+        if path.name in _ALWAYS_IGNORED or name == IGNORE_FILE:
+            continue
+        if not patterns.ignores(name, is_directory=is_directory):
+            yield _describe(root, name, info)
             if is_directory:
-                yield from _walk(root, patterns, parts)
+                yield from _walk(root, patterns, f"{name}/")
 
 
 def _describe(root: Path, name: str, info: os.stat_result) -> tarfile.TarInfo:
@@ -140,9 +124,14 @@ def _describe(root: Path, name: str, info: os.stat_result) -> tarfile.TarInfo:
     elif stat.S_ISLNK(info.st_mode):
         entry.type, entry.linkname = tarfile.SYMTYPE, os.readlink(root / name)  # noqa: PTH115 - verbatim
         target = Path(os.path.realpath(root / name))
-        if entry.linkname.startswith("/") or not target.is_relative_to(root):
+        if not target.is_relative_to(root):
             raise ArtifactError(
-                f"the link {name} points outside the directory, to {entry.linkname}; {_ADVICE}"
+                f"the link {name} points outside the directory, to {target}; {_ADVICE}"
+            )
+        if entry.linkname.startswith("/"):
+            raise ArtifactError(
+                f"the link {name} has the absolute target {entry.linkname}, which differs on a"
+                f" node; make it relative, or {_ADVICE}"
             )
     else:
         raise ArtifactError(f"{name} is not a file, a directory or a link; {_ADVICE}")

@@ -32,6 +32,7 @@ _OPTION: Final = options.OPTIONS["artifact"]
 _QUIET_SECONDS: Final = 1.0
 _TERMINAL_SECONDS: Final = 0.2
 _LOG_SECONDS: Final = 5.0
+_MAX_LISTED_PATHS: Final = 10
 
 
 async def resolve_artifact_flags(
@@ -104,9 +105,12 @@ async def _pin(
         is_download_error = error.code() is StatusCode.FAILED_PRECONDITION
         if old is None or replace(old, digest="") != source or not is_download_error:
             raise
-        warning = f"artifact {source.location}: {error.details()}: keeping its current digest"
-        click.echo(f"Warning: {printable(warning)}", err=True)
+        _warn(source, f"{error.details()}: keeping its current digest")
         return old
+
+
+def _warn(source: Source, text: str) -> None:
+    click.echo(printable(f"Warning: artifact {source.location}: {text}"), err=True)
 
 
 async def _resolve(control: Control, source: Source, secret_id: str) -> str:
@@ -133,6 +137,8 @@ async def _pin_local(control: Control, source: Source, *, upload: bool) -> Sourc
     path = _absolute(source.location)
     name = Source(str(path)).name
     local, content_hash = await asyncio.to_thread(LocalArtifact, path), hashlib.sha256()
+    if ignored := await asyncio.to_thread(local.ignored_by_git):
+        _warn(source, _describe_ignored(ignored))
     async for data in _read(local, f"Reading {name}"):
         content_hash.update(data)
     digest = content_hash.hexdigest()
@@ -143,6 +149,17 @@ async def _pin_local(control: Control, source: Source, *, upload: bool) -> Sourc
     if not await _find_upload(control, digest) and upload:
         await _upload(control, local, name, digest)
     return Source(f"{UPLOAD}{name}", digest)
+
+
+def _describe_ignored(paths: list[str]) -> str:
+    paths = sorted(paths, key=lambda path: (path.rstrip("/").count("/"), path))
+    names = ", ".join(paths[:_MAX_LISTED_PATHS])
+    if len(paths) > _MAX_LISTED_PATHS:
+        names += f" and {len(paths) - _MAX_LISTED_PATHS} more"
+    return (
+        f"includes files that Git ignores: {names}. In .swarmdignore, add a line such as"
+        f' "{paths[0]}" to leave them out, or "!{paths[0]}" to ship them without this warning'
+    )
 
 
 def _absolute(location: str) -> Path:

@@ -1,0 +1,103 @@
+"""Match paths against patterns in the syntax of `.gitignore`.
+
+pathspec translates each pattern. Git decides for one path at a time and never enters an ignored
+directory, whereas pathspec also matches everything below a path. A terminator after both the
+pattern and the path gives Git's behavior. Both are Latin-1 strings, because Git compares bytes.
+"""
+
+import os
+import re
+import string
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final, NamedTuple, Self
+
+from pathspec.patterns.gitignore.spec import GitIgnoreSpecPattern
+
+_TERMINATOR: Final = "\u0100"  # outside Latin-1, like the next one
+_NO_BYTE: Final = "\u0101"
+_BYTES: Final = frozenset(map(chr, range(256)))
+_GRAPHIC: Final = string.ascii_letters + string.digits + string.punctuation
+_CLASSES: Final = {
+    "alnum": string.ascii_letters + string.digits,
+    "alpha": string.ascii_letters,
+    "blank": " \t",
+    "cntrl": "".join(map(chr, (*range(32), 127))),
+    "digit": string.digits,
+    "graph": _GRAPHIC,
+    "lower": string.ascii_lowercase,
+    "print": f"{_GRAPHIC} ",
+    "punct": string.punctuation,
+    "space": " \t\n\r",
+    "upper": string.ascii_uppercase,
+    "xdigit": string.hexdigits,
+}
+_TRIMMED: Final = re.compile(r"[ \t]*((?:\\.|.)*?)[ \t]*")
+_INVALID: Final = re.compile(r"//|/$|(?<!\\)(?:\\\\)*\\$")  # an empty name, or a final escape
+_TOKEN: Final = re.compile(r"\\.|\[([!^]?+)((?=.)\]?+(?:\[:[^\]]*:\]|\\.|[^\]])*+)\]")
+_MEMBER: Final = re.compile(r"\[:([^\]]*):\]|\\?(.)(?:-\\?(.))?")
+
+
+class _Rule(NamedTuple):
+    regex: re.Pattern[str]
+    ignores: bool
+    only_directories: bool
+
+
+class Patterns:
+    """The lines of an ignore file. As in Git, an invalid pattern matches nothing."""
+
+    def __init__(self, lines: Iterable[bytes]) -> None:
+        self._rules = [rule for line in lines if (rule := _parse(line.decode("latin-1")))]
+
+    @classmethod
+    def read(cls, path: Path) -> Self:
+        """Read a file that may not exist."""
+        try:
+            return cls(path.read_bytes().removeprefix(b"\xef\xbb\xbf").splitlines())
+        except FileNotFoundError:
+            return cls(())
+
+    def ignores(self, path: str, *, is_directory: bool) -> bool | None:
+        """Return whether the last matching pattern ignores the path, or None if none matches."""
+        text = os.fsencode(path).decode("latin-1") + _TERMINATOR
+        for rule in reversed(self._rules):
+            if (is_directory or not rule.only_directories) and rule.regex.match(text):
+                return rule.ignores
+        return None
+
+
+def _parse(line: str) -> _Rule | None:
+    line = _TRIMMED.fullmatch(line)[1]  # type: ignore[index]  # it matches any line
+    pattern = line.removeprefix("!").removesuffix("/")
+    if not pattern or line.startswith("#"):
+        return None
+    pattern = f"/{pattern.removeprefix('./').removeprefix('/')}" if "/" in pattern else pattern
+    is_anchored = pattern.startswith("/")
+    try:
+        pattern = _TOKEN.sub(_simplify, pattern)
+        pattern = re.sub(r"(?<=/)\*{3,}(?=/|$)", "**", pattern)
+        pattern += "/*" if pattern.endswith("/**") else ""
+        anchored = pattern if is_anchored else f"**/{pattern}"
+        regex, _ = GitIgnoreSpecPattern.pattern_to_regex(anchored + _TERMINATOR)
+    except (KeyError, ValueError):
+        return None
+    if regex is None or _INVALID.search(pattern):
+        return None
+    return _Rule(re.compile(regex, re.DOTALL), not line.startswith("!"), line.endswith("/"))
+
+
+def _simplify(token: re.Match[str]) -> str:
+    """List the members of a bracket expression: pathspec has no classes or escapes there."""
+    if token[2] is None:
+        return "/" if token[0] == "\\/" else token[0]
+    members: set[str] = set()
+    for member in _MEMBER.finditer(token[2]):
+        name, first, last = member.groups()
+        if first is None:
+            members.update(_CLASSES[name])
+        else:
+            members.update(first, map(chr, range(ord(first), ord(last or first) + 1)))
+    listed = (_BYTES - members if token[1] else members) - {"/"}
+    ordered = sorted({*listed, _NO_BYTE}, key=lambda c: (c != "]", c != _NO_BYTE, c == "-", c))
+    return f"[{''.join(ordered)}]"
