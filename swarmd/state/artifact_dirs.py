@@ -12,6 +12,7 @@ from typing import Final
 from swarmd.state.state_dir import StateDir, make_directory
 from swarmd.system.trees import remove_tree
 
+RECORD_SUFFIX: Final = ".json"
 _TRAVERSE_MODE: Final = 0o711
 _OTHERS_WRITE: Final = 0o022
 
@@ -24,9 +25,14 @@ class ArtifactDirs:
         self.root = state / "apps" if os.getuid() else Path(f"{state}-apps")
         self.archives = self.root / "archives"
         self.releases = self.root / "releases"
+        self.current = self.root / "current"
         self.data = self.root / "data"
         self.uploads = state / "uploads" / "v1"
         """A manager's uploads, named after their digests. The last component is the format."""
+
+    def record(self, release_name: str) -> Path:
+        """Return the file that marks a release as complete."""
+        return self.releases / f"{release_name}{RECORD_SUFFIX}"
 
     def make(self) -> None:
         """Create the directories for tasks. Raise OSError if another user could control them."""
@@ -49,7 +55,7 @@ class ArtifactDirs:
             self.check_owner()
         except OSError:
             return
-        for directory in (self.archives, self.releases):
+        for directory in (self.current, self.archives, self.releases):
             remove_tree(directory)
 
 

@@ -21,6 +21,7 @@ from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.agent import Agent
 from workers.agent.artifacts.cache import ArtifactCache
+from workers.agent.artifacts.links import CurrentLinks
 from workers.agent.artifacts.managers import Managers
 from workers.agent.csi.volume_set import VolumeSet
 from workers.agent.disk_monitor import DiskMonitor
@@ -131,6 +132,7 @@ class Runtime:
         host = description.describe_host(self._link.config.hostname)
         await self._engines.configure(api.Node(id=self._node_id, description=host))
         tasks, networks, clock = self.tasks, self._networks, self._clock
+        links = CurrentLinks(self._artifacts.dirs, tasks.managers, clock)
         status = StatusReporter(
             self._link,
             agent,
@@ -153,7 +155,8 @@ class Runtime:
                 local_endpoints.publish(agent, tasks, networks, self.discovery, clock)
             )
             group.create_task(self.log_archive.run(tasks.assigned))
-            group.create_task(self._artifacts.run(tasks.live))
+            group.create_task(self._artifacts.run(tasks.live, links))
+            group.create_task(links.run(tasks.changes()))
             group.create_task(self._stop_tasks_on_request(agent))
             group.create_task(status.run(clock))
             group.create_task(self._disk_monitor.run())

@@ -17,6 +17,7 @@ from swarmd.api.jobs.schedules import Missed, Overlap, Schedule
 from swarmd.api.lifecycle import stopping
 from swarmd.api.settings import options
 
+FAILURE_VARIABLE: Final = "SWARMD_FAILURE"
 LATE_SECONDS: Final = 60.0
 """A run that is overdue by more than this was missed. A leader change takes less time."""
 

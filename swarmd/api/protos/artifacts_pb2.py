@@ -25,13 +25,15 @@ _sym_db = _symbol_database.Default()
 from swarmd.api.protos import plugin_pb2 as swarmd_dot_api_dot_protos_dot_plugin__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!swarmd/api/protos/artifacts.proto\x12\tswarmd.v1\x1a\x1eswarmd/api/protos/plugin.proto\"#\n\x11\x46indUploadRequest\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\"$\n\x12\x46indUploadResponse\x12\x0e\n\x06\x65xists\x18\x01 \x01(\x08\";\n\rUploadRequest\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x0c\n\x04size\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\"\x10\n\x0eUploadResponse\"\"\n\x0f\x44ownloadRequest\x12\x0f\n\x07task_id\x18\x01 \x01(\t\".\n\x10\x44ownloadResponse\x12\x0c\n\x04size\x18\x01 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\"8\n\x16ResolveArtifactRequest\x12\x0b\n\x03url\x18\x01 \x01(\t\x12\x11\n\tsecret_id\x18\x02 \x01(\t\"I\n\x17ResolveArtifactResponse\x12\x10\n\x08received\x18\x01 \x01(\x04\x12\x0c\n\x04size\x18\x02 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x03 \x01(\t\"$\n\x13ListRetainedRequest\x12\r\n\x05names\x18\x01 \x03(\t\"%\n\x14ListRetainedResponse\x12\r\n\x05names\x18\x01 \x03(\t2\x94\x03\n\tArtifacts\x12^\n\nFindUpload\x12\x1c.swarmd.v1.FindUploadRequest\x1a\x1d.swarmd.v1.FindUploadResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12T\n\x06Upload\x12\x18.swarmd.v1.UploadRequest\x1a\x19.swarmd.v1.UploadResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager(\x01\x12h\n\x08\x44ownload\x12\x1a.swarmd.v1.DownloadRequest\x1a\x1b.swarmd.v1.DownloadResponse\"!\xda\xe4\x19\x1d\n\x0cswarm-worker\n\rswarm-manager0\x01\x12g\n\x07Resolve\x12!.swarmd.v1.ResolveArtifactRequest\x1a\".swarmd.v1.ResolveArtifactResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager0\x01\x32\x87\x01\n\x11\x41rtifactRetention\x12r\n\x0cListRetained\x12\x1e.swarmd.v1.ListRetainedRequest\x1a\x1f.swarmd.v1.ListRetainedResponse\"!\xda\xe4\x19\x1d\n\x0cswarm-worker\n\rswarm-managerb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!swarmd/api/protos/artifacts.proto\x12\tswarmd.v1\x1a\x1eswarmd/api/protos/plugin.proto\"#\n\x11\x46indUploadRequest\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\"$\n\x12\x46indUploadResponse\x12\x0e\n\x06\x65xists\x18\x01 \x01(\x08\";\n\rUploadRequest\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x0c\n\x04size\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\"\x10\n\x0eUploadResponse\"\"\n\x0f\x44ownloadRequest\x12\x0f\n\x07task_id\x18\x01 \x01(\t\".\n\x10\x44ownloadResponse\x12\x0c\n\x04size\x18\x01 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\"8\n\x16ResolveArtifactRequest\x12\x0b\n\x03url\x18\x01 \x01(\t\x12\x11\n\tsecret_id\x18\x02 \x01(\t\"I\n\x17ResolveArtifactResponse\x12\x10\n\x08received\x18\x01 \x01(\x04\x12\x0c\n\x04size\x18\x02 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x03 \x01(\t\"\x8c\x01\n\x13ListRetainedRequest\x12\r\n\x05names\x18\x01 \x03(\t\x12\x38\n\x05links\x18\x02 \x03(\x0b\x32).swarmd.v1.ListRetainedRequest.LinksEntry\x1a,\n\nLinksEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"=\n\x14ListRetainedResponse\x12\r\n\x05names\x18\x01 \x03(\t\x12\x16\n\x0eobsolete_links\x18\x02 \x03(\t2\x94\x03\n\tArtifacts\x12^\n\nFindUpload\x12\x1c.swarmd.v1.FindUploadRequest\x1a\x1d.swarmd.v1.FindUploadResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12T\n\x06Upload\x12\x18.swarmd.v1.UploadRequest\x1a\x19.swarmd.v1.UploadResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager(\x01\x12h\n\x08\x44ownload\x12\x1a.swarmd.v1.DownloadRequest\x1a\x1b.swarmd.v1.DownloadResponse\"!\xda\xe4\x19\x1d\n\x0cswarm-worker\n\rswarm-manager0\x01\x12g\n\x07Resolve\x12!.swarmd.v1.ResolveArtifactRequest\x1a\".swarmd.v1.ResolveArtifactResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager0\x01\x32\x87\x01\n\x11\x41rtifactRetention\x12r\n\x0cListRetained\x12\x1e.swarmd.v1.ListRetainedRequest\x1a\x1f.swarmd.v1.ListRetainedResponse\"!\xda\xe4\x19\x1d\n\x0cswarm-worker\n\rswarm-managerb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'swarmd.api.protos.artifacts_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
+  _globals['_LISTRETAINEDREQUEST_LINKSENTRY']._loaded_options = None
+  _globals['_LISTRETAINEDREQUEST_LINKSENTRY']._serialized_options = b'8\001'
   _globals['_ARTIFACTS'].methods_by_name['FindUpload']._loaded_options = None
   _globals['_ARTIFACTS'].methods_by_name['FindUpload']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
   _globals['_ARTIFACTS'].methods_by_name['Upload']._loaded_options = None
@@ -58,12 +60,14 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_RESOLVEARTIFACTREQUEST']._serialized_end=374
   _globals['_RESOLVEARTIFACTRESPONSE']._serialized_start=376
   _globals['_RESOLVEARTIFACTRESPONSE']._serialized_end=449
-  _globals['_LISTRETAINEDREQUEST']._serialized_start=451
-  _globals['_LISTRETAINEDREQUEST']._serialized_end=487
-  _globals['_LISTRETAINEDRESPONSE']._serialized_start=489
-  _globals['_LISTRETAINEDRESPONSE']._serialized_end=526
-  _globals['_ARTIFACTS']._serialized_start=529
-  _globals['_ARTIFACTS']._serialized_end=933
-  _globals['_ARTIFACTRETENTION']._serialized_start=936
-  _globals['_ARTIFACTRETENTION']._serialized_end=1071
+  _globals['_LISTRETAINEDREQUEST']._serialized_start=452
+  _globals['_LISTRETAINEDREQUEST']._serialized_end=592
+  _globals['_LISTRETAINEDREQUEST_LINKSENTRY']._serialized_start=548
+  _globals['_LISTRETAINEDREQUEST_LINKSENTRY']._serialized_end=592
+  _globals['_LISTRETAINEDRESPONSE']._serialized_start=594
+  _globals['_LISTRETAINEDRESPONSE']._serialized_end=655
+  _globals['_ARTIFACTS']._serialized_start=658
+  _globals['_ARTIFACTS']._serialized_end=1062
+  _globals['_ARTIFACTRETENTION']._serialized_start=1065
+  _globals['_ARTIFACTRETENTION']._serialized_end=1200
 # @@protoc_insertion_point(module_scope)

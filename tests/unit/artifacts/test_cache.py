@@ -17,6 +17,7 @@ from tests.fakes.clock import FakeClock
 from tests.support import builders
 from tests.support.artifact_server import artifact_server, pin
 from workers.agent.artifacts.cache import ArtifactCache, Request
+from workers.agent.artifacts.links import CurrentLinks
 
 SCRIPT = b"#!/bin/sh\n"
 
@@ -26,10 +27,10 @@ class Leader:
 
     names: set[str] | None = None
 
-    async def retained(self, _names):
+    async def retained(self, _names, _links):
         if self.names is None:
             raise UnavailableError("no leader")
-        return self.names
+        return self.names, set()
 
 
 @pytest.fixture
@@ -97,20 +98,26 @@ async def test_waiting_task_with_other_limits_makes_its_own_attempt(cache, relea
     assert cache.is_installed(release, os.getuid())
 
 
-async def test_sweep_keeps_what_revisions_and_tasks_need(cache, release, leader):
+async def test_sweep_keeps_what_revisions_tasks_and_links_need(cache, release, leader):
     retained, unused = replace(release, setup="retained"), replace(release, setup="unused")
     for each in (release, retained, unused):
         await cache.install(request(each))
     task = builders.task(builders.service(labels={"swarmd.artifact": str(release.source)}))
+    links = CurrentLinks(cache.dirs, list, FakeClock())
     with pytest.raises(UnavailableError):
-        await cache.sweep(list)
+        await cache.sweep(list, links)
     assert cache.directory(unused).exists()
 
     leader.names = {retained.name}
-    await cache.sweep(lambda: [task])
+    await cache.sweep(lambda: [task], links)
     assert {release.name, retained.name} == {path.stem for path in cache.dirs.releases.iterdir()}
     leader.names = set()
-    await cache.sweep(list)
+    cache.dirs.current.mkdir()
+    (cache.dirs.current / "web").symlink_to(f"../releases/{release.name}/subdirectory")
+    await cache.sweep(list, links)
+    assert {release.name} == {path.stem for path in cache.dirs.releases.iterdir()}
+    (cache.dirs.current / "web").unlink()
+    await cache.sweep(list, links)
     assert [] == [*cache.dirs.releases.iterdir(), *cache.dirs.archives.iterdir()]
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from swarmd import api
 from swarmd.api.protos.artifacts_pb2 import ListRetainedRequest
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.releases import artifacts
@@ -48,6 +49,19 @@ async def test_artifacts_of_current_previous_and_retained_specs_are_kept(store):
 async def test_response_lists_only_the_requested_names(store):
     await store_helpers.add(store, service_with("a"), service_with("b"))
     assert names_of("b") == await retained(store, names_of("b"))
+
+
+async def test_link_is_obsolete_once_its_service_is_removed_or_runs_another_release(store):
+    async def obsolete(service, letter):
+        request = ListRetainedRequest(links={service: names_of(letter)[1]})
+        return (await RetentionApi(store).ListRetained(request, None)).obsolete_links
+
+    web = service_with("b")
+    name = web.spec.annotations.name
+    await store_helpers.add(store, web, builders.task(web, state=api.TaskState.FAILED))
+    assert ([], ["removed"]) == (await obsolete(name, "a"), await obsolete("removed", "b"))
+    await store_helpers.add(store, builders.task(web, state=api.TaskState.RUNNING))
+    assert ([name], []) == (await obsolete(name, "a"), await obsolete(name, "b"))
 
 
 async def test_manager_without_the_lease_does_not_respond_from_a_stale_store(store, monkeypatch):

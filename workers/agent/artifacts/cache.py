@@ -28,16 +28,16 @@ from swarmd.artifacts.limits import ArtifactError
 from swarmd.clock import Clock, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.state.artifact_dirs import ArtifactDirs
+from swarmd.state.artifact_dirs import RECORD_SUFFIX, ArtifactDirs
 from swarmd.state.state_dir import replace_file
 from swarmd.system.libc import LIBC
 from swarmd.system.trees import remove_tree
+from workers.agent.artifacts.links import CurrentLinks
 from workers.agent.artifacts.managers import Managers
 
 log = get_logger(__name__)
 
 FORMAT: Final = 1
-_RECORD_SUFFIX: Final = ".json"
 _SWEEP_SECONDS: Final = 600.0
 _SWEEP_DELAY_SECONDS: Final = 2.0
 
@@ -88,7 +88,7 @@ class ArtifactCache:
 
     def is_installed(self, release: Release, uid: int) -> bool:
         """Return whether the release is complete. Raise ArtifactError if its format is unknown."""
-        path = self._record(release.name)
+        path = self.dirs.record(release.name)
         try:
             record = json.loads(path.read_bytes())
             version = record["format"]
@@ -129,32 +129,36 @@ class ArtifactCache:
         """Check soon which artifacts are still needed."""
         self._sweep_requested.set()
 
-    async def run(self, live_tasks: Callable[[], Iterable[api.Task]]) -> None:
+    async def run(self, live_tasks: Callable[[], Iterable[api.Task]], links: CurrentLinks) -> None:
         """Delete unused artifacts until cancelled. Nothing is deleted without a leader."""
         while True:
             await self._clock.sleep(_SWEEP_DELAY_SECONDS)
             self._sweep_requested.clear()
             try:
-                await self.sweep(live_tasks)
+                await self.sweep(live_tasks, links)
             except (SwarmError, OSError) as error:
                 log.info("cannot delete unused artifacts now", extra=fields(reason=error))
             await wait_event(self._sweep_requested, self._clock, _SWEEP_SECONDS)
 
-    async def sweep(self, live_tasks: Callable[[], Iterable[api.Task]]) -> None:
-        """Delete incomplete entries, and those that no retained revision or live task needs."""
+    async def sweep(
+        self, live_tasks: Callable[[], Iterable[api.Task]], links: CurrentLinks
+    ) -> None:
+        """Delete obsolete links, incomplete entries, and those no revision, task or link needs."""
         paths = [*self.dirs.archives.glob("*"), *self.dirs.releases.glob("*")]
-        if not paths:
+        idle = links.idle()
+        if not (paths or idle):
             return
         self.dirs.check_owner()
-        names = {path.name.removesuffix(_RECORD_SUFFIX): path for path in paths}
-        retained = await self._managers.retained(names)
+        names = {path.name.removesuffix(RECORD_SUFFIX): path for path in paths}
+        retained, obsolete = await self._managers.retained(names, idle)
+        await links.remove({service: idle[service] for service in obsolete & idle.keys()})
         for name, path in names.items():
             work, is_archive = self._work_for(name), path.parent == self.dirs.archives
-            is_complete = is_archive or self._record(name).exists()
+            is_complete = is_archive or self.dirs.record(name).exists()
             if work.lock.locked() or (name in retained and is_complete):
                 continue
             async with work.lock:
-                if name in _names_in_use(live_tasks()):
+                if name in _names_in_use(live_tasks()) | links.needed_releases():
                     continue
                 if is_archive:
                     await asyncio.to_thread(path.unlink, missing_ok=True)
@@ -165,12 +169,9 @@ class ArtifactCache:
     def _work_for(self, name: str) -> _Work:
         return self._work.setdefault(name[:PREFIX_CHARS], _Work())
 
-    def _record(self, name: str) -> Path:
-        return self.dirs.releases / f"{name}{_RECORD_SUFFIX}"
-
     async def _delete_release(self, name: str) -> None:
         with contextlib.suppress(OSError):
-            self._record(name).unlink()  # before any await, so that no task starts to use it
+            self.dirs.record(name).unlink()  # before any await, so that no task starts to use it
         await asyncio.to_thread(remove_tree, self.dirs.releases / name)
 
     async def _install(self, request: Request, work: _Work) -> None:
@@ -198,7 +199,7 @@ class ArtifactCache:
             descriptor = os.open(self.dirs.releases, os.O_RDONLY)
             LIBC.syncfs(descriptor)
             os.close(descriptor)
-            replace_file(self._record(release.name), json.dumps(record).encode())
+            replace_file(self.dirs.record(release.name), json.dumps(record).encode())
         except OSError as error:
             raise limits.disk_error(error, self.dirs.releases) from error
 

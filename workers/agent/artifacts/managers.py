@@ -1,7 +1,7 @@
 """The calls that the artifact cache makes to managers."""
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any, Final
@@ -36,13 +36,16 @@ class Managers:
         self._remotes = remotes
         self._clock = clock
 
-    async def retained(self, names: Collection[str]) -> set[str]:
-        """Return the cache entries that retained revisions need, or raise SwarmError."""
-        request = ListRetainedRequest(names=names)
+    async def retained(
+        self, names: Collection[str], links: Mapping[str, str]
+    ) -> tuple[set[str], set[str]]:
+        """Return the entries that revisions need and the obsolete links, or raise SwarmError."""
+        request = ListRetainedRequest(names=names, links=links)
         try:
             async with self._dial(self._remotes.select().addr) as channel:
                 stub: Any = ArtifactRetentionStub(channel)
-                return set((await stub.ListRetained(request, timeout=_CALL_SECONDS)).names)
+                response = await stub.ListRetained(request, timeout=_CALL_SECONDS)
+                return set(response.names), set(response.obsolete_links)
         except aio.AioRpcError as error:
             raise from_rpc_error(error) from error
 

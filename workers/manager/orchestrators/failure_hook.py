@@ -6,7 +6,6 @@ the run last exited and is never restarted. SWARMD_FAILURE contains the reason f
 
 from collections.abc import Sequence
 from random import Random
-from typing import Final
 
 from swarmd import api, ids
 from swarmd.api import nodes, services, tasks
@@ -15,8 +14,6 @@ from swarmd.api.jobs import runs
 from swarmd.store import WriteTx, by, get_cluster
 from workers.manager.orchestrators import new_task
 from workers.manager.orchestrators.restarts import shut_down
-
-FAILURE_VARIABLE: Final = "SWARMD_FAILURE"
 
 
 def start(tx: WriteTx, service: api.Service, command: str, now: float, rng: Random) -> None:
@@ -31,7 +28,9 @@ def start(tx: WriteTx, service: api.Service, command: str, now: float, rng: Rand
     container.ClearField("args")
     container.ClearField("healthcheck")
     container.command[:] = ["sh", "-c", command]
-    container.env.append(f"{FAILURE_VARIABLE}={service.update_status.message.replace('{{', '{ {')}")
+    container.env.append(
+        f"{runs.FAILURE_VARIABLE}={service.update_status.message.replace('{{', '{ {')}"
+    )
     slot = 0 if services.is_per_node(service) else service.spec.replicated_job.total_completions
     new_task.create(tx, template, ids.new_id(rng), slot, _choose_node(tx, service, service_tasks))
 
