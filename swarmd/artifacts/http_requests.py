@@ -50,6 +50,7 @@ def get(url: str, credentials: Mapping[str, str], timeout: float) -> urllib3.Bas
             redirect=False,
             preload_content=False,
             decode_content=False,
+            enforce_content_length=False,  # the reader reports both sizes
         )
         if response.status == HTTPStatus.OK:
             return response

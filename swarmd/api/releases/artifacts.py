@@ -42,6 +42,9 @@ class Release:
         identity: list[object] = [self.source.digest, self.source.name, self.setup, self.user]
         if self.inputs is not None:
             identity += [self.inputs.variables, self.inputs.files]
+        is_since_0_4 = self.source.is_upload or self.inputs is not None
+        if self.setup and self.source.directory and is_since_0_4:
+            identity.append(self.source.directory)  # the setup command runs there
         suffix = hashlib.sha256(json.dumps(identity).encode()).hexdigest()[:PREFIX_CHARS]
         return f"{self.source.digest[:PREFIX_CHARS]}-{suffix}"
 

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import labels, sizes
+from swarmd.api.releases.artifact_sources import is_inner_directory
 from swarmd.api.runtime import capabilities, images, log_drivers, signals
 from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
@@ -76,12 +77,18 @@ def check_spec(
         return
     container = api.ContainerSpec()
     container.CopyFrom(spec.container)
-    if _TEMPLATE in container.dir:
+    values = options.from_labels(of_service, container.labels)
+    is_in_artifact = values.artifact is not None and is_inner_directory(container.dir)
+    if is_in_artifact and ".." in container.dir.split("/"):
+        raise InvalidArgumentError(
+            f"dir: {container.dir} is outside the artifact; use an absolute path"
+        )
+    if is_in_artifact or _TEMPLATE in container.dir:
         container.ClearField("dir")
     check(spec, container, spec.log_driver)
     if not networked:
         _check_needs_no_network(spec, ports)
-    if options.from_labels(of_service, container.labels).auto_port:
+    if values.auto_port:
         _check_auto_port(ports, networked=networked)
     if not (container.command or container.args):
         raise InvalidArgumentError("command: a host process needs a command or args")

@@ -48,6 +48,7 @@ SINCE: Final[dict[str, str]] = {
     "success": "0.3.0",
     "service.option": "0.3.0",
     "task.logs": "0.3.0",
+    "service.artifact-path": "0.4.0",
     "service.artifact-setup": "0.4.0",
     "service.restart-max-delay": "0.4.0",
 }

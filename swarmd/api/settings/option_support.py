@@ -16,7 +16,7 @@ ListNodes = Callable[[api.ListNodesRequest], Awaitable[api.ListNodesResponse]]
 
 def required(spec: api.ServiceSpec, old: api.ServiceSpec | None = None) -> list[Option]:
     """Return the options in use that need a recent release, except for those that `old` uses."""
-    used = [option for option in options.in_use(options.of_service(spec)) if option.feature]
+    used = options.with_features(options.of_service(spec), spec.task.container)
     stored = required(old) if used and old is not None else []
     return [option for option in used if option not in stored]
 

@@ -10,7 +10,7 @@ docs/reference/service-options.md. To add an option, add a field and run docs.ge
 import difflib
 import functools
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from datetime import UTC, tzinfo
 from enum import Enum, StrEnum
 from typing import Any, Final
@@ -18,7 +18,7 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import labels
 from swarmd.api.networking import listening
-from swarmd.api.releases.artifact_sources import Source
+from swarmd.api.releases.artifact_sources import Source, is_inner_directory
 from swarmd.api.runtime import images
 from swarmd.api.settings import kinds, option_types
 from swarmd.api.settings.option_types import Condition, Missed, NodeLoss, OptionType, Overlap
@@ -551,6 +551,9 @@ OPTIONS: Final[Mapping[str, Option]] = {
     if entry.metadata
 }
 BY_LABEL: Final[Mapping[str, Option]] = {option.label: option for option in OPTIONS.values()}
+_ARTIFACT_PATH: Final = replace(
+    OPTIONS["artifact"], label="a path inside swarmd.artifact", feature="service.artifact-path"
+)
 DEFAULTS: Final[Mapping[str, Any]] = {
     name: option.default_value for name, option in OPTIONS.items()
 }
@@ -653,16 +656,27 @@ def in_use(values: ServiceOptions) -> list[Option]:
     return list(values.used)
 
 
+def with_features(values: ServiceOptions, container: api.ContainerSpec) -> list[Option]:
+    """Return the options in use that older releases lack, or lack in the form that is used."""
+    used = [option for option in in_use(values) if option.feature]
+    if (source := values.artifact) is not None and (
+        source.file_name
+        or (source.is_upload and source.directory)
+        or is_inner_directory(container.dir)
+    ):
+        used.append(_ARTIFACT_PATH)
+    return used
+
+
 def node_requirements(task: api.Task) -> list[Option]:
     """Return the options of a task that the agent of an older release would ignore."""
     values = of_task(task)
     required = [OPTIONS["node_loss"]] if values.node_loss is NodeLoss.AT_MOST_ONE else []
     if values.restart_memory:
         required.append(OPTIONS["restart_memory"])
-    used = in_use(values) if images.is_host(task.spec.container.image) else []
-    return required + [
-        option for option in used if option.feature and option.scope is Scope.PROCESS
-    ]
+    container = task.spec.container
+    used = with_features(values, container) if images.is_host(container.image) else []
+    return required + [option for option in used if option.scope is Scope.PROCESS]
 
 
 def is_supported(option: Option, node: api.Node) -> bool:

@@ -14,8 +14,8 @@ import click
 
 from swarmd import api
 from swarmd.api.releases import artifacts
-from swarmd.api.releases.artifact_sources import UPLOAD, Source
-from swarmd.api.settings import options
+from swarmd.api.releases.artifact_sources import UPLOAD, Source, parse_directory
+from swarmd.api.settings import option_support, options
 from swarmd.artifacts import limits
 from swarmd.ctl.client.connection import CALL_TIMEOUT_SECONDS, Control
 from swarmd.ctl.client.image_digests import SpecChange
@@ -69,6 +69,8 @@ async def pin_artifacts(
             with _name_errors(source):
                 pinned[source, secret_id] = await _pin(control, source, secret_id, old, upload)
         options.set_option(spec, _OPTION, str(pinned.get((source, secret_id), source)))
+        if source.is_local and "#" in source.location:  # only now known to name a directory
+            await option_support.check_managers(control.api.ListNodes, spec, current)
 
 
 @contextmanager
@@ -134,7 +136,7 @@ async def _find_upload(control: Control, digest: str) -> bool:
 async def _pin_local(control: Control, source: Source, *, upload: bool) -> Source:
     from swarmd.artifacts.pack import LocalArtifact  # noqa: PLC0415 - deferred for startup time
 
-    path = _absolute(source.location)
+    path, directory = _split_directory(source.location)
     name = Source(str(path)).name
     local, content_hash = await asyncio.to_thread(LocalArtifact, path), hashlib.sha256()
     if ignored := await asyncio.to_thread(local.ignored_by_git):
@@ -148,7 +150,7 @@ async def _pin_local(control: Control, source: Source, *, upload: bool) -> Sourc
         )
     if not await _find_upload(control, digest) and upload:
         await _upload(control, local, name, digest)
-    return Source(f"{UPLOAD}{name}", digest)
+    return Source(f"{UPLOAD}{name}", digest, directory)
 
 
 def _describe_ignored(paths: list[str]) -> str:
@@ -160,6 +162,19 @@ def _describe_ignored(paths: list[str]) -> str:
         f"includes files that Git ignores: {names}. In .swarmdignore, add a line such as"
         f' "{paths[0]}" to leave them out, or "!{paths[0]}" to ship them without this warning'
     )
+
+
+def _split_directory(location: str) -> tuple[Path, str]:
+    """Split PATH#DIRECTORY after the longest PATH that exists, since a name may contain "#"."""
+    path = location
+    while "#" in path and not _absolute(path).exists():
+        path = path.rpartition("#")[0]
+    if not path or not _absolute(path).exists():
+        return _absolute(location), ""
+    try:
+        return _absolute(path), parse_directory(location[len(path) + 1 :])
+    except ValueError as error:
+        raise SwarmError(str(error)) from error
 
 
 def _absolute(location: str) -> Path:

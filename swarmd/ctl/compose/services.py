@@ -11,6 +11,7 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.networking import listening, routing_mesh
+from swarmd.api.releases.artifact_sources import is_inner_directory, normalize_inner_directory
 from swarmd.api.runtime import images, security_options
 from swarmd.api.scheduling import constraints, resources
 from swarmd.ctl.compose import artifacts, service_options
@@ -170,10 +171,12 @@ def _set_basic_fields(container: api.ContainerSpec, service: Value) -> None:
 
 
 def working_dir(service: Value, context: LoadContext) -> str:
-    """Return the working directory, resolved against the project directory for a host process."""
+    """Return the working directory. A host process's is relative to its artifact or the project."""
     directory: str = service.get("working_dir", "")
     if not directory or directory.startswith(("/", "{{")) or not images.is_host(service["image"]):
         return directory
+    if artifacts.is_set(service) and is_inner_directory(directory):
+        return normalize_inner_directory(directory)
     return absolute_path(directory, context)
 
 

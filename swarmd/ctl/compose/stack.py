@@ -107,7 +107,8 @@ def _service_warnings(
     """Yield warnings about settings whose effect may be unexpected."""
     for name, service in project.section("services").items():
         configured = service.get("working_dir", "")
-        if (resolved := working_dir(service, context)) != configured:
+        resolved = working_dir(service, context)
+        if resolved != configured and resolved.startswith("/"):
             key_path: KeyPath = ("services", name, "working_dir")
             yield str(
                 project.locate(

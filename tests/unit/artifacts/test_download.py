@@ -43,8 +43,11 @@ def content_of(url: str, **credentials: str) -> bytes:
 
 def in_turn(server, *handlers) -> str:
     """Answer each request with the next handler, and return the URL."""
-    remaining = list(handlers)
-    server.handlers["/a"] = lambda request: remaining.pop(0)(request)
+
+    def answer(request):
+        handlers[server.count("a") - 1](request)
+
+    server.handlers["/a"] = answer
     return f"{server.url}/a"
 
 

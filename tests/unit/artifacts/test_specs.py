@@ -4,7 +4,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api.releases import artifact_sources, artifacts
-from swarmd.api.settings import options
+from swarmd.api.runtime import host_tasks
+from swarmd.api.settings import kinds, option_support, options
 from swarmd.errors import InvalidArgumentError
 from tests.support.compose import service, service_error
 
@@ -24,6 +25,9 @@ def spec_of(image: str = "host", **labels: str) -> api.ServiceSpec:
         (f"https://example.com/v1/app%201.tgz?key=a/b#app-1/src{PIN}", "app 1.tgz"),
         ("http://example.com/%2e%2e", "artifact"),
         (f"upload:app{PIN}", "app"),
+        (f"upload:c#{PIN}", "c#"),
+        (f"upload:c#/#src/app{PIN}", "c#"),
+        ("https://example.com/assets/123#name=app.jar", "app.jar"),
         ("../app@2", "app@2"),
     ],
 )
@@ -40,6 +44,8 @@ def test_source_round_trip(text, name):
         ("https://example.com/app@sha256:abc", "64 hexadecimal"),
         ("https://example.com/app#sha256=abc", "@sha256:"),
         ("https://example.com/app#../x", "directory in the archive"),
+        ("https://example.com/app#name=../x", "file name"),
+        (f"upload:app/#../x{PIN}", "directory in the archive"),
         ("https:///app", "host"),
         ("upload:app", "digest"),
     ],
@@ -84,3 +90,49 @@ def test_compose_resolves_the_path_and_the_secret():
     assert "/srv/app" == str(options.of_service(spec).artifact)
     assert "download" == artifacts.secret_reference(spec.task.container).secret_name
     assert "other is not defined" in service_error("x-swarmd: {artifact_secret: other}", secrets)
+
+
+def test_setup_runs_once_for_each_directory_of_an_upload():
+    def names(**labels: str) -> set[str]:
+        sources = (f"upload:app{directory}{PIN}" for directory in ("", "/#a", "/#b"))
+        return {artifacts.of_service(spec_of(artifact=text, **labels)).name for text in sources}
+
+    assert (1, 3) == (len(names()), len(names(artifact_setup="make")))
+
+
+@pytest.mark.parametrize(
+    ("artifact", "directory", "version"),
+    [
+        (f"upload:app/#src{PIN}", "", "0.4.0"),
+        (f"upload:app{PIN}", "src", "0.4.0"),
+        (f"https://example.com/1#name=app{PIN}", "", "0.4.0"),
+        (f"https://example.com/app#src{PIN}", "/srv", "0.3.0"),
+        (f"upload:c#sharp{PIN}", "", "0.3.0"),
+    ],
+)
+def test_paths_inside_an_artifact_need_a_current_release(artifact, directory, version):
+    spec = spec_of(artifact=artifact)
+    spec.task.container.dir = directory
+    task = api.Task(spec=spec.task, service_annotations=spec.annotations)
+    for required in (options.node_requirements(task), option_support.required(spec)):
+        assert version == max(kinds.SINCE[option.feature] for option in required)
+
+
+@pytest.mark.parametrize(
+    "artifact",
+    [
+        "x-swarmd: {artifact: .}",
+        "labels: {swarmd.artifact: .}",
+        "deploy: {labels: [swarmd.artifact=.]}",
+    ],
+)
+def test_compose_keeps_a_relative_working_directory_inside_the_artifact(artifact):
+    for configured, stored in {"./backend/": "backend", ".": "", "/opt": "/opt"}.items():
+        assert stored == service(f"{artifact}\nworking_dir: {configured}").task.container.dir
+
+
+def test_working_directory_cannot_leave_the_artifact():
+    spec = spec_of(artifact=f"upload:app{PIN}")
+    spec.task.container.dir = "../other"
+    with pytest.raises(InvalidArgumentError, match="outside the artifact"):
+        host_tasks.check_spec(spec.task, (), spec.annotations.labels)

@@ -16,8 +16,7 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
-from swarmd.artifacts import download, limits, unpack
-from swarmd.artifacts.incoming import IncomingFile
+from swarmd.artifacts import limits, unpack
 from swarmd.errors import SwarmError
 from swarmd.state.state_dir import PRIVATE_DIR
 from workers.agent.executors.supervisor.plugin.child import die_with_parent
@@ -44,13 +43,12 @@ def install(request: dict[str, Any]) -> None:
     """Create the release's directory and give it to its user. Raise SwarmError on failure."""
     archive, directory, progress = Path(request["archive"]), Path(request["directory"]), _Progress()
     if not archive.exists():
+        from swarmd.artifacts import download  # noqa: PLC0415 - an upload needs no HTTP
+
         secret = request["secret"]
         credentials = {} if secret is None else download.credential_headers(bytes.fromhex(secret))
-        with IncomingFile(archive) as file:
-            for chunk in download.download(request["url"], credentials):
-                file.write(chunk.data, chunk.size)
-                progress.report("downloading", chunk.received, chunk.size)
-            file.commit()
+        for chunk in download.save(request["url"], credentials, archive):
+            progress.report("downloading", chunk.received, chunk.size)
     uid, gid = request["owner"]
     try:
         directory.mkdir(mode=PRIVATE_DIR)

@@ -16,6 +16,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.releases import artifacts
+from swarmd.api.releases.artifact_sources import is_inner_directory
 from swarmd.api.releases.artifacts import Release
 from swarmd.api.settings import options
 from swarmd.artifacts.limits import ArtifactError
@@ -71,7 +72,8 @@ class TaskFiles:
         container.CopyFrom(spec)
         if self._release is not None:
             directory = str(self._code_directory(self._release))
-            container.dir = container.dir or directory
+            if not container.dir.startswith("/"):
+                container.dir = str(Path(directory, container.dir))
             container.env.insert(0, f"{ARTIFACT_VARIABLE}={directory}")
             artifacts.remove_secret_reference(container)
         if self._data is not None:
@@ -157,11 +159,13 @@ class TaskFiles:
             self._installation = None
             installation.result()
         self._check_code_directory(release)
+        if is_inner_directory(inner := self._task.spec.container.dir) and "{{" not in inner:
+            self._check_code_directory(release, inner)  # the setup command may have created it
 
-    def _check_code_directory(self, release: Release) -> None:
-        if not self._code_directory(release).is_dir():
+    def _check_code_directory(self, release: Release, inner: str = "") -> None:
+        if not (self._code_directory(release) / inner).is_dir():
             source = release.source
-            raise ArtifactError(f"{source.name} has no directory {source.directory}")
+            raise ArtifactError(f"{source.name} has no directory {Path(source.directory, inner)}")
 
     def _setup_limits(self, settings: ProgramSettings) -> Limits:
         """Return the build's limits. It has no process limit: compilers run in parallel."""

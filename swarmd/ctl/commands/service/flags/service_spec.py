@@ -10,8 +10,9 @@ from typing import Any, Final
 import click
 
 from swarmd import api
+from swarmd.api.releases.artifact_sources import normalize_inner_directory
 from swarmd.api.runtime import images, security_options
-from swarmd.api.settings.options import OPTIONS, PREFIX, InvalidOptionError, set_option
+from swarmd.api.settings.options import OPTIONS, PREFIX, InvalidOptionError, of_service, set_option
 from swarmd.ctl.commands.service.flags.list_flags import (
     edit_map,
     labels_from_flags,
@@ -160,7 +161,7 @@ def _merge_container(spec: api.ServiceSpec, flags: Flags) -> None:
     if "image" in flags and spec.task.placement.platforms:
         del spec.task.placement.platforms[:]  # they described the previous image
     if "dir" in flags and images.is_host(container.image):
-        container.dir = _resolve_host_directory(flags["dir"])
+        container.dir = _resolve_host_directory(flags["dir"], spec)
     lists = {name: flatten(flags[name]) for name in ("command", "args") if name in flags}
     if "entrypoint" in flags:
         if "command" in flags:
@@ -174,10 +175,12 @@ def _merge_container(spec: api.ServiceSpec, flags: Flags) -> None:
         field.extend(values)
 
 
-def _resolve_host_directory(text: str) -> str:
-    """Resolve a host process's relative working directory against the current directory."""
+def _resolve_host_directory(text: str, spec: api.ServiceSpec) -> str:
+    """Resolve a relative working directory against the artifact, or else the current directory."""
     if text.startswith(("/", "{{")) or not text:
         return text
+    if of_service(spec).artifact is not None:
+        return normalize_inner_directory(text)
     path = os.path.normpath(Path.cwd() / text)
     click.echo(f'--dir: "{text}" resolves to {path}', err=True)
     return path
