@@ -172,3 +172,31 @@ def test_hung_agent_is_reported_and_logs_recover(node: RealNode):
     wait(lambda: 0 == node.ctl("service", "logs", "web").returncode, "complete logs")
     out, err = logs(node, "service", "logs", "--raw", "web")
     assert (["out", "out"], ["err", "err"]) == (out, err)
+
+
+def test_removed_tasks_are_selected_by_replica_or_id(node: RealNode):
+    create(node, "old", "echo $N; sleep 1000", "--env=N=slot{{.Task.Slot}}", replicas=2)
+    wait(lambda: logs(node, "service", "logs", "old.2")[0])
+    (line,), _ = logs(node, "service", "logs", "old.2")
+    source = line.split()[0]
+    task_id = source.partition("@")[0].rpartition(".")[2]
+    logs(node, "service", "scale", "old=0")
+    wait(lambda: node.ctl("task", "inspect", task_id).returncode)
+    wait(lambda: node.ctl("service", "logs", "old.2").stdout)  # from the node's archive
+    logs(node, "service", "scale", "old=2")
+    for name in (task_id, source, source.partition("@")[0]):
+        assert ([line], []) == logs(node, "service", "logs", name)
+    assert ([line], []) == logs(node, "task", "logs", "--follow", task_id)
+    wait(lambda: ["slot2", "slot2"] == logs(node, "service", "logs", "--raw", "old.2")[0])
+    assert ["slot2"] == logs(node, "task", "logs", "--raw", "old.2")[0]
+    for name in ("nosuchtask123", "old.7", "old.1.nosuchtask123"):
+        result = node.ctl("service", "logs", "old", name)
+        assert f"Error: service or task {name} not found\n" == result.stderr
+
+
+def test_failed_job_is_reported_by_a_name_that_selects_its_logs(node: RealNode):
+    flags = ("--name=job", "--mode=replicated-job", "--restart-condition=none")
+    result = node.ctl("service", "create", *flags, "host", "sh", "-c", "echo failing; exit 3")
+    name = re.search(r"(job\.\S+) exited with 3", result.stderr)[1]
+    assert name in node.ctl("service", "ps", "job").stdout.split()
+    assert (["failing"], []) == logs(node, "service", "logs", "--raw", name)

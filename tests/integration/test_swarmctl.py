@@ -1,6 +1,7 @@
 """End-to-end tests of swarmctl against a real node."""
 
 import json
+import re
 import subprocess
 from collections.abc import Iterator
 
@@ -141,7 +142,7 @@ def test_jobs_run_to_completion_and_report_progress(node: RealNode) -> None:
     assert {"five 0/2 (5/5 completed)", "each 0/0 (1/1 completed)"} <= set(listed)
     once = ("--mode", "replicated-job", "--restart-condition", "none")
     result = node.ctl("service", "create", "--name", "bad", *once, "host", "false")
-    assert "bad.0 exited with 1" in error_line(result)
+    assert re.search(r"bad\.[0-9a-z]{25} exited with 1", error_line(result))
     output_lines(node.ctl("service", "rm", "five", "each", "bad"))
 
 

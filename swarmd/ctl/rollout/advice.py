@@ -145,7 +145,7 @@ async def _task_name(control: Control, service: api.Service, task: api.Task) -> 
     """Return a name such as "web.1", or "web on worker1" for a global service."""
     name = service.spec.annotations.name
     if not services.is_per_node(service):
-        return f"{name}.{task.slot}"
+        return display_name(task).rstrip(".")
     names = await NameCache(control).by_id("node")
     return f"{name} on {names.get(task.node_id, task.node_id)}"
 

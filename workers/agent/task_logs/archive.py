@@ -15,6 +15,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import times
+from swarmd.api.runtime import task_logs
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.clock import Clock, time_limit
 from swarmd.errors import SwarmError
@@ -79,8 +80,12 @@ class LogArchive:
         for service_id, service in self._index.services.items():
             if service_id in service_ids or node_id in selector.node_ids:
                 entries += service.entries.values()
-            else:
-                entries += filter(None, map(service.entries.get, task_ids))
+            elif task_ids:
+                entries += (
+                    entry
+                    for entry in service.entries.values()
+                    if task_logs.selects_removed(task_ids, service_id, entry.slot, entry.task_id)
+                )
         return entries
 
     async def find(self, task: api.Task) -> Entry | None:

@@ -102,13 +102,13 @@ class Subscription:
     def match(self, tx: ReadTx, connected: Iterable[str]) -> list[str]:
         """Resolve the selector and return the newly matched nodes.
 
-        The store does not record where removed tasks ran, so the logs of a service are also
-        requested from all `connected` nodes that retain logs.
+        The store does not record where removed tasks ran, so their logs and those of a service
+        are also requested from all `connected` nodes that retain logs.
         """
         new = self._add_nodes(self.selector.node_ids)
         for task in self._tasks(tx):
             new += self.add_task(task)
-        if self._service_ids:
+        if self._service_ids or any(tx.tasks.get(key) is None for key in self._task_ids):
             others = self._add_nodes(key for key in connected if _retains_logs(tx.nodes.get(key)))
             self._without_tasks.update(others)
             new += others

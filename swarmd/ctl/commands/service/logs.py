@@ -4,7 +4,6 @@ Each line is prefixed with its task, and a task's stderr is written to stderr. I
 unavailable, the command prints the rest, reports the error and exits with a non-zero status.
 """
 
-import contextlib
 import itertools
 import json
 import math
@@ -24,13 +23,14 @@ from swarmd.api import times
 from swarmd.api.runtime import task_logs
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve
+from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks
 from swarmd.ctl.commands.service.log_order import in_order
+from swarmd.ctl.commands.service.log_sources import find_sources
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.output.render import use_color
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.values import parse_duration
-from swarmd.errors import ExitStatus, NotFoundError
+from swarmd.errors import ExitStatus
 
 _COLORS: Final = ("cyan", "yellow", "green", "magenta", "blue", "bright_cyan", "bright_yellow")
 _SHORT_ID_LENGTH: Final = 12
@@ -99,13 +99,12 @@ async def show_logs(
     """Print logs and return the exit status. Each name is looked up in `kinds`, in order."""
     import asyncio  # noqa: PLC0415 - deferred for startup time
 
-    sources = [await _resolve(control, kinds, name) for name in names]
-    services = {
-        source.id: display_name(source) for source in sources if isinstance(source, api.Service)
-    }
-    tasks = [source for source in sources if isinstance(source, api.Task)]
-    selector = api.LogSelector(service_ids=services, task_ids=[task.id for task in tasks])
+    sources = await find_sources(control, kinds, names)
+    services, tasks = sources.services, sources.tasks
+    task_ids = [*(task.id for task in tasks), *sources.removed]
+    selector = api.LogSelector(service_ids=services, task_ids=task_ids)
     request = api.SubscribeLogsRequest(selector=selector, options=subscription_options(flags))
+    request.options.follow &= bool(services or tasks)  # removed tasks write nothing more
     if request.options.follow:
         await _warn_about_down_nodes(control, list(services), tasks)
     printer = _create_printer(control, services, flags)
@@ -143,13 +142,6 @@ async def _print_logs(
         if timeout is None or error.code() is not StatusCode.DEADLINE_EXCEEDED:
             raise
     return printed
-
-
-async def _resolve(control: Control, kinds: Sequence[str], name: str) -> Any:
-    for kind in kinds:
-        with contextlib.suppress(NotFoundError):
-            return await resolve(control, kind, name)
-    raise NotFoundError(" or ".join(kinds), name)
 
 
 def _create_printer(
@@ -304,7 +296,10 @@ class PrefixFormatter:
         if not self._resolve_names:
             return context.task_id
         if removed_slot is not None:
-            service = self._service_names.get(context.service_id, context.service_id)
+            names = self._service_names
+            if context.service_id not in names:
+                names = await self._names.by_id("service")
+            service = names.get(context.service_id, context.service_id)
             return f"{service}.{removed_slot or context.node_id}"
         filters = api.ListTasksRequest.Filters(id_prefixes=[context.task_id])
         response = await self._control.api.ListTasks(api.ListTasksRequest(filters=filters))
@@ -326,16 +321,19 @@ class TextPrinter:
     def __init__(self, prefixes: PrefixFormatter) -> None:
         self._prefixes = prefixes
         self._partial_lines: dict[BinaryIO, str] = {}  # task ID of each unterminated line
+        self._stream: BinaryIO | None = None
 
     async def show(self, message: api.LogMessage) -> None:
         """Print a message. Raise BrokenPipeError if the reader has closed the stream."""
         out = (sys.stderr if message.stream == _STDERR else sys.stdout).buffer
         task_id = message.context.task_id
-        partial_task_id = self._partial_lines.pop(out, None)
-        if partial_task_id != task_id:
-            out.write(
-                (b"" if partial_task_id is None else b"\n") + await self._prefixes.format(message)
-            )
+        if out is not self._stream:
+            self.flush()
+            self._stream = out
+        if any(other != task_id for other in self._partial_lines.values()):
+            self.close()  # both streams, because they usually share a terminal or a file
+        if self._partial_lines.pop(out, None) is None:
+            out.write(await self._prefixes.format(message))
         out.write(message.data)
         if not message.data.endswith(b"\n"):
             self._partial_lines[out] = task_id

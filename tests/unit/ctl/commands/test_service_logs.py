@@ -77,3 +77,11 @@ async def test_partial_lines_are_prefixed_once_and_not_interleaved(capfdbinary):
         await printer.show(api.LogMessage(context=api.LogContext(task_id=task), data=text))
     printer.close()
     assert b"a: begun\na: cut\nb: x\na: end\n" == capfdbinary.readouterr().out
+
+
+async def test_partial_line_ends_before_another_task_writes_to_the_other_stream(capfdbinary):
+    printer, stderr = TextPrinter(TaskIdPrefixes()), api.LogStream.LOG_STREAM_STDERR
+    await printer.show(api.LogMessage(context={"task_id": "a"}, data=b"crash", stream=stderr))
+    await printer.show(api.LogMessage(context={"task_id": "b"}, data=b"started\n"))
+    printer.flush()
+    assert (b"b: started\n", b"a: crash\n") == capfdbinary.readouterr()

@@ -1,0 +1,94 @@
+"""Resolve the arguments of the log commands to services, tasks and removed tasks."""
+
+import contextlib
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from swarmd import api
+from swarmd.api.runtime import task_logs
+from swarmd.ctl.client.connection import CALL_TIMEOUT_SECONDS, Control
+from swarmd.ctl.client.resolve import display_name, list_named, list_tasks, resolve
+from swarmd.errors import NotFoundError
+
+_REPLICA: Final = re.compile(r"(.+)\.([1-9][0-9]{0,8})")
+_TASK_ID: Final = re.compile(  # alone, or in the prefix of a line
+    rf"(?:[^.]+\.[^.]+\.)?([0-9a-z]{{{task_logs.MIN_PREFIX_CHARS},}})(?:@.*)?"
+)
+_LAST_LINE: Final = -2
+
+
+@dataclass(slots=True)
+class Sources:
+    """The sources of the requested logs."""
+
+    services: dict[str, str] = field(default_factory=dict)  # names by ID
+    tasks: list[api.Task] = field(default_factory=list)
+    removed: list[str] = field(default_factory=list)  # see task_logs.selects_removed
+
+
+async def find_sources(control: Control, kinds: Sequence[str], names: Sequence[str]) -> Sources:
+    """Look up each name in `kinds`, in order, and then among the removed tasks."""
+    sources = Sources()
+    for name in names:
+        found = "service" in kinds and (
+            await _add_service(control, name, sources) or await _add_replica(control, name, sources)
+        )
+        if not (found or await _add_task(control, name, sources)):
+            raise NotFoundError(" or ".join(kinds), name)
+    return sources
+
+
+async def _add_service(control: Control, name: str, sources: Sources) -> bool:
+    try:
+        service = await resolve(control, "service", name)
+    except NotFoundError:
+        return False
+    sources.services[service.id] = display_name(service)
+    return True
+
+
+async def _add_replica(control: Control, name: str, sources: Sources) -> bool:
+    match = _REPLICA.fullmatch(name)
+    if not match or not (
+        service := (await list_named(control, "service", [match[1]])).get(match[1])
+    ):
+        return False
+    listed = await list_tasks(control, service_ids=[service.id])
+    tasks = [task for task in listed if display_name(task) == name]
+    started = [task for task in tasks if task.node_id]
+    key = task_logs.replica_key(service.id, int(match[2]))
+    if not (tasks or await _has_lines(control, key)):
+        return False
+    sources.tasks += started or tasks
+    sources.removed.append(key)
+    return True
+
+
+async def _add_task(control: Control, name: str, sources: Sources) -> bool:
+    match = _TASK_ID.fullmatch(name)
+    for candidate in dict.fromkeys((name, match[1] if match else name)):
+        with contextlib.suppress(NotFoundError):
+            sources.tasks.append(await resolve(control, "task", candidate))
+            return True
+    if not (match and await _has_lines(control, match[1])):
+        return False
+    sources.removed.append(match[1])
+    return True
+
+
+async def _has_lines(control: Control, key: str) -> bool:
+    """Return whether any node has retained a line of these removed tasks."""
+    request = api.SubscribeLogsRequest(
+        selector=api.LogSelector(task_ids=[key]),
+        options=api.LogSubscriptionOptions(tail=_LAST_LINE),
+    )
+    responses = control.logs.SubscribeLogs(request, timeout=CALL_TIMEOUT_SECONDS)
+    try:
+        async for response in responses:
+            if response.messages:
+                return True
+    finally:
+        responses.cancel()
+    return False
