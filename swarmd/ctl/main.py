@@ -20,6 +20,9 @@ _COMMANDS: Final = {
     "stack": LazyCommand(
         f"{_PACKAGE}.stack.commands", "Manage stacks defined in Compose files", _WORKLOADS
     ),
+    "deployment": LazyCommand(
+        f"{_PACKAGE}.deployment", "Follow and cancel deployments", _WORKLOADS
+    ),
     "exec": LazyCommand(f"{_PACKAGE}.exec", "Run a command in a task", _WORKLOADS, "exec_command"),
     "cp": LazyCommand(f"{_PACKAGE}.cp", "Copy files and directories to or from a task", _WORKLOADS),
     "ps": LazyCommand(

@@ -38,6 +38,7 @@ _SERVED_PROTOS: Final = (
     "ca",
     "condition",
     "control",
+    "deployments",
     "discovery",
     "dispatcher",
     "exec",

@@ -3,6 +3,7 @@
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.protos.settings_pb2 import Setting
 
@@ -41,6 +42,11 @@ def _redact_revision(revision: Revision) -> None:
     _redact_container(revision.spec.task)
 
 
+def _redact_deployment(deployment: Deployment) -> None:
+    for failure in deployment.failures:
+        failure.output[:] = [REDACTED] if failure.output else []
+
+
 def _redact_task(task: api.Task) -> None:
     _redact_container(task.spec)
 
@@ -73,6 +79,7 @@ _REDACTORS: Final[dict[type, Any]] = {
     api.Config: _redact_payload,
     api.Service: _redact_service,
     Revision: _redact_revision,
+    Deployment: _redact_deployment,
     api.Task: _redact_task,
     api.Volume: _redact_volume,
     Setting: _redact_setting,

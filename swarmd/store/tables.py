@@ -17,6 +17,7 @@ from swarmd import api
 from swarmd.api.networking import network_addresses
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.condition_pb2 import LastBackup
+from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.exec_pb2 import LastCommand
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
@@ -195,6 +196,7 @@ SWARMD_KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("delivery", "deliveries", AlertDelivery, {}, unique=None),
     Kind("success", "successes", JobSuccess, {}, unique=None),
     Kind("pin", "pins", Pin, {"service": lambda pin: (pin.service_id,)}, unique=None),
+    Kind("deployment", "deployments", Deployment, {}, unique=None),
 )
 ALL_KINDS: Final = (*KINDS, *SWARMD_KINDS)
 KIND_BY_NAME: Final[Mapping[str, Kind[Any]]] = {kind.name: kind for kind in ALL_KINDS}

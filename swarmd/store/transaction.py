@@ -13,6 +13,7 @@ from swarmd import api
 from swarmd.api import defaults
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.condition_pb2 import LastBackup
+from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.exec_pb2 import LastCommand
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
@@ -256,6 +257,7 @@ class ReadTx:
     deliveries: ReadTable[AlertDelivery]
     successes: ReadTable[JobSuccess]
     pins: ReadTable[Pin]
+    deployments: ReadTable[Deployment]
 
     def __init__(self, tables: Mapping[str, Table[Any]]) -> None:
         self._tables = tables
@@ -299,6 +301,7 @@ class WriteTx(ReadTx):
     deliveries: WriteTable[AlertDelivery]
     successes: WriteTable[JobSuccess]
     pins: WriteTable[Pin]
+    deployments: WriteTable[Deployment]
 
     def __init__(
         self, tables: Mapping[str, Table[Any]], now: api.Meta, quota_usage: QuotaUsage = UNLIMITED

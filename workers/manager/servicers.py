@@ -22,6 +22,8 @@ from workers.manager.condition.server import ConditionApi
 from workers.manager.control.pages import PagesServicer
 from workers.manager.control.releases import ReleasesApi
 from workers.manager.control.server import ControlServicer
+from workers.manager.deployments.runner import DeploymentRunner
+from workers.manager.deployments.server import DeploymentsApi
 from workers.manager.discovery.server import DiscoveryApi
 from workers.manager.dispatcher.server import Dispatcher
 from workers.manager.dispatcher.serving_clock import drain_pending_calls
@@ -84,17 +86,19 @@ class Servicers:
         )
         alerts = AlertsApi(store, clock, rng)
         one_off_tasks = OneOffTasks(store, clock, rng)
+        log_broker = LogBroker(store, clock, rng)
         self.all: Sequence[object] = (
             control,
             PagesServicer(control),
             ReleasesApi(store, clock, rng),
+            DeploymentsApi(store, clock, rng),
             WatchServicer(store),
             CAServer(store, signer, rng, self.status.why_single_manager),
             self.dispatcher,
             self.dispatcher.node_loss,
             self.discovery,
             UnlockedServicer(),
-            LogBroker(store, clock, rng),
+            log_broker,
             NodeCallRelay(
                 store, clock, rng, {exec_requests.OPERATION: partial(access.admit, store)}
             ),
@@ -118,4 +122,5 @@ class Servicers:
             JobSuccesses(store),
             one_off_tasks,
             alerts,
+            DeploymentRunner(store, clock, rng, log_broker.SubscribeLogs),
         )

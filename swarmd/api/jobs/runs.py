@@ -8,10 +8,11 @@ Functions that modify a service do so in place, so callers must pass their own c
 """
 
 import re
+from collections.abc import Iterable
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, services, times
+from swarmd.api import labels, services, tasks, times
 from swarmd.api.conditions import TaskLabel, UpdateCondition
 from swarmd.api.jobs.schedules import Missed, Overlap, Schedule
 from swarmd.api.lifecycle import stopping
@@ -215,3 +216,16 @@ def _processed_until(service: api.Service) -> float:
     return times.seconds(service.job_status.last_execution) or times.seconds(
         service.meta.created_at
     )
+
+
+def is_finished_job(service: api.Service, service_tasks: Iterable[api.Task]) -> bool:
+    """Return whether the service is a job without a schedule that has completed or failed."""
+    if not services.is_job(service) or has_schedule(service):
+        return False
+    iteration = services.job_iteration(service)
+    current = [task for task in service_tasks if task.job_iteration.index == iteration]
+    has_all_slots = (
+        len({task.slot for task in current}) >= service.spec.replicated_job.total_completions
+    )
+    has_failed = any(not tasks.is_wanted_job(task) for task in current)
+    return bool(current) and all(map(tasks.is_terminal, current)) and (has_all_slots or has_failed)

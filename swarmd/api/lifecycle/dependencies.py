@@ -4,7 +4,7 @@ The label `swarmd.depends-on=db=healthy,migrate=completed` lists services and co
 default condition is `started`. Running tasks are not stopped if a dependency fails later.
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from graphlib import CycleError, TopologicalSorter
 from typing import Final
 
@@ -103,3 +103,12 @@ def in_order(graph: Mapping[str, Collection[str]]) -> list[str]:
     for name in sorted(graph):
         add(name)
     return list(ordered)
+
+
+def dependents_first(by_name: Mapping[str, api.Service]) -> Iterator[list[api.Service]]:
+    """Yield batches of services in stop order, with dependents before their dependencies."""
+    remaining = dict(sorted(by_name.items()))
+    while remaining:
+        needed = {other for service in remaining.values() for other in read(service.spec)}
+        batch = [name for name in remaining if name not in needed] or list(remaining)
+        yield [remaining.pop(name) for name in batch]

@@ -97,10 +97,13 @@ class Revision(_message.Message):
     SPEC_FIELD_NUMBER: _builtins.int
     SPEC_VERSION_FIELD_NUMBER: _builtins.int
     CHANGES_FIELD_NUMBER: _builtins.int
+    FAILED_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """SERVICE_ID-NUMBER"""
     service_id: _builtins.str
     number: _builtins.int
+    failed: _builtins.bool
+    """Set when the revision is replaced, if its update was paused or rolled back or its job failed."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property
@@ -124,10 +127,11 @@ class Revision(_message.Message):
         spec: _specs_pb2.ServiceSpec | None = ...,
         spec_version: _types_pb2.Version | None = ...,
         changes: _abc.Iterable[_builtins.str] | None = ...,
+        failed: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["meta", b"meta", "note", b"note", "spec", b"spec", "spec_version", b"spec_version"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "id", b"id", "meta", b"meta", "note", b"note", "number", b"number", "service_id", b"service_id", "spec", b"spec", "spec_version", b"spec_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "failed", b"failed", "id", b"id", "meta", b"meta", "note", b"note", "number", b"number", "service_id", b"service_id", "spec", b"spec", "spec_version", b"spec_version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -138,6 +142,31 @@ class StackRevision(_message.Message):
     """The services of a stack at one time."""
 
     DESCRIPTOR: _descriptor.Descriptor
+
+    class _Outcome:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _OutcomeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[StackRevision._Outcome.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        UNKNOWN: StackRevision._Outcome.ValueType  # 0
+        """No deployment has reported one, as for a change by a Docker client."""
+        SUCCEEDED: StackRevision._Outcome.ValueType  # 1
+        FAILED: StackRevision._Outcome.ValueType  # 2
+        INTERRUPTED: StackRevision._Outcome.ValueType  # 3
+        """The deployment was cancelled, or another client changed one of its services."""
+        RUNNING: StackRevision._Outcome.ValueType  # 4
+        """Only in responses."""
+
+    class Outcome(_Outcome, metaclass=_OutcomeEnumTypeWrapper): ...
+    UNKNOWN: StackRevision.Outcome.ValueType  # 0
+    """No deployment has reported one, as for a change by a Docker client."""
+    SUCCEEDED: StackRevision.Outcome.ValueType  # 1
+    FAILED: StackRevision.Outcome.ValueType  # 2
+    INTERRUPTED: StackRevision.Outcome.ValueType  # 3
+    """The deployment was cancelled, or another client changed one of its services."""
+    RUNNING: StackRevision.Outcome.ValueType  # 4
+    """Only in responses."""
 
     @_typing.final
     class Member(_message.Message):
@@ -204,7 +233,9 @@ class StackRevision(_message.Message):
     NOTE_FIELD_NUMBER: _builtins.int
     MEMBERS_FIELD_NUMBER: _builtins.int
     CHANGES_FIELD_NUMBER: _builtins.int
+    OUTCOME_FIELD_NUMBER: _builtins.int
     number: _builtins.int
+    outcome: Global___StackRevision.Outcome.ValueType
     @_builtins.property
     def note(self) -> Global___RevisionNote:
         """The time is that of the last change in this revision."""
@@ -226,10 +257,11 @@ class StackRevision(_message.Message):
         note: Global___RevisionNote | None = ...,
         members: _abc.Mapping[_builtins.str, Global___StackRevision.Member] | None = ...,
         changes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        outcome: Global___StackRevision.Outcome.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["note", b"note"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "members", b"members", "note", b"note", "number", b"number"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "members", b"members", "note", b"note", "number", b"number", "outcome", b"outcome"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -241,10 +273,80 @@ class StackHistory(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class RemovedService(_message.Message):
+        """The state of a service at its removal, which a rollback restores."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        @_typing.final
+        class PinsEntry(_message.Message):
+            DESCRIPTOR: _descriptor.Descriptor
+
+            KEY_FIELD_NUMBER: _builtins.int
+            VALUE_FIELD_NUMBER: _builtins.int
+            key: _builtins.int
+            value: _builtins.str
+            def __init__(
+                self,
+                *,
+                key: _builtins.int = ...,
+                value: _builtins.str = ...,
+            ) -> None: ...
+            _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+            def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+            _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+            def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+            def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+        PINS_FIELD_NUMBER: _builtins.int
+        REPLICAS_FIELD_NUMBER: _builtins.int
+        STOPPED_FIELD_NUMBER: _builtins.int
+        replicas: _builtins.int
+        stopped: _builtins.bool
+        @_builtins.property
+        def pins(self) -> _containers.ScalarMap[_builtins.int, _builtins.str]:
+            """Node IDs, by slot."""
+
+        def __init__(
+            self,
+            *,
+            pins: _abc.Mapping[_builtins.int, _builtins.str] | None = ...,
+            replicas: _builtins.int = ...,
+            stopped: _builtins.bool = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["pins", b"pins", "replicas", b"replicas", "stopped", b"stopped"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class RemovedEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> Global___StackHistory.RemovedService: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: Global___StackHistory.RemovedService | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ID_FIELD_NUMBER: _builtins.int
     META_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
     REVISIONS_FIELD_NUMBER: _builtins.int
+    REMOVED_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """Derived from the name."""
     name: _builtins.str
@@ -252,6 +354,10 @@ class StackHistory(_message.Message):
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property
     def revisions(self) -> _containers.RepeatedCompositeFieldContainer[Global___StackRevision]: ...
+    @_builtins.property
+    def removed(self) -> _containers.MessageMap[_builtins.str, Global___StackHistory.RemovedService]:
+        """By service name."""
+
     def __init__(
         self,
         *,
@@ -259,10 +365,11 @@ class StackHistory(_message.Message):
         meta: _objects_pb2.Meta | None = ...,
         name: _builtins.str = ...,
         revisions: _abc.Iterable[Global___StackRevision] | None = ...,
+        removed: _abc.Mapping[_builtins.str, Global___StackHistory.RemovedService] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["meta", b"meta"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "meta", b"meta", "name", b"name", "revisions", b"revisions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "meta", b"meta", "name", b"name", "removed", b"removed", "revisions", b"revisions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -476,7 +583,7 @@ class RestoreStackRequest(_message.Message):
     REPLICAS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     number: _builtins.int
-    """0 selects the revision before the last deployment."""
+    """0 selects the last revision before the last deployment that is not known to have failed."""
     @_builtins.property
     def replicas(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
         """Replica counts to set, by service name. Other services keep their current counts."""

@@ -68,16 +68,16 @@ async def create_next(control: Control, kind: str, spec: Any, latest: Any) -> An
     return getattr(await getattr(control.api, f"Create{type_name}")(request), kind)
 
 
-async def update_services(control: Control, kind: str, latest: Any) -> list[str]:
-    """Start a rolling update of each service that uses an older version, and return their names."""
+async def update_services(control: Control, kind: str, latest: Any) -> dict[str, str]:
+    """Update the services that use an older version, and return their names by ID."""
     version_ids = [
         obj.id for obj in await list_all(control, kind) if base_name(obj) == base_name(latest)
     ]
-    updated = []
+    updated = {}
     for service in await list_all(control, "service"):
         spec = api.ServiceSpec()
         spec.CopyFrom(service.spec)
         if update_references(spec, kind, version_ids, latest):
             await update_service(control, service, api.UpdateServiceRequest(spec=spec))
-            updated.append(spec.annotations.name)
+            updated[service.id] = spec.annotations.name
     return updated

@@ -8,11 +8,11 @@ import click
 
 from swarmd import api
 from swarmd.api.releases.payloads import SIZE_LIMITS, size_error
-from swarmd.ctl.click_extensions import AliasedGroup
+from swarmd.ctl.click_extensions import AliasedGroup, LazyCommand
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
-from swarmd.ctl.completion import complete_names, name_arguments
+from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.output.filtering import COMMON_FILTERS, apply_filters, filter_option
 from swarmd.ctl.output.formats import (
     inspect_format_option,
@@ -30,11 +30,19 @@ from swarmd.ctl.output.rows import (
 from swarmd.ctl.values import PairStrings, flatten, parse_options
 
 
-def _build_group(kind: str) -> click.Group:  # noqa: C901 - defines five commands
+def _build_group(kind: str) -> click.Group:  # noqa: C901 - defines four commands
     """Build the command group for secrets or configs."""
     type_name = kind.capitalize()
 
-    @click.group(name=kind, cls=AliasedGroup, help=f"Manage {kind}s")
+    update = LazyCommand(
+        "swarmd.ctl.commands.secret_update",
+        f"Create a new version of a {kind} and update its services",
+        attribute=f"update_{kind}",
+    )
+
+    @click.group(
+        name=kind, cls=AliasedGroup, help=f"Manage {kind}s", lazy_commands={"update": update}
+    )
     def group() -> None: ...
 
     @group.command(
@@ -71,7 +79,7 @@ def _build_group(kind: str) -> click.Group:  # noqa: C901 - defines five command
             raise click.UsageError("--file conflicts with the FILE argument")
         if driver and (source or file):
             raise click.UsageError("--driver conflicts with a file: the driver supplies the data")
-        data = b"" if driver else _read_data(kind, source or file or sys.stdin.buffer)
+        data = b"" if driver else read_data(kind, source or file or sys.stdin.buffer)
         await secret_versions.check_no_later_version(control, kind, name)
         spec = getattr(api, f"{type_name}Spec")(data=data)
         spec.annotations.name = name
@@ -83,30 +91,6 @@ def _build_group(kind: str) -> click.Group:  # noqa: C901 - defines five command
         request = getattr(api, f"Create{type_name}Request")(spec=spec)
         response = await getattr(control.api, f"Create{type_name}")(request)
         click.echo(getattr(response, kind).id)
-
-    @group.command(
-        help=f"Create a new version of a {kind} and update its services",
-        examples=f"swarmctl {kind} update my_{kind} ./{kind}.json",
-    )
-    @click.argument("name", shell_complete=complete_names(kind))
-    @click.argument("source", metavar="[FILE|-]", type=click.File("rb"), required=False)
-    @with_control
-    async def update(control: Control, name: str, source: BinaryIO | None) -> None:
-        latest = await secret_versions.resolve_latest(control, kind, name)
-        if kind == "secret" and latest.spec.driver.name:
-            raise click.ClickException(
-                f"cannot update {name}: its data comes from the driver {latest.spec.driver.name}"
-            )
-        spec = type(latest.spec)()
-        spec.CopyFrom(latest.spec)
-        spec.data = _read_data(kind, source or sys.stdin.buffer)
-        created = await secret_versions.create_next(control, kind, spec, latest)
-        click.echo(created.id)
-        services = await secret_versions.update_services(control, kind, created)
-        message = (
-            f"{created.spec.annotations.name} is used by {', '.join(services) or 'no service yet'}"
-        )
-        click.echo(message, err=True)
 
     @group.command(
         help=f"List {kind}s",
@@ -161,7 +145,7 @@ def _build_group(kind: str) -> click.Group:  # noqa: C901 - defines five command
     return group
 
 
-def _read_data(kind: str, stream: BinaryIO) -> bytes:
+def read_data(kind: str, stream: BinaryIO) -> bytes:
     """Read the data, stopping at the size limit so that a huge file is rejected immediately."""
     data = stream.read(SIZE_LIMITS[kind])
     if reason := size_error(kind, len(data)):

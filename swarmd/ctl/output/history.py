@@ -5,7 +5,7 @@ from typing import Any, Final
 
 import click
 
-from swarmd.api.protos.revisions_pb2 import RevisionNote
+from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackRevision
 from swarmd.api.releases.spec_diff import HIDDEN, Difference
 from swarmd.ctl.output.formats import show_list
 from swarmd.ctl.output.render import format_age
@@ -17,6 +17,7 @@ _TITLES: Final = {
     "Time": "TIME",
     "Author": "BY",
     "Action": "ACTION",
+    "Outcome": "OUTCOME",
     "Changes": "CHANGES",
 }
 _ACTIONS: Final = {
@@ -38,6 +39,7 @@ def show_history(output_format: str, response: Any, changes: Sequence[str]) -> N
             "Time": revision.note.time.ToJsonString(),
             "Author": describe_author(revision.note),
             "Action": describe_action(revision.note),
+            "Outcome": _describe_outcome(revision),
             "Changes": description,
         }
         for revision, description in zip(response.revisions, changes, strict=True)
@@ -52,6 +54,12 @@ def print_warnings(problems: Mapping[int, str], warning: str) -> None:
     lines = [f"revision {key} cannot be restored: {problems[key]}" for key in sorted(problems)]
     for line in filter(None, (*lines, warning)):
         click.echo(f"Warning: {printable(line)}", err=True)
+
+
+def _describe_outcome(revision: Revision | StackRevision) -> str:
+    if isinstance(revision, Revision):
+        return "failed" if revision.failed else ""
+    return StackRevision.Outcome.Name(revision.outcome).lower() if revision.outcome else ""
 
 
 def describe_author(note: RevisionNote) -> str:

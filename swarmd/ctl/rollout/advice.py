@@ -1,7 +1,6 @@
 """Explain why a service has not converged, and suggest commands to fix it."""
 
 import contextlib
-import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Final
@@ -14,14 +13,14 @@ from swarmd.api.display.words import counted
 from swarmd.api.networking import listening
 from swarmd.api.protos.explain_pb2 import ExplainServiceRequest, NodeVerdict, Placement
 from swarmd.api.releases import canaries
+from swarmd.api.releases.reports import describe_exit, describe_failure, has_output, summarize
+from swarmd.api.releases.verdicts import Progress
 from swarmd.api.scheduling.placement_keys import unmet
 from swarmd.clock import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks
 from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.progress import summarize
-from swarmd.ctl.rollout.verdicts import Progress
 from swarmd.ctl.rollout.waiting import get_dependency_waits
 
 _MAX_LOG_LINES: Final = 5
@@ -29,13 +28,7 @@ _LOG_TIMEOUT_SECONDS: Final = 3.0  # logs are optional and must not delay the er
 _MAX_NODES: Final = 3
 _INACTIVE: Final = ("drained", "paused")
 _Update = api.UpdateStatus.UpdateState
-_NON_ZERO: Final = re.compile(r"non-zero exit \((\d+)\)(.*)$", re.DOTALL)
 _ROLLED_BACK: Final = (_Update.ROLLBACK_COMPLETED, _Update.ROLLBACK_PAUSED)
-_HEADLINES: Final = {
-    _Update.PAUSED: "update paused",
-    _Update.ROLLBACK_PAUSED: "rollback paused",
-    _Update.ROLLBACK_COMPLETED: "update failed and was rolled back",
-}
 
 
 async def check_constraints(control: Control, placement: api.Placement) -> list[str]:
@@ -103,12 +96,11 @@ async def explain_failure(control: Control, service: api.Service, progress: Prog
     """Return lines with the failure, the failed task's last output and suggested commands."""
     task = progress.failed_task
     name = service.spec.annotations.name
-    headline = _HEADLINES.get(service.update_status.state, "service failed")
-    reason = "; ".join(progress.reasons)
-    lines = [f"{name}: {headline}: {reason}"]
+    hostname = ""
+    if task and services.is_per_node(service):
+        hostname = (await NameCache(control).by_id("node")).get(task.node_id, task.node_id)
+    lines = [f"{name}: {describe_failure(service, progress, hostname)}"]
     if task:
-        task_name = await _task_name(control, service, task)
-        lines = [f"{name}: {headline}: {task_name}{_describe_exit(task, reason)}"]
         lines += [f"  | {line}" for line in await _fetch_log_tail(control, task)]
     if services.update_paused(service) and (old := await _count_old_replicas(control, service)):
         still = "still runs" if old == 1 else "still run"
@@ -137,25 +129,8 @@ async def describe_last_failure(control: Control, tasks: Iterable[api.Task]) -> 
         return []
     task = max(failed, key=api_tasks.since)
     age = format_age(task.status.timestamp)
-    headline = printable(f"Last failure: {display_name(task)}{_describe_exit(task, '')}, {age}")
+    headline = printable(f"Last failure: {display_name(task)}{describe_exit(task, '')}, {age}")
     return [headline, *(f"  | {line}" for line in await _fetch_log_tail(control, task))]
-
-
-async def _task_name(control: Control, service: api.Service, task: api.Task) -> str:
-    """Return a name such as "web.1", or "web on worker1" for a global service."""
-    name = service.spec.annotations.name
-    if not services.is_per_node(service):
-        return display_name(task).rstrip(".")
-    names = await NameCache(control).by_id("node")
-    return f"{name} on {names.get(task.node_id, task.node_id)}"
-
-
-def _describe_exit(task: api.Task, reason: str) -> str:
-    if task.status.state == api.TaskState.COMPLETE and task.id in reason:
-        return " exited with 0 shortly after starting"
-    error = task.status.err or reason
-    exited = _NON_ZERO.search(error)
-    return f" exited with {exited[1]}{exited[2]}" if exited else f": {error}"
 
 
 def _suggest_commands(service: api.Service) -> Mapping[str, str]:
@@ -177,9 +152,8 @@ async def _fetch_log_tail(control: Control, task: api.Task) -> list[str]:
     """Fetch the task's last log lines, giving up on an error or timeout."""
     from grpc import aio  # noqa: PLC0415 - deferred for startup time
 
-    has_setup_output = TaskCondition.SETUP_FAILED.holds(task.status)
-    if task.status.state == api.TaskState.REJECTED and not has_setup_output:
-        return []  # the task never started
+    if not has_output(task):
+        return []
     request = api.SubscribeLogsRequest(
         selector=api.LogSelector(task_ids=[task.id]),
         options=api.LogSubscriptionOptions(tail=-_MAX_LOG_LINES - 1),

@@ -21,6 +21,8 @@ from swarmd.api.enums import ANY_ACTION
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers
 from swarmd.api.releases import canaries
+from swarmd.api.releases.reports import describe_pause
+from swarmd.api.releases.verdicts import Progress, Verdict, evaluate, without_slots
 from swarmd.clock import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_tasks
@@ -30,7 +32,6 @@ from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout import scaling
 from swarmd.ctl.rollout.advice import explain_failure, explain_wait
 from swarmd.ctl.rollout.progress import ProgressDisplay
-from swarmd.ctl.rollout.verdicts import Progress, Verdict, evaluate
 from swarmd.errors import ExitStatus
 
 _BLOCKED_ADVICE_SECONDS: Final = 5.0
@@ -124,6 +125,31 @@ async def _report_timeout(
 
 
 @dataclass(slots=True)
+class Advisor:
+    """Explains why one service is waiting, once the delay has lasted long enough."""
+
+    control: Control
+    display: ProgressDisplay
+    _started_at: float = field(default_factory=time.monotonic)
+    _advised_at: float = 0.0
+    _reasons: dict[str, float] = field(default_factory=dict)  # when each reason first appeared
+
+    async def advise(self, service: api.Service, progress: Progress) -> float:
+        """Explain the delay if it has lasted long enough. Return the time until the next check."""
+        interval = _BLOCKED_ADVICE_SECONDS if progress.reasons else _SLOW_ADVICE_SECONDS
+        now = time.monotonic()
+        self._reasons = {reason: self._reasons.get(reason, now) for reason in progress.reasons}
+        remaining = max(self._started_at, self._advised_at) + interval - now
+        if self._reasons:  # a healthy start also waits briefly, for its network for example
+            remaining = max(remaining, min(self._reasons.values()) + _TRANSIENT_SECONDS - now)
+        if remaining > 0:
+            return remaining
+        self.display.advise(service, await explain_wait(self.control, service, progress))
+        self._advised_at = time.monotonic()
+        return interval
+
+
+@dataclass(slots=True)
 class _ServiceWaiter:
     """A loop that evaluates one service after each change until the verdict is stable."""
 
@@ -136,11 +162,9 @@ class _ServiceWaiter:
     _already_running: frozenset[str] | None = None  # task IDs at the first poll
     _verdict_task_ids: frozenset[str] = frozenset()
     _stable_since: float = field(default_factory=time.monotonic)
-    _started_at: float = field(default_factory=time.monotonic)
-    _advised_at: float = 0.0
-    _reasons: dict[str, float] = field(default_factory=dict)  # when each reason first appeared
 
     async def run(self) -> Verdict:
+        advisor = Advisor(self.control, self.display)
         async with watch_changes(self.control, [self.service_id]) as changed:
             while True:
                 changed.clear()
@@ -150,7 +174,7 @@ class _ServiceWaiter:
                 if remaining <= 0:
                     return progress.verdict
                 if progress.verdict is Verdict.WAITING:
-                    remaining = await self._advise(service, progress)
+                    remaining = await advisor.advise(service, progress)
                 with contextlib.suppress(TimeoutError):
                     async with time_limit(remaining):
                         await changed.wait()
@@ -168,20 +192,6 @@ class _ServiceWaiter:
             self._verdict_task_ids, self._stable_since = progress.task_ids, now
         return self._stable_since + defaults.monitor(service.spec.update) - now
 
-    async def _advise(self, service: api.Service, progress: Progress) -> float:
-        """Explain the delay if it has lasted long enough. Return the time until the next check."""
-        interval = _BLOCKED_ADVICE_SECONDS if progress.reasons else _SLOW_ADVICE_SECONDS
-        now = time.monotonic()
-        self._reasons = {reason: self._reasons.get(reason, now) for reason in progress.reasons}
-        remaining = max(self._started_at, self._advised_at) + interval - now
-        if self._reasons:  # a healthy start also waits briefly, for its network for example
-            remaining = max(remaining, min(self._reasons.values()) + _TRANSIENT_SECONDS - now)
-        if remaining > 0:
-            return remaining
-        self.display.advise(service, await explain_wait(self.control, service, progress))
-        self._advised_at = time.monotonic()
-        return interval
-
     async def _poll(self) -> tuple[api.Service, Progress]:
         response, tasks, open_breakers = await asyncio.gather(
             self.control.api.GetService(api.GetServiceRequest(service_id=self.service_id)),
@@ -190,8 +200,8 @@ class _ServiceWaiter:
         )
         service = canaries.as_update(response.service)
         if self.failed_slots is not None:
-            view, tasks = scaling.without_slots(service, tasks, self.failed_slots)
-            self.warning = "" if view is service else scaling.describe_pause(service, view)
+            view, tasks = without_slots(service, tasks, self.failed_slots)
+            self.warning = "" if view is service else describe_pause(service, view)
             service = view
         if self._already_running is None:
             self._already_running = frozenset(

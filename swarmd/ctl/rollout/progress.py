@@ -4,16 +4,19 @@ A terminal shows a live status line for each service. Otherwise, a line is print
 long delay.
 """
 
+import contextlib
+from collections.abc import Iterator
+
 import click
 from rich.console import Console, Group
 from rich.live import Live
 from rich.text import Text
 
 from swarmd import api
-from swarmd.api import services
+from swarmd.api.releases.reports import summarize
+from swarmd.api.releases.verdicts import Progress, Verdict
 from swarmd.ctl.output.render import color_state
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.verdicts import Progress, Verdict
 
 _INTERRUPT_HINT = "Ctrl+C stops waiting, not the service"
 
@@ -25,6 +28,7 @@ class ProgressDisplay:
         self.last: dict[str, tuple[api.Service, Progress]] = {}
         self._advice: dict[str, str] = {}
         self._printed: set[str] = set()
+        self._shown: set[str] = set()
         self._quiet = quiet
         console = Console(stderr=True, highlight=False)
         self._live: Live | None = None
@@ -36,6 +40,7 @@ class ProgressDisplay:
         """Record a service's progress and refresh the display."""
         previous = self.last.get(service.id)
         self.last[service.id] = service, progress
+        self._shown.add(service.id)
         if previous and previous[1].reasons != progress.reasons:
             self._advice.pop(service.id, None)
         self._refresh()
@@ -51,6 +56,16 @@ class ProgressDisplay:
             self._printed.add(advice)
             click.echo(f"{name}: waiting: {printable(advice)}{suffix}", err=True)
 
+    @contextlib.contextmanager
+    def replacing(self) -> Iterator[None]:
+        """Clear the display so that lines can be printed, and keep only the services shown next."""
+        if self._live:
+            self._live.update(Group(), refresh=True)
+        self._shown.clear()
+        yield
+        self.last = {key: entry for key, entry in self.last.items() if key in self._shown}
+        self._refresh()
+
     def close(self) -> None:
         if self._live:
             self._live.stop()
@@ -64,16 +79,6 @@ class ProgressDisplay:
             for line in _render(service, progress, self._advice.get(service.id, ""))
         ]
         self._live.update(Group(*lines))
-
-
-def summarize(service: api.Service, progress: Progress) -> str:
-    """Format the converged and desired task counts, plus the updated count during an update."""
-    text = f"{progress.converged} of {progress.desired} {progress.goal}"
-    if services.update_in_progress(service):
-        text += f", {progress.updated} of {progress.desired} updated"
-        if monitoring := services.monitoring_step(service):
-            text += f", {monitoring}"
-    return text
 
 
 def _render(service: api.Service, progress: Progress, advice: str) -> list[Text]:

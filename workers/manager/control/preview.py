@@ -51,10 +51,7 @@ def _try_spec(tx: WriteTx, spec: api.ServiceSpec, note: RevisionNote, rng: Rando
         service_writes.recreate(tx, spec, note, rng)
         return []
     check_service_spec(spec)
-    request = api.UpdateServiceRequest(
-        service_id=old.id, service_version=old.meta.version, spec=spec
-    )
-    service = service_writes.update(tx, request, note)
+    service = service_writes.set_spec(tx, old, spec, note)
     if services.is_job(service) or services.update_paused(service):
         return []
     return [

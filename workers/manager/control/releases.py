@@ -6,18 +6,19 @@ from random import Random
 
 from swarmd import api, ids
 from swarmd.api.protos import revisions_pb2 as messages
+from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.api.protos.revisions_pb2_grpc import ReleasesServicer
-from swarmd.api.releases import revisions
+from swarmd.api.releases import deployments
 from swarmd.api.settings import kinds
 from swarmd.clock import Clock
 from swarmd.errors import NotFoundError
 from swarmd.store import ReadTx, Store, WriteTx
 from workers.manager.control import canary_rules, preview, restore, service_writes
-from workers.manager.control.handlers import Context, MissingError, invalid_argument
+from workers.manager.control.handlers import Context, invalid_argument
 from workers.manager.control.service_checks import check_service_spec
 from workers.manager.control.service_writes import get_service
-from workers.manager.history import recording, service_history, stack_history
+from workers.manager.history import recording, retention, service_history
 
 
 class ReleasesApi(ReleasesServicer):
@@ -33,19 +34,23 @@ class ReleasesApi(ReleasesServicer):
     ) -> messages.ListRevisionsResponse:
         tx = self._store.view()
         service = get_service(tx, request.service_id)
-        history = service_history.read(tx, service)[-revisions.RETAINED :]
+        history = retention.select(tx, service_history.read(tx, service))
         problems = {revision.number: restore.find_problem(tx, revision) for revision in history}
-        return messages.ListRevisionsResponse(
+        response = messages.ListRevisionsResponse(
             revisions=history, problems=_non_empty(problems), warning=_recording_warning(tx)
         )
+        response.revisions[-1].failed = service_history.has_failed(tx, service, self._clock.now())
+        return response
 
     async def ListStackRevisions(
         self, request: messages.ListStackRevisionsRequest, context: Context
     ) -> messages.ListStackRevisionsResponse:
         tx = self._store.view()
-        history = stack_history.read(tx, request.name).revisions if request.name else ()
-        if not history:
-            raise MissingError(f"nothing found in stack: {request.name}")
+        history = restore.read_stack(tx, request.name, self._clock.now()).revisions
+        for revision in history:
+            deployment = tx.deployments.get(revision.note.origin.client)
+            if deployment is not None and deployments.is_active(deployment):
+                revision.outcome = revision.outcome or messages.StackRevision.RUNNING
         problems = {item.number: restore.find_stack_problem(tx, item) for item in history}
         return messages.ListStackRevisionsResponse(
             revisions=history, problems=_non_empty(problems), warning=_recording_warning(tx)
@@ -65,12 +70,14 @@ class ReleasesApi(ReleasesServicer):
         self, request: messages.RestoreStackRequest, context: Context
     ) -> messages.RestoreStackResponse:
         note = self._note(RevisionNote.STACK_ROLLBACK, context)
-        note.restored = request.number
         note.origin.client, note.origin.deploys_stack = ids.new_id(self._rng), True
 
         def change(tx: WriteTx) -> messages.RestoreStackResponse:
             tx.check_readable("revision")  # otherwise the history may be out of date
-            return restore.restore_stack(tx, request.name, request.replicas, note, self._rng)
+            history = restore.read_stack(tx, request.name, self._clock.now())
+            number = restore.choose_revision(history, request.number).number
+            target = Deployment.Checkpoint(revision=number, replicas=request.replicas)
+            return restore.restore_stack(tx, history, target, note, self._rng)
 
         return await self._store.update(change)
 

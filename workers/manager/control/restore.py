@@ -1,15 +1,17 @@
 """Restore revisions of services and stacks."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from random import Random
 
 from swarmd import api
 from swarmd.api import services
 from swarmd.api.lifecycle import dependencies, stopping
+from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import (
     RestoreStackResponse,
     Revision,
     RevisionNote,
+    StackHistory,
     StackRevision,
 )
 from swarmd.api.releases import revisions
@@ -17,7 +19,8 @@ from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmEr
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.control import service_writes
 from workers.manager.control.handlers import MissingError
-from workers.manager.history import record_removal, service_history, stack_history
+from workers.manager.history import record_removal, retention, service_history, stack_history
+from workers.manager.placement import affinity, fit
 
 
 def find_problem(tx: ReadTx, revision: Revision | None) -> str:
@@ -54,56 +57,116 @@ def _members(tx: ReadTx, revision: StackRevision) -> dict[str, Revision | None]:
 def restore_service(tx: WriteTx, service: api.Service, note: RevisionNote) -> bool:
     """Restore revision `note.restored`, and return whether that changed the service."""
     subject, number = f"service {service.spec.annotations.name}", note.restored
-    history = service_history.read(tx, service)[-revisions.RETAINED :]
+    history = retention.select(tx, service_history.read(tx, service))
     revision = next((item for item in history if item.number == number), None)
     if revision is None:
-        raise _unknown_revision(subject, number, history[0].number, history[-1].number)
+        raise _unknown_revision(subject, number, [item.number for item in history])
     _check_restorable(subject, number, find_problem(tx, revision))
-    return _restore(tx, service, revision, note)
+    return _restore(tx, service, revision, note, Deployment.Checkpoint())
+
+
+def read_stack(tx: ReadTx, name: str, now: float) -> StackHistory:
+    """Return the history of a stack. Raise MissingError if there is no such stack."""
+    history = stack_history.read_with_failures(tx, name, now) if name else StackHistory()
+    if not history.revisions:
+        raise MissingError(f"nothing found in stack: {name}")
+    return history
+
+
+def choose_revision(history: StackHistory, number: int) -> StackRevision:
+    """Return a revision by its number. 0 selects the last working one before the last change."""
+    name, known = history.name, history.revisions
+    if number:
+        target = next((revision for revision in known if revision.number == number), None)
+        if target is None:
+            raise _unknown_revision(f"stack {name}", number, [item.number for item in known])
+    elif (target := stack_history.before_last_deployment(known)) is None:
+        problem = f"stack {name} has no earlier revision to roll back to"
+        if any(map(stack_history.has_failed, known[:-1])):
+            problem += (
+                f" that worked: see `swarmctl stack history {name}`, and choose one with --to"
+            )
+        raise FailedPreconditionError(problem)
+    return target
 
 
 def restore_stack(
-    tx: WriteTx, name: str, replicas: Mapping[str, int], note: RevisionNote, rng: Random
+    tx: WriteTx,
+    history: StackHistory,
+    target: Deployment.Checkpoint,
+    note: RevisionNote,
+    rng: Random,
+    *,
+    skipped: Collection[str] = (),
 ) -> RestoreStackResponse:
-    """Restore revision `note.restored` of a stack, or the one before its last deployment."""
-    target = _choose_revision(tx, name, note.restored)
-    _check_restorable(f"stack {name}", target.number, find_stack_problem(tx, target))
-    note.restored = target.number
-    members = {key: member for key, member in _members(tx, target).items() if member is not None}
-    response, existing = RestoreStackResponse(number=target.number), {}
-    for service in stack_history.list_services(tx, name):
+    """Restore a revision of a stack, except for the `skipped` services.
+
+    Services keep their replica counts and stay stopped, unless the target states otherwise.
+    """
+    revision = choose_revision(history, target.revision)
+    subject, number = f"stack {history.name}", revision.number
+    _check_restorable(subject, number, find_stack_problem(tx, revision))
+    note.restored = number
+    members = {key: member for key, member in _members(tx, revision).items() if member is not None}
+    response, existing = RestoreStackResponse(number=number), {}
+    for service in stack_history.list_services(tx, history.name):
         key = service.spec.annotations.name
         if key in members and members[key].spec.WhichOneof("mode") == services.mode(service):
             existing[key] = service
-        else:  # this comes first, because it releases names and ports
+            _check_restorable(subject, number, _find_placement_problem(tx, service, members[key]))
+        elif key not in skipped:  # this comes first, because it releases names and ports
             record_removal(tx, service, note)
             response.removed[service.id] = key
     graph = {key: dependencies.read(member.spec) for key, member in members.items()}
-    for key in dependencies.in_order(graph):
+    for key in (key for key in dependencies.in_order(graph) if key not in skipped):
         try:
             if key not in existing:
-                spec = _with_replicas(stopping.started(members[key].spec), replicas.get(key))
-                response.created[service_writes.recreate(tx, spec, note, rng).id] = key
-            elif _restore(tx, existing[key], members[key], note, replicas.get(key)):
+                removed = history.removed.get(key)
+                spec = _with_state(_as_removed(members[key].spec, removed), target)
+                created = service_writes.recreate(tx, spec, note, rng)
+                _restore_pins(tx, created, {} if removed is None else removed.pins)
+                response.created[created.id] = key
+            elif _restore(tx, existing[key], members[key], note, target):
                 response.updated[existing[key].id] = key
         except SwarmError as error:
             raise FailedPreconditionError(f"cannot restore service {key}: {error}") from error
     return response
 
 
-def _choose_revision(tx: ReadTx, name: str, number: int) -> StackRevision:
-    history = stack_history.read(tx, name).revisions if name else ()
-    if not history:
-        raise MissingError(f"nothing found in stack: {name}")
-    if not number:
-        target = stack_history.before_last_deployment(history)
-        if target is None:
-            raise FailedPreconditionError(f"stack {name} has no earlier revision to roll back to")
-        return target
-    for revision in history:
-        if revision.number == number:
-            return revision
-    raise _unknown_revision(f"stack {name}", number, history[0].number, history[-1].number)
+def _find_placement_problem(tx: ReadTx, service: api.Service, revision: Revision) -> str:
+    """Describe a rollback that would leave a service without any node, or return ""."""
+    current, restored = (stopping.started(item.spec).task for item in (service, revision))
+    if current.placement == restored.placement or services.is_per_node(service):
+        return ""
+    members = tx.nodes.find()
+    if any(fit.satisfies(restored, node) for node in members) or not any(
+        fit.satisfies(current, node) for node in members
+    ):
+        return ""
+    constraints = ", ".join(restored.placement.constraints)
+    return f"no node meets the constraints of {service.spec.annotations.name} ({constraints})"
+
+
+def _as_removed(
+    spec: api.ServiceSpec, removed: StackHistory.RemovedService | None
+) -> api.ServiceSpec:
+    """Return the spec with the replica count and stopped state that the service last had."""
+    result = stopping.started(spec)
+    if removed is not None and result.HasField("replicated"):
+        result.replicated.replicas = removed.replicas
+    return stopping.stopped(result) if removed is not None and removed.stopped else result
+
+
+def _restore_pins(tx: WriteTx, service: api.Service, pins: Mapping[int, str]) -> None:
+    replicas = stopping.started(service.spec).replicated.replicas
+    for slot, node_id in sorted(pins.items()) if affinity.has_pins(service) else ():
+        if tx.nodes.get(node_id) is not None:
+            tx.pins.create(affinity.new_pin(service.id, slot, node_id))
+        elif slot <= replicas:
+            raise FailedPreconditionError(
+                f"replica {slot} was pinned to node {node_id}, which has been removed; to start"
+                " it without its data, deploy that release again"
+            )
 
 
 def _restore(
@@ -111,27 +174,28 @@ def _restore(
     service: api.Service,
     revision: Revision,
     note: RevisionNote,
-    replicas: int | None = None,
+    target: Deployment.Checkpoint,
 ) -> bool:
     if not revisions.is_same(revision.spec, service.spec):
-        spec = _with_replicas(revisions.restored_spec(revision.spec, service), replicas)
+        spec = _with_state(revisions.restored_spec(revision.spec, service), target)
         service_writes.restore(tx, service.id, spec, revision.spec_version, note)
         return True
-    spec = _with_replicas(service.spec, replicas)
+    spec = _with_state(service.spec, target)
     if spec == service.spec:
         return False
-    request = api.UpdateServiceRequest(
-        service_id=service.id, service_version=service.meta.version, spec=spec
-    )
-    service_writes.update(tx, request, note)
+    service_writes.set_spec(tx, service, spec, note)
     return True
 
 
-def _with_replicas(spec: api.ServiceSpec, replicas: int | None) -> api.ServiceSpec:
-    if replicas is None or not spec.HasField("replicated"):
+def _with_state(spec: api.ServiceSpec, target: Deployment.Checkpoint) -> api.ServiceSpec:
+    """Apply the target's replica count and stopped state. A stopped service stays stopped."""
+    name, result = spec.annotations.name, stopping.started(spec)
+    if name not in target.replicas and name not in target.stopped:
         return spec
-    scaled = api.ServiceSpec(replicated=api.ReplicatedService(replicas=replicas))
-    return revisions.with_scale_of(spec, scaled)
+    if name in target.replicas and result.HasField("replicated"):
+        result.replicated.replicas = target.replicas[name]
+    is_stopped = name in target.stopped or stopping.is_stopped(spec)
+    return stopping.stopped(result) if is_stopped else result
 
 
 def _check_restorable(subject: str, number: int, problem: str) -> None:
@@ -142,6 +206,11 @@ def _check_restorable(subject: str, number: int, problem: str) -> None:
         )
 
 
-def _unknown_revision(subject: str, number: int, first: int, last: int) -> InvalidArgumentError:
-    known = f"revisions {first} to {last}" if first < last else f"only revision {last}"
-    return InvalidArgumentError(f"{subject} has no revision {number}: its history has {known}")
+def _unknown_revision(subject: str, number: int, known: Sequence[int]) -> InvalidArgumentError:
+    if len(known) == 1:
+        text = f"only revision {known[0]}"
+    elif known[-1] - known[0] < len(known):
+        text = f"revisions {known[0]} to {known[-1]}"
+    else:
+        text = f"revisions {', '.join(map(str, known))}"
+    return InvalidArgumentError(f"{subject} has no revision {number}: its history has {text}")

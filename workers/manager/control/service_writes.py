@@ -121,11 +121,21 @@ def update(tx: WriteTx, request: api.UpdateServiceRequest, note: RevisionNote) -
         _replace_spec(service, request.spec, keeps_previous=keeps_previous)
         _force_update_for_options(service, old)
     elif unfinished_updates.replaces_tasks(tx, old, request.spec):
-        _replace_spec(service, request.spec, keeps_previous=_retries_update(old, request.spec))
+        _replace_spec(service, request.spec, keeps_previous=_keeps_target(old, request.spec))
         _force_update_for_options(service, old)
     else:
         _amend_spec(service, request.spec)
     return _finish_update(tx, service, old, note)
+
+
+def set_spec(
+    tx: WriteTx, service: api.Service, spec: api.ServiceSpec, note: RevisionNote
+) -> api.Service:
+    """Update a service that was read in this transaction."""
+    request = api.UpdateServiceRequest(
+        service_id=service.id, service_version=service.meta.version, spec=spec
+    )
+    return update(tx, request, note)
 
 
 def start_canary(tx: WriteTx, request: StartCanaryRequest, note: RevisionNote) -> api.Service:
@@ -351,10 +361,17 @@ def _scale_previous_spec(service: api.Service, spec: api.ServiceSpec) -> None:
         service.previous_spec.CopyFrom(revisions.with_scale_of(service.previous_spec, new))
 
 
-def _retries_update(service: api.Service, spec: api.ServiceSpec) -> bool:
-    """Return whether the change starts the same update again, as `service update --force` does."""
-    is_rollback = service.update_status.state in _ROLLBACK_STATES
-    return not is_rollback and revisions.is_same(service.spec, spec)
+def _keeps_target(service: api.Service, spec: api.ServiceSpec) -> bool:
+    """Return whether a change during an unfinished update leaves the rollback target alone.
+
+    A spec whose update is paused or has not begun never becomes the target, nor does a retry.
+    """
+    if service.update_status.state in _ROLLBACK_STATES or not service.HasField("previous_spec"):
+        return False
+    if revisions.is_same(service.spec, spec):
+        return True
+    is_proven = services.update_in_progress(service) or canaries.is_active(service)
+    return not is_proven and not revisions.is_same(service.previous_spec, spec)
 
 
 def _only_stops_or_starts(old: api.ServiceSpec, new: api.ServiceSpec) -> bool:

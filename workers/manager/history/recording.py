@@ -1,14 +1,18 @@
 """Record changes of services in the transaction that makes them."""
 
+from collections.abc import Iterable
 from typing import Final
 
 from swarmd import api
+from swarmd.api import times
+from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory, StackRevision
 from swarmd.api.releases import revisions
 from swarmd.api.settings import kinds
 from swarmd.store import ReadTx, WriteTx, by
 from swarmd.store.transaction import MAX_BYTES
 from workers.manager.history import retention, service_history, stack_history
+from workers.manager.placement import affinity
 
 _MAX_STACK_BYTES: Final = 256 << 10
 _MAX_SERVICE_BYTES: Final = MAX_BYTES - 2 * _MAX_STACK_BYTES
@@ -30,7 +34,7 @@ def record_creation(tx: WriteTx, service: api.Service, note: RevisionNote) -> No
         stack = stack_history.read(tx, name, ignored_id=service.id)
         member = StackRevision.Member(service_id=service.id, revision=1)
         stack_history.add_change(stack, service.spec.annotations.name, member, "added", note)
-        _store_stack(tx, stack)
+        store_stack(tx, stack)
 
 
 def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: RevisionNote) -> None:
@@ -44,7 +48,7 @@ def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: Revisio
         return
     names = {stack_history.stack_of(old.spec), stack_history.stack_of(new.spec)} - {""}
     stacks = [stack_history.read(tx, name) for name in sorted(names)]
-    history = _store_current(tx, old)
+    history = _store_current(tx, old, note, stacks)
     revision = service_history.following(history[-1], new, note)
     if note.cause in _ROLLBACKS and not (note.cause == RevisionNote.ROLLBACK and note.restored):
         same = (item.number for item in reversed(history) if revisions.is_same(item.spec, new.spec))
@@ -57,7 +61,7 @@ def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: Revisio
             stack_history.add_change(stack, new.spec.annotations.name, member, summary, note)
         else:
             stack_history.add_change(stack, new.spec.annotations.name, None, "removed", note)
-        _store_stack(tx, stack)
+        store_stack(tx, stack)
     retention.prune(tx, new.id)
 
 
@@ -69,25 +73,51 @@ def record_removal(tx: WriteTx, service: api.Service, note: RevisionNote) -> Non
         retention.delete_stack(tx, stack_history.history_id(name))
     elif name and not outdated_managers(tx):
         stack = stack_history.read(tx, name)
-        _store_current(tx, service)
+        _store_current(tx, service, note, [stack])
+        _remember_state(tx, stack, service)
     tx.services.delete(service.id)
     if stack is not None:
         stack_history.add_change(stack, service.spec.annotations.name, None, "removed", note)
-        _store_stack(tx, stack)
+        store_stack(tx, stack)
     retention.prune(tx, service.id)
 
 
-def _store_current(tx: WriteTx, service: api.Service) -> list[Revision]:
-    """Store the service's current revision if it is only derived, and return all revisions."""
+def _store_current(
+    tx: WriteTx, service: api.Service, note: RevisionNote, stacks: Iterable[StackHistory]
+) -> list[Revision]:
+    """Store the revision that a change replaces with its outcome, and return all revisions."""
     history = service_history.read(tx, service)
-    if tx.revisions.get(history[-1].id) is None:
-        tx.revisions.create(history[-1])
+    current = history[-1]
+    if tx.revisions.get(current.id) is None:
+        tx.revisions.create(current)
+    if note.cause == RevisionNote.AUTOMATIC_ROLLBACK or service_history.has_failed(
+        tx, service, times.seconds(note.time)
+    ):
+        failed = tx.revisions.copy(current.id)
+        failed.failed = True
+        tx.revisions.update(failed)
+        for stack in stacks:
+            stack_history.mark_failed(stack, service.id, current.number)
     return history
 
 
-def _store_stack(tx: WriteTx, stack: StackHistory) -> None:
+def _remember_state(tx: ReadTx, stack: StackHistory, service: api.Service) -> None:
+    state = StackHistory.RemovedService(
+        pins={affinity.slot_of(pin): pin.node_id for pin in tx.pins.find(by.service(service.id))},
+        replicas=stopping.started(service.spec).replicated.replicas,
+        stopped=stopping.is_stopped(service.spec),
+    )
+    stack.removed[service.spec.annotations.name].CopyFrom(state)
+
+
+def store_stack(tx: WriteTx, stack: StackHistory) -> None:
+    """Store a stack's history, and delete the service revisions that it no longer retains."""
     while stack.ByteSize() > _MAX_STACK_BYTES and stack.revisions:
-        del stack.revisions[0]
+        if not stack_history.drop_oldest(stack):
+            del stack.revisions[0]
+    for name in list(stack.removed):
+        if not any(name in revision.members for revision in stack.revisions):
+            del stack.removed[name]
     old = tx.stack_histories.get(stack.id)
     if old is None:
         tx.stack_histories.create(stack)

@@ -1,16 +1,18 @@
 """Delete old revisions.
 
-A service keeps its latest revisions, and also those that a revision of its stack refers to. The
-latter outlive the service.
+A service keeps its latest revisions, the last one that worked and those that a task runs. It also
+keeps those that a revision of its stack refers to, which outlive the service.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from swarmd import api
-from swarmd.api.protos.revisions_pb2 import StackHistory
+from swarmd.api import tasks
+from swarmd.api.protos.revisions_pb2 import Revision, StackHistory
 from swarmd.api.releases import revisions
-from swarmd.store import ReadTx, WriteTx
+from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.history import service_history, stack_history
+from workers.manager.placement import causes
 
 
 def retained_specs(tx: ReadTx) -> Iterator[api.ServiceSpec]:
@@ -32,11 +34,28 @@ def references(stack: StackHistory) -> set[tuple[str, int]]:
     }
 
 
+def select(tx: ReadTx, history: Sequence[Revision]) -> list[Revision]:
+    """Return the revisions that an existing service retains for itself, oldest first."""
+    if len(history) <= revisions.RETAINED:
+        return list(history)
+    newest_first = history[::-1]
+    kept = {revision.number for revision in newest_first[: revisions.RETAINED]}
+    kept.add(next((item.number for item in newest_first[1:] if not item.failed), 0))
+    current = tx.tasks.find(by.service(history[-1].service_id))
+    # One task of each spec version is enough.
+    running = {task.spec_version.index: task for task in current if tasks.is_running(task)}
+    for task in running.values():
+        matches = (item.number for item in newest_first if causes.has_release(task, item.spec))
+        kept.add(next(matches, 0))
+    return [revision for revision in history if revision.number in kept]
+
+
 def prune(tx: WriteTx, service_id: str) -> None:
     """Delete the revisions of a service that are no longer retained."""
     candidates = service_history.stored(tx, service_id)
     if tx.services.get(service_id) is not None:
-        del candidates[-revisions.RETAINED :]
+        own = {revision.number for revision in select(tx, candidates)}
+        candidates = [revision for revision in candidates if revision.number not in own]
     kept: set[tuple[str, int]] = set()
     for name in {stack_history.stack_of(revision.spec) for revision in candidates} - {""}:
         if (stack := tx.stack_histories.get(stack_history.history_id(name))) is not None:

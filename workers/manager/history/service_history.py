@@ -3,10 +3,13 @@
 from typing import Final
 
 from swarmd import api
+from swarmd.api import services
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote
-from swarmd.api.releases import revisions
+from swarmd.api.releases import canaries, revisions, verdicts
 from swarmd.store import ReadTx, by
+from workers.manager.placement import unfinished_updates
 
+_PAUSED: Final = api.UpdateStatus.UpdateState.PAUSED
 _MAX_CHANGES: Final = 20
 _MAX_NAME_CHARS: Final = 100
 
@@ -31,6 +34,19 @@ def find(tx: ReadTx, service_id: str, number: int) -> Revision | None:
     service = tx.services.get(service_id)
     history = stored(tx, service_id) if service is None else read(tx, service)
     return next((revision for revision in history if revision.number == number), None)
+
+
+def has_failed(tx: ReadTx, service: api.Service, now: float) -> bool:
+    """Return whether the update to the current spec is paused by a failure, or its job failed."""
+    if services.is_job(service):
+        progress = verdicts.evaluate(
+            service,
+            tx.tasks.find(by.service(service.id)),
+            {node.id for node in tx.nodes.find()} if services.is_per_node(service) else (),
+        )
+        return progress.verdict is verdicts.Verdict.FAILED
+    is_paused = canaries.as_update(service).update_status.state == _PAUSED
+    return is_paused and unfinished_updates.is_unfinished(tx, service, now)
 
 
 def following(last: Revision | None, service: api.Service, note: RevisionNote) -> Revision:

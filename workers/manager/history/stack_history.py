@@ -1,8 +1,8 @@
 """Read and extend the revisions of a stack.
 
-A stack is not an API object: clients deploy it one service at a time. Consecutive changes by one
-client therefore form one revision. Services that were created since the history was last stored
-are added to it when it is read.
+A stack is not an API object: Docker clients deploy it one service at a time. Consecutive changes by
+one client or deployment therefore form one revision. Services that were created since the history
+was last stored are added to it when it is read.
 """
 
 import hashlib
@@ -80,7 +80,46 @@ def add_change(
         last.members[service_name].CopyFrom(member)
     elif service_name in last.members:
         del last.members[service_name]
-    del history.revisions[: -revisions.RETAINED]
+    while len(history.revisions) > revisions.RETAINED and drop_oldest(history):
+        pass
+
+
+def drop_oldest(history: StackHistory) -> bool:
+    """Delete the oldest revision that no rollback needs, and return whether there was one."""
+    earlier = history.revisions[:-1]
+    succeeded = [item for item in earlier if item.outcome == StackRevision.SUCCEEDED]
+    needed = {item.number for item in (*succeeded[-1:], last_working(earlier)) if item}
+    for index, revision in enumerate(earlier):
+        if revision.number not in needed:
+            del history.revisions[index]
+            return True
+    return False
+
+
+def mark_failed(history: StackHistory, service_id: str, number: int) -> None:
+    """Mark the revisions that include a failed revision of a service, unless they have worked."""
+    member = StackRevision.Member(service_id=service_id, revision=number)
+    for revision in history.revisions:
+        if revision.outcome == StackRevision.UNKNOWN and member in revision.members.values():
+            revision.outcome = StackRevision.FAILED
+
+
+def read_with_failures(tx: ReadTx, name: str, now: float) -> StackHistory:
+    """Read the history, including the failures of current services, which are not stored yet."""
+    history = read(tx, name)
+    for service in list_services(tx, name):
+        if service_history.has_failed(tx, service, now):
+            mark_failed(history, service.id, service_history.read(tx, service)[-1].number)
+    return history
+
+
+def has_failed(revision: StackRevision) -> bool:
+    return revision.outcome in (StackRevision.FAILED, StackRevision.INTERRUPTED)
+
+
+def last_working(history: Sequence[StackRevision]) -> StackRevision | None:
+    """Return the newest revision that has services and is not known to have failed."""
+    return next((item for item in reversed(history) if item.members and not has_failed(item)), None)
 
 
 def _continues(last: StackRevision, service_name: str, note: RevisionNote) -> bool:
@@ -95,7 +134,7 @@ def _continues(last: StackRevision, service_name: str, note: RevisionNote) -> bo
 
 
 def before_last_deployment(history: Sequence[StackRevision]) -> StackRevision | None:
-    """Return the revision that `stack rollback` restores by default.
+    """Return the last working revision before the last deployment.
 
     Rollbacks of single services are skipped, because the revision before one is the failed release.
     They can also split a deployment into several revisions.
@@ -110,4 +149,4 @@ def before_last_deployment(history: Sequence[StackRevision]) -> StackRevision | 
             break
         deployment = note.origin
         del candidates[index:]
-    return candidates[-1] if candidates and deployment is not None else None
+    return None if deployment is None else last_working(candidates)

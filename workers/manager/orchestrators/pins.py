@@ -8,7 +8,6 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.jobs import runs
-from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.settings import kinds, options
 from swarmd.clock import Clock
 from swarmd.store import AnyChange, Deleted, Select, Store, Updated, WriteTx, by
@@ -92,7 +91,7 @@ def _store_pin(tx: WriteTx, task: api.Task) -> None:
     stored = tx.pins.get(pin_id)
     if stored is None:
         if not kinds.unaware(_KIND, tx.nodes.find(by.role(api.NodeRole.MANAGER))):
-            tx.pins.create(Pin(id=pin_id, service_id=task.service_id, node_id=task.node_id))
+            tx.pins.create(affinity.new_pin(task.service_id, task.slot, task.node_id))
     elif stored.node_id != task.node_id and tasks.is_wanted_job(task):
         # The replica moved before the option was set, or under an older manager.
         pin = tx.pins.copy(pin_id)

@@ -12,6 +12,7 @@ from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.jobs import runs
+from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.engines import engine_of
 from swarmd.api.settings import options
@@ -44,6 +45,14 @@ def has_pins(service: api.Service | None) -> bool:
 def pin_id(task: api.Task) -> str:
     """Return the ID of the Pin for the task's replica."""
     return f"{task.service_id}-{task.slot}"
+
+
+def new_pin(service_id: str, slot: int, node_id: str) -> Pin:
+    return Pin(id=f"{service_id}-{slot}", service_id=service_id, node_id=node_id)
+
+
+def slot_of(pin: Pin) -> int:
+    return int(pin.id.rpartition("-")[2])
 
 
 def resolve(tx: ReadTx, task: api.Task) -> Affinity:

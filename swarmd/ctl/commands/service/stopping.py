@@ -6,15 +6,15 @@ from collections.abc import Iterable
 import click
 
 from swarmd import api
-from swarmd.api import services, tasks
+from swarmd.api import services
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import stopping
+from swarmd.api.lifecycle.dependencies import dependents_first
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_tasks, resolve
 from swarmd.ctl.client.updating import update_service
 from swarmd.ctl.commands.service.flags.definitions import wait_options
-from swarmd.ctl.commands.stack.deploy import dependents_first
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.rollout.converge import converge
 from swarmd.ctl.rollout.stopped_tasks import wait_for_tasks_to_stop
@@ -138,7 +138,9 @@ async def _stop(control: Control, service: api.Service, *, quiet: bool) -> None:
     name = display_name(service)
     if stopping.is_stopped(service.spec):
         click.echo(f"{name} is already stopped", err=True)
-    elif await _is_finished_job(control, service):  # starting it would run it again
+    elif services.is_job(service) and runs.is_finished_job(  # starting it would run it again
+        service, await list_tasks(control, service_ids=[service.id])
+    ):
         click.echo(f"{name} has already finished", err=True)
     else:
         request = api.UpdateServiceRequest(spec=stopping.stopped(service.spec))
@@ -160,21 +162,6 @@ async def _start(control: Control, service: api.Service, *, quiet: bool) -> bool
     if not quiet:
         click.echo(f"Starting service {name}")
     return True
-
-
-async def _is_finished_job(control: Control, service: api.Service) -> bool:
-    if not services.is_job(service) or runs.has_schedule(service):
-        return False
-    current = [
-        task
-        for task in await list_tasks(control, service_ids=[service.id])
-        if task.job_iteration.index == services.job_iteration(service)
-    ]
-    has_all_slots = (
-        len({task.slot for task in current}) >= service.spec.replicated_job.total_completions
-    )
-    has_failed = any(not tasks.is_wanted_job(task) for task in current)
-    return bool(current) and all(map(tasks.is_terminal, current)) and (has_all_slots or has_failed)
 
 
 def _report_skipped(outcome: str, batches: list[list[api.Service]]) -> None:

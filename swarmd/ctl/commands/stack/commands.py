@@ -4,13 +4,14 @@ import asyncio
 import os
 import sys
 from collections import Counter
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
 import click
 
 from swarmd.api.labels import STACK
+from swarmd.api.lifecycle.dependencies import dependents_first
+from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.runtime import images
 from swarmd.ctl.click_extensions import AliasedGroup, LazyCommand
 from swarmd.ctl.client.connection import Control, with_control
@@ -21,13 +22,11 @@ from swarmd.ctl.commands.service.listing import FILTERS, show_services
 from swarmd.ctl.commands.stack.deploy import (
     KINDS,
     DeploySettings,
-    dependents_first,
-    deploy,
     list_stack_objects,
     network_warnings,
+    prepare,
     remove,
 )
-from swarmd.ctl.commands.stack.waiting import wait_for_deployment
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.compose import host_services
 from swarmd.ctl.compose.network_support import excluded_node_warnings, with_cluster_networks
@@ -42,12 +41,12 @@ from swarmd.ctl.output.rows import natural_sort_key
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.output.task_table import ps_options, show_ps
 from swarmd.ctl.rollout.advice import check_constraints, check_listen_addresses
+from swarmd.ctl.rollout.following import Options, deployment_options, run_deployment
 from swarmd.ctl.rollout.stopped_tasks import wait_for_tasks_to_stop
 from swarmd.ctl.values import Strings, flatten
 from swarmd.errors import SwarmError
 from swarmd.timeouts import OPTIONAL_TIMEOUT
 
-Command = Callable[..., Any]
 _STDIN: Final = "-"
 _ALIASES: Final = {"up": "deploy", "down": "remove"}
 _TITLES: Final = {"Name": "NAME", "Services": "SERVICES"}
@@ -61,11 +60,6 @@ _files_option: Final = click.option(
     shell_complete=complete_files,
     help="Compose file, or - for standard input (repeatable; later files override earlier ones)",
 )
-
-
-def _wait_options(*, detached: bool, detach_help: str) -> Callable[[Command], Command]:
-    detach = click.option("-d", "--detach/--no-detach", default=detached, help=detach_help)
-    return lambda command: detach(OPTIONAL_TIMEOUT(command))
 
 
 class _StackGroup(AliasedGroup):
@@ -145,8 +139,7 @@ def stack() -> None:
     is_flag=True,
     help="Roll back the whole stack if a service fails or --timeout expires",
 )
-@click.option("-q", "--quiet", is_flag=True, help="Only print errors and warnings")
-@_wait_options(detached=False, detach_help="Do not wait for the services to converge")
+@deployment_options
 @with_control
 async def deploy_command(
     control: Control,
@@ -158,13 +151,15 @@ async def deploy_command(
     resolve_image: str,
     dry_run: bool,
     rollback_on_failure: bool,
-    quiet: bool,
-    detach: bool,
-    timeout_seconds: float | None,
+    options: Options,
 ) -> int:
-    """Create or update a stack and wait for it to converge"""
-    if rollback_on_failure and detach:
-        raise click.UsageError("--rollback-on-failure must wait for the services: omit --detach")
+    """Create or update a stack and wait for it to converge
+
+    The leader runs the deployment, so it continues if this command is interrupted. If another
+    deployment of the stack is running, this one waits for it.
+    """
+    if dry_run and options.is_json:
+        raise click.UsageError("--dry-run has no JSON output: omit --format")
     members = await list_all(control, "node")
     context = with_cluster_networks(_load_context(flatten(files)), members)
     desired = await asyncio.to_thread(_read_stack, name, flatten(files), context)
@@ -180,22 +175,24 @@ async def deploy_command(
         await _print_deploy_warnings(control, desired)
         return 0
 
-    async def deploy_and_wait() -> int:
-        deployment = await deploy(
-            control, desired, settings, (lambda _: None) if quiet else click.echo
-        )
+    request = StartDeploymentRequest(
+        action=Deployment.DEPLOY, subject=name, prune=prune, rollback_on_failure=rollback_on_failure
+    )
+
+    async def add_specs(request: StartDeploymentRequest) -> None:
+        specs = await prepare(control, desired, settings, options.report)
+        request.ClearField("specs")
+        request.specs.extend(specs.values())
         await _print_deploy_warnings(control, desired)
-        if detach:
-            return 0
-        return await wait_for_deployment(
-            control, deployment, timeout_seconds, quiet=quiet, stop_on_failure=rollback_on_failure
-        )
 
-    if not rollback_on_failure:
-        return await deploy_and_wait()
-    from swarmd.ctl.commands.stack.releases import roll_back_on_failure  # noqa: PLC0415
+    async def deploy_from_client() -> int:
+        from swarmd.ctl.commands.stack import older_managers  # noqa: PLC0415
 
-    return await roll_back_on_failure(control, name, deploy_and_wait, timeout_seconds, quiet=quiet)
+        if not request.specs:
+            await add_specs(request)
+        return await older_managers.deploy(control, request, options)
+
+    return await run_deployment(control, request, options, deploy_from_client, add_specs)
 
 
 async def _find_credentials(desired: Stack) -> dict[str, str]:
@@ -320,10 +317,13 @@ async def services_command(
 
 @stack.command("remove")
 @click.argument("names", metavar="STACK...", nargs=-1, required=True)
-@_wait_options(
-    detached=True,
-    detach_help="Do not wait for tasks to stop (the default; use --detach=false to wait)",
+@click.option(
+    "-d",
+    "--detach/--no-detach",
+    default=True,
+    help="Do not wait for tasks to stop (the default; use --detach=false to wait)",
 )
+@OPTIONAL_TIMEOUT
 @with_control
 async def remove_command(
     control: Control, names: tuple[str, ...], *, detach: bool, timeout_seconds: float | None

@@ -1,7 +1,7 @@
-"""Deploy a stack's networks, secrets, configs and services, in that order.
+"""Prepare a deployment: create the stack's networks, secrets and configs, and resolve its specs.
 
 Objects are identified by their full name and the stack label, and unchanged objects are left alone.
-If a deployment is interrupted, deploying again completes it.
+Nothing here affects a service, so an interrupted preparation does no harm.
 """
 
 import contextlib
@@ -13,25 +13,36 @@ from grpc import aio
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.labels import STACK, VERSION_OF
-from swarmd.api.lifecycle import dependencies
 from swarmd.api.releases import canaries
 from swarmd.api.releases.payload_versions import base_name
-from swarmd.api.settings import option_support, service_warnings
+from swarmd.api.settings import service_warnings
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.artifacts import pin_artifacts
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.image_digests import keep_digest, pin_images
 from swarmd.ctl.client.resolve import list_labelled, list_named
-from swarmd.ctl.client.updating import update_service
 from swarmd.ctl.compose.objects import IMAGE_LABEL, LOCAL_NETWORKS
 from swarmd.ctl.compose.stack import Stack
-from swarmd.errors import InvalidArgumentError, NotFoundError, Status, SwarmError
+from swarmd.errors import (
+    InvalidArgumentError,
+    NotFoundError,
+    OutOfSequenceError,
+    Status,
+    SwarmError,
+)
 from swarmd.rpc.errors import from_rpc_error
 
 PAYLOAD_KINDS: Final = ("secret", "config")
 Reporter = Callable[[str], object]
 KINDS: Final = ("service", "secret", "config", "network")
 """The kinds of objects in a stack, in removal order."""
+
+
+_MAX_CONFLICTS: Final = 2
+
+
+class _ConflictError(SwarmError):
+    """A simultaneous deployment may have created or changed the same object."""
 
 
 class DeploySettings(NamedTuple):
@@ -44,46 +55,35 @@ class DeploySettings(NamedTuple):
     """When to pin image tags to digests: always, changed or never."""
 
 
-class Deployment(NamedTuple):
-    """The services of a deployed stack."""
-
-    stack: str
-    service_ids: list[str]
-    updated_ids: set[str]
-
-
 async def list_stack_objects(control: Control, kind: str, stack: str) -> dict[str, Any]:
     """Fetch the stack's objects of one kind, by full name."""
     objects = await list_labelled(control, kind, {STACK: stack})
     return {obj.spec.annotations.name: obj for obj in objects}
 
 
-async def deploy(
+async def prepare(
     control: Control, stack: Stack, settings: DeploySettings, report: Reporter
-) -> Deployment:
-    """Deploy the stack. A failure raises SwarmError with the name of the affected object."""
-    control.deploys_stack = True
+) -> dict[str, api.ServiceSpec]:
+    """Return the specs to deploy. A failure raises SwarmError with the affected object's name."""
     await check_external(control, stack)
-    if settings.prune:
-        existing = await list_stack_objects(control, "service", stack.name)
-        for service in obsolete_services(stack, existing):
-            await remove(control, "service", service, report)
-    await _create_networks(control, stack, report)
-    for kind in PAYLOAD_KINDS:
-        await _deploy_payloads(control, kind, stack, report)
+    for _ in range(_MAX_CONFLICTS):
+        with contextlib.suppress(_ConflictError):
+            own = await _create_objects(control, stack, report)
+            break
+    else:
+        own = await _create_objects(control, stack, report)
     objects = await fetch_references(control, stack)
+    for kind in PAYLOAD_KINDS:  # another client may have added a later version since
+        objects[kind].update(own[kind])
     existing = await list_stack_objects(control, "service", stack.name)
-    desired = await resolve_specs(control, stack, objects, existing, settings, upload=True)
-    service_ids = [
-        await _deploy_service(control, existing.get(name), spec, report)
-        for name, spec in desired.items()
-    ]
-    updated_ids = {
-        current.id
-        for name, current in existing.items()
-        if desired.get(name, current.spec) != current.spec
-    }
-    return Deployment(stack.name, service_ids, updated_ids)
+    return await resolve_specs(control, stack, objects, existing, settings, upload=True)
+
+
+async def _create_objects(
+    control: Control, stack: Stack, report: Reporter
+) -> dict[str, dict[str, Any]]:
+    await _create_networks(control, stack, report)
+    return {kind: await _deploy_payloads(control, kind, stack, report) for kind in PAYLOAD_KINDS}
 
 
 def obsolete_services(stack: Stack, existing: Mapping[str, api.Service]) -> list[api.Service]:
@@ -135,25 +135,28 @@ def _network_settings(spec: api.NetworkSpec) -> dict[str, object]:
     }
 
 
-async def _deploy_payloads(control: Control, kind: str, stack: Stack, report: Reporter) -> None:
-    """Create or update the stack's secrets or configs.
+async def _deploy_payloads(
+    control: Control, kind: str, stack: Stack, report: Reporter
+) -> dict[str, Any]:
+    """Create or update the stack's secrets or configs, and return the versions with its data.
 
     The API never returns secret data, so a change can only be detected by attempting an update.
     """
     specs: Mapping[str, Any] = getattr(stack, f"{kind}s")
-    existing = await secret_versions.latest_versions(control, kind, specs)
+    versions = await secret_versions.latest_versions(control, kind, specs)
     for name, spec in specs.items():
-        if name not in existing:
+        if name not in versions:
             report(f"Creating {kind} {name}")
             with wrap_rpc_error("create", kind, name):
-                await _call(control, "Create", kind, spec=spec)
+                versions[name] = getattr(await _call(control, "Create", kind, spec=spec), kind)
         else:
-            await _update_payload(control, kind, existing[name], spec, report)
+            versions[name] = await _update_payload(control, kind, versions[name], spec, report)
+    return versions
 
 
 async def _update_payload(
     control: Control, kind: str, current: Any, spec: Any, report: Reporter
-) -> None:
+) -> Any:
     """Update the labels in place, or create a new version if the data has changed."""
     desired = type(spec)()
     desired.CopyFrom(spec)
@@ -161,7 +164,7 @@ async def _update_payload(
     if VERSION_OF in current.spec.annotations.labels:
         desired.annotations.labels[VERSION_OF] = base_name(current)
     if current.spec == desired:
-        return
+        return current
     try:
         with wrap_rpc_error("update", kind, desired.annotations.name):
             fields = {f"{kind}_id": current.id, f"{kind}_version": current.meta.version}
@@ -170,6 +173,8 @@ async def _update_payload(
         with wrap_rpc_error("create", kind, spec.annotations.name):
             created = await secret_versions.create_next(control, kind, spec, current)
         report(f"Creating {kind} {created.spec.annotations.name}: its data has changed")
+        return created
+    return current
 
 
 async def fetch_references(control: Control, stack: Stack) -> dict[str, dict[str, Any]]:
@@ -196,10 +201,10 @@ async def resolve_specs(
     """Return the specs to send, by name, with dependencies first."""
     desired = {}
     for name, spec in stack.services.items():
-        _resolve_payload_ids(spec, objects)
-        _resolve_network_ids(spec, objects["network"])
         login = settings.credentials.get(spec.task.container.image, "")
         desired[name] = desired_spec(spec, existing.get(name), login)
+        _resolve_payload_ids(desired[name], objects)
+        _resolve_network_ids(desired[name], objects["network"])
     await _pin_images(desired, existing, settings.resolve_image)
     current_specs = {name: service.spec for name, service in existing.items()}
     changes = [(spec, current_specs.get(name)) for name, spec in desired.items()]
@@ -248,28 +253,6 @@ def desired_spec(
     return desired
 
 
-async def _deploy_service(
-    control: Control, current: api.Service | None, spec: api.ServiceSpec, report: Reporter
-) -> str:
-    """Create or update the service as needed, and return its ID."""
-    name = spec.annotations.name
-    if current is None:
-        report(f"Creating service {name}")
-        with wrap_rpc_error("create", "service", name):
-            await option_support.check_managers(control.api.ListNodes, spec)
-            response = await control.api.CreateService(api.CreateServiceRequest(spec=spec))
-        return str(response.service.id)
-    if current.spec == spec:
-        report(f"Unchanged service {name} (id: {current.id})")
-        if canaries.is_active(current):
-            report(f"Only its canary has this spec: run `swarmctl service promote {name}`")
-        return current.id
-    report(f"Updating service {name} (id: {current.id})")
-    with wrap_rpc_error("update", "service", name):
-        await update_service(control, current, api.UpdateServiceRequest(spec=spec))
-    return current.id
-
-
 def _referenced_names(stack: Stack, kind: str) -> set[str]:
     return {
         getattr(reference, f"{kind}_name")
@@ -312,17 +295,6 @@ def _resolve_network_ids(spec: api.ServiceSpec, existing: Mapping[str, api.Netwo
     spec.task.networks.extend(attachments)
 
 
-def dependents_first(services: Mapping[str, api.Service]) -> Iterator[list[api.Service]]:
-    """Yield batches of services in stop order, with dependents before their dependencies."""
-    remaining = dict(sorted(services.items()))
-    while remaining:
-        needed = {
-            other for service in remaining.values() for other in dependencies.read(service.spec)
-        }
-        batch = [name for name in remaining if name not in needed] or list(remaining)
-        yield [remaining.pop(name) for name in batch]
-
-
 async def remove(control: Control, kind: str, obj: Any, report: Reporter) -> None:
     """Report and remove an object. Raise SwarmError on failure."""
     name = obj.spec.annotations.name
@@ -347,4 +319,6 @@ def wrap_rpc_error(verb: str, kind: str, name: str) -> Iterator[None]:
         message = f"failed to {verb} {kind} {name}: {cause}"
         if cause.status is Status.INVALID_ARGUMENT:
             raise InvalidArgumentError(message) from error
+        if cause.status is Status.ALREADY_EXISTS or isinstance(cause, OutOfSequenceError):
+            raise _ConflictError(message) from error
         raise SwarmError(message) from error

@@ -3,8 +3,8 @@
 import pytest
 
 from swarmd import api
-from swarmd.ctl.rollout import scaling
-from swarmd.ctl.rollout.verdicts import Verdict, evaluate
+from swarmd.api.releases.reports import describe_pause
+from swarmd.api.releases.verdicts import Verdict, evaluate, without_slots
 
 
 def paused(replicas, state="PAUSED"):
@@ -33,7 +33,7 @@ BROKEN = task(1, 2, "READY", "READY")
     ],
 )
 def test_only_the_replicas_that_the_update_has_not_reached_count(replicas, current, verdict):
-    assert verdict is evaluate(*scaling.without_slots(paused(replicas), current, {1})).verdict
+    assert verdict is evaluate(*without_slots(paused(replicas), current, {1})).verdict
 
 
 def test_warning_after_a_rollback_does_not_suggest_another():
@@ -41,4 +41,4 @@ def test_warning_after_a_rollback_does_not_suggest_another():
     expected = (
         "the rollback of web is still paused: resume it with `swarmctl service update --force web`"
     )
-    assert expected == scaling.describe_pause(service, service)
+    assert expected == describe_pause(service, service)

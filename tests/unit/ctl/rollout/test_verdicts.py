@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from swarmd import api
 from swarmd.api import labels, services
-from swarmd.ctl.rollout.verdicts import Verdict, evaluate
+from swarmd.api.releases.verdicts import Verdict, evaluate
 from workers.manager.orchestrators import restart_policy
 
 State = api.TaskState

@@ -24,6 +24,7 @@ from swarmd import api
 from swarmd.api import defaults, services, tasks
 from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import moves
 
 CRASH_LOOP_THRESHOLD: Final = 3
 """The number of consecutive short-lived tasks in a slot that indicates a crash loop."""
@@ -136,6 +137,30 @@ def evaluate(
         failed_task,
         updated,
     )
+
+
+def without_slots(
+    service: api.Service, service_tasks: list[api.Task], slots: Collection[int | str]
+) -> tuple[api.Service, list[api.Task]]:
+    """Return a paused service and its tasks as if the update had not reached `slots`.
+
+    They are returned unchanged if no other replica remains.
+    """
+    kept = [task for task in service_tasks if task.desired_state != api.TaskState.REMOVE]
+    excluded = {moves.slot_of(task) for task in kept}.intersection(slots)
+    others = [task for task in kept if moves.slot_of(task) not in excluded]
+    is_replicated = services.is_replicated(service)
+    has_others = service.spec.replicated.replicas > len(excluded) if is_replicated else bool(others)
+    if not services.update_paused(service) or (excluded and not has_others):
+        return service, service_tasks
+    view = api.Service()
+    view.CopyFrom(service)
+    view.ClearField("update_status")
+    if others:
+        view.spec_version.index = max(task.spec_version.index for task in others)
+    if is_replicated:
+        view.spec.replicated.replicas -= len(excluded)
+    return view, others
 
 
 def _desired_count(service: api.Service, slots: Sequence[_Slot]) -> int:

@@ -1,0 +1,51 @@
+"""Describe deployments, the operations on stacks that the leader stores and runs."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from swarmd.api.protos.deployments_pb2 import Deployment
+
+KIND: Final = "deployment"
+_ACTIONS: Final = {
+    Deployment.DEPLOY: ("stack deploy", "deployment"),
+    Deployment.ROLLBACK: ("stack rollback", "rollback"),
+    Deployment.STOP: ("stack stop", "stop"),
+    Deployment.START: ("stack start", "start"),
+    Deployment.UPDATE_SECRET: ("secret update", "update"),
+    Deployment.UPDATE_CONFIG: ("config update", "update"),
+}
+
+
+def is_active(deployment: Deployment) -> bool:
+    """Return whether the deployment holds its locks."""
+    return deployment.state in (Deployment.RUNNING, Deployment.ROLLING_BACK)
+
+
+def current_members(deployment: Deployment) -> Sequence[Deployment.Member]:
+    """Return the services that an active deployment changes or waits for."""
+    is_rollback = deployment.state == Deployment.ROLLING_BACK
+    return deployment.rollback_members if is_rollback else deployment.members
+
+
+def stack_lock(name: str) -> str:
+    return f"stack {name}"
+
+
+def stacks(deployment: Deployment) -> list[str]:
+    """Return the names of the stacks that the deployment locks."""
+    prefix = stack_lock("")
+    return [lock.removeprefix(prefix) for lock in deployment.locks if lock.startswith(prefix)]
+
+
+def command(deployment: Deployment) -> str:
+    """Return the command that starts such a deployment, such as "stack deploy"."""
+    return _ACTIONS.get(deployment.action, ("unknown", ""))[0]
+
+
+def title(deployment: Deployment) -> str:
+    """Return a phrase such as "rollback of shop"."""
+    return f"{_ACTIONS.get(deployment.action, ('', 'deployment'))[1]} of {deployment.subject}"
+
+
+def state_name(deployment: Deployment) -> str:
+    return Deployment.State.Name(deployment.state).lower().replace("_", " ")

@@ -1,0 +1,154 @@
+"""Call the Deployments API, which managers have since release 0.4.0."""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from random import SystemRandom
+from typing import Any, Final
+
+import click
+from grpc import aio
+
+from swarmd import ids
+from swarmd.api.protos import deployments_pb2 as messages
+from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
+from swarmd.api.releases import deployments
+from swarmd.ctl.client.connection import Control
+from swarmd.ctl.output.render import format_age
+from swarmd.ctl.output.table import printable
+from swarmd.errors import (
+    FailedPreconditionError,
+    InvalidArgumentError,
+    NotFoundError,
+    UnavailableError,
+    UnimplementedError,
+)
+from swarmd.rpc.budgets import MAX_MESSAGE_BYTES
+from swarmd.rpc.errors import from_rpc_error
+from swarmd.rpc.lists import get_status_name
+
+RECONNECT_SECONDS: Final = 60.0
+"""How long a command waits for a manager once its deployment may have started."""
+_POLL_SECONDS: Final = 0.5
+
+
+class UnsupportedError(UnimplementedError):
+    """The managers cannot run this deployment, so the client has to."""
+
+
+async def list_deployments(control: Control, stack: str = "") -> list[Deployment]:
+    """List deployments, oldest first. Raise UnsupportedError if a manager is too old."""
+    problem = "stored deployments need swarmd 0.4.0 on every manager"
+    try:
+        request = messages.ListDeploymentsRequest(stack=stack)
+        response = await control.deployments.ListDeployments(request)
+    except aio.AioRpcError as error:
+        if get_status_name(error) != "UNIMPLEMENTED":
+            raise
+        raise UnsupportedError(f"{problem}: upgrade the managers") from error
+    if response.unsupported:
+        raise UnsupportedError(f"{problem}: {response.unsupported}")
+    return list(response.deployments)
+
+
+async def resolve_deployment(control: Control, name_or_id: str) -> Deployment:
+    """Find a deployment by its ID or a prefix of it, or the latest one of a stack or secret."""
+    stored, lock = await list_deployments(control), deployments.stack_lock(name_or_id)
+    matches = (
+        [item for item in stored if item.id == name_or_id]
+        or [item for item in stored if lock in item.locks][-1:]
+        or [item for item in stored if item.subject == name_or_id][-1:]
+        or [item for item in stored if name_or_id and item.id.startswith(name_or_id)]
+    )
+    if not matches:
+        raise NotFoundError("deployment", name_or_id)
+    if len(matches) > 1:
+        raise InvalidArgumentError(
+            f"{name_or_id} matches {len(matches)} deployments: use a full ID"
+        )
+    response = await call(control, "GetDeployment", messages.GetDeploymentRequest(id=matches[0].id))
+    deployment: Deployment = response.deployment
+    return deployment
+
+
+async def call(control: Control, method: str, request: Any) -> Any:
+    """Call a method that is safe to repeat, across a manager restart or a leader change."""
+    deadline = None
+    while True:
+        try:
+            return await getattr(control.deployments, method)(request)
+        except aio.AioRpcError as error:
+            if get_status_name(error) not in ("UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED"):
+                raise
+            if deadline is None:
+                deadline = time.monotonic() + RECONNECT_SECONDS
+                reason = printable(str(from_rpc_error(error)))
+                click.echo(f"Waiting for a manager: {reason}", err=True)
+            elif time.monotonic() > deadline:
+                raise UnavailableError(
+                    f"{from_rpc_error(error)}; the outcome of the deployment is unknown: run"
+                    f" `swarmctl deployment attach {request.id}` on a manager"
+                ) from error
+        await asyncio.sleep(_POLL_SECONDS)
+
+
+class Starter:
+    """Starts one deployment, after waiting for whatever is in its way."""
+
+    def __init__(self, control: Control, lock_timeout: float | None) -> None:
+        self._control = control
+        self._deadline = None if lock_timeout is None else time.monotonic() + lock_timeout
+        self._announced = ""
+
+    async def start(
+        self,
+        request: StartDeploymentRequest,
+        prepare: Callable[[StartDeploymentRequest], Awaitable[None]] | None = None,
+    ) -> Deployment:
+        """Start a deployment. `prepare` sets its specs, again after any other deployment."""
+        request.id = ids.new_id(SystemRandom())
+        needs_specs = True
+        while True:
+            earlier = await list_deployments(self._control, request.subject)
+            if prepare is not None and needs_specs:
+                if earlier and deployments.is_active(earlier[-1]):
+                    await self._wait_for(earlier[-1])
+                    continue
+                request.after = earlier[-1].sequence if earlier else 0
+                await prepare(request)
+            if request.ByteSize() > MAX_MESSAGE_BYTES:
+                raise UnsupportedError(f"the specs exceed {MAX_MESSAGE_BYTES >> 20} MiB")
+            response = await call(self._control, "StartDeployment", request)
+            if response.HasField("deployment"):
+                deployment: Deployment = response.deployment
+                return deployment
+            needs_specs = response.HasField("other")
+            if needs_specs:
+                await self._wait_for(response.other)
+            else:
+                name = response.migration
+                self._announce(
+                    f"{name} is still running", f"interrupt it with `swarmctl service stop {name}`"
+                )
+                await asyncio.sleep(_POLL_SECONDS)
+
+    async def _wait_for(self, other: Deployment) -> None:
+        obstacle = (
+            f"the {deployments.title(other)} that {other.origin.author or 'another client'} started"
+            f" {format_age(other.meta.created_at)} is still running"
+        )
+        while deployments.is_active(other):
+            self._announce(obstacle, f"cancel it with `swarmctl deployment cancel {other.id}`")
+            request = messages.GetDeploymentRequest(
+                id=other.id, known_version=other.meta.version.index
+            )
+            other = (await call(self._control, "GetDeployment", request)).deployment
+
+    def _announce(self, obstacle: str, remedy: str) -> None:
+        if self._deadline is not None and time.monotonic() >= self._deadline:
+            raise FailedPreconditionError(
+                f"{obstacle}, so no service was changed: try again later, or {remedy}"
+            )
+        if self._announced != remedy:
+            self._announced = remedy
+            click.echo(printable(f"Waiting: {obstacle}; you can {remedy}"), err=True)

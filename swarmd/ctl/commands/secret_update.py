@@ -1,0 +1,55 @@
+"""The `swarmctl secret update` and `swarmctl config update` commands."""
+
+import sys
+from typing import BinaryIO
+
+import click
+
+from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
+from swarmd.api.releases.payload_versions import base_name
+from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.ctl.client import secret_versions
+from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.commands.secret import read_data
+from swarmd.ctl.completion import complete_names
+from swarmd.ctl.rollout.converge import converge
+from swarmd.ctl.rollout.following import Options, deployment_options, run_deployment
+
+
+def _build_command(kind: str, action: Deployment.Action.ValueType) -> click.Command:
+    @click.command(
+        cls=SwarmCommand,
+        help=f"Create a new version of a {kind} and update its services",
+        examples=f"swarmctl {kind} update my_{kind} ./{kind}.json",
+    )
+    @click.argument("name", shell_complete=complete_names(kind))
+    @click.argument("source", metavar="[FILE|-]", type=click.File("rb"), required=False)
+    @deployment_options
+    @with_control
+    async def update(control: Control, name: str, source: BinaryIO | None, options: Options) -> int:
+        latest = await secret_versions.resolve_latest(control, kind, name)
+        if kind == "secret" and latest.spec.driver.name:
+            raise click.ClickException(
+                f"cannot update {name}: its data comes from the driver {latest.spec.driver.name}"
+            )
+        data = read_data(kind, source or sys.stdin.buffer)
+
+        async def update_from_client() -> int:
+            latest.spec.data = data
+            created = await secret_versions.create_next(control, kind, latest.spec, latest)
+            click.echo(created.id)
+            updated = await secret_versions.update_services(control, kind, created)
+            users = ", ".join(updated.values()) or "no service yet"
+            click.echo(f"{created.spec.annotations.name} is used by {users}", err=True)
+            if options.detach:
+                return 0
+            return await converge(control, updated, options.timeout_seconds, quiet=options.quiet)
+
+        request = StartDeploymentRequest(action=action, subject=base_name(latest), data=data)
+        return await run_deployment(control, request, options, update_from_client)
+
+    return update
+
+
+update_secret = _build_command("secret", Deployment.UPDATE_SECRET)
+update_config = _build_command("config", Deployment.UPDATE_CONFIG)

@@ -1,0 +1,199 @@
+"""Format deployments: their changes, their outcome and the commands that recover from a failure."""
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Final, NamedTuple
+
+import click
+
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.releases import deployments
+from swarmd.ctl.output.render import to_json
+from swarmd.ctl.output.table import printable
+
+_CHANGES: Final = {
+    Deployment.NONE: ("none", "Unchanged service {name} (id: {id})"),
+    Deployment.CREATE: ("create", "Creating service {name}"),
+    Deployment.UPDATE: ("update", "Updating service {name} (id: {id})"),
+    Deployment.REMOVE: ("remove", "Removing service {name}"),
+    Deployment.RESTORE: ("restore", "Rolling back service {name}"),
+    Deployment.RETRY: ("retry", "Retrying service {name} (id: {id})"),
+    Deployment.STOP_SERVICE: ("stop", "Stopping service {name}"),
+    Deployment.START_SERVICE: ("start", "Starting service {name}"),
+}
+
+
+def _warn(line: str) -> None:
+    click.echo(printable(line), err=True)
+
+
+class _Event(NamedTuple):
+    line: str
+    is_change: bool = False
+    key: object = None
+    """Distinguishes events that have the same line."""
+
+
+class Log:
+    """Prints each change, failure and warning of a deployment once."""
+
+    def __init__(self, report: Callable[[str], None]) -> None:
+        self._report = report
+        self._printed: set[_Event] = set()
+
+    def update(self, deployment: Deployment) -> None:
+        for event in _events(deployment):
+            if event not in self._printed:
+                self._printed.add(event)
+                (self._report if event.is_change else _warn)(event.line)
+
+
+def _events(deployment: Deployment) -> Iterator[_Event]:
+    for warning in deployment.warnings:
+        yield _Event(f"Warning: {warning}")
+    if deployment.created_id:
+        users = ", ".join(member.name for member in deployment.members) or "no service yet"
+        yield _Event(f"{deployment.created_name} is used by {users}")
+    elif deployment.action == Deployment.ROLLBACK:
+        yield from _rollback_events(deployment, deployment.members)
+    else:
+        yield from (
+            _member_event(deployment, item) for item in deployment.members if not item.pending
+        )
+    for index, failure in enumerate(deployment.failures):
+        yield _Event(failure.message, key=index)
+        for number, line in enumerate(failure.output):
+            yield _Event(f"  | {line.expandtabs()}", key=(index, number))
+    if deployment.rollback_members:
+        yield from _rollback_events(deployment, deployment.rollback_members)
+
+
+def _member_event(deployment: Deployment, member: Deployment.Member) -> _Event:
+    if member.change or deployment.action == Deployment.DEPLOY:
+        return _Event(_describe_change(member), is_change=True)
+    if deployment.action == Deployment.START:
+        return _Event(f"{member.name} is not stopped")
+    return _Event(
+        f"{member.name} {'is already stopped' if member.stopped else 'has already finished'}"
+    )
+
+
+def _rollback_events(
+    deployment: Deployment, members: Iterable[Deployment.Member]
+) -> Iterator[_Event]:
+    name, number = deployment.subject, deployment.restored
+    changed = [member for member in members if member.change]
+    if not changed:
+        yield _Event(f"{name} already matches revision {number}: nothing changed")
+        return
+    yield _Event(f"Restoring revision {number} of stack {name}", is_change=True)
+    for member in changed:
+        if member.pending:
+            yield _Event(f"Waiting for {member.name} to finish before rolling it back")
+        else:
+            yield _Event(_describe_change(member), is_change=True, key="rollback")
+
+
+def _describe_change(member: Deployment.Member) -> str:
+    text = _CHANGES[member.change][1].format(name=member.name, id=member.service_id)
+    is_restored = member.change in (Deployment.RESTORE, Deployment.CREATE)
+    return f"{text} (stopped)" if is_restored and member.stopped else text
+
+
+def show_outcome(deployment: Deployment, *, is_json: bool) -> None:
+    """Print why a deployment did not succeed, and its JSON form if requested."""
+    if deployment.state not in (Deployment.SUCCEEDED, Deployment.RUNNING):
+        _warn(_describe_outcome(deployment))
+        commands = recovery_commands(deployment)
+        width = max(map(len, commands), default=0)
+        for command, purpose in commands.items():
+            _warn(f"  {command:<{width}}   {purpose}")
+    if is_json:
+        click.echo(to_json(to_fields(deployment), sort_keys=True, separators=(",", ":")))
+
+
+def _describe_outcome(deployment: Deployment) -> str:
+    title = f"The {deployments.title(deployment)}"
+    if deployment.state == Deployment.ROLLED_BACK:
+        return f"{title} failed, and it is back at revision {deployment.restored}"
+    if deployment.state == Deployment.CANCELLED:
+        return f"{title} ended: {deployment.cause}"
+    is_reported = any(failure.message == deployment.cause for failure in deployment.failures)
+    text = f"{title} failed" if is_reported else f"{title} failed: {deployment.cause}"
+    if deployment.rollback_on_failure and not deployment.checkpoint.revision:
+        text += ", and there is no revision to roll back to"
+    if deployment.action in (Deployment.STOP, Deployment.START):
+        skipped = ", ".join(member.name for member in deployment.members if member.pending)
+        verb = "stopped" if deployment.action == Deployment.STOP else "started"
+        text += f". Not {verb}: {skipped}" if skipped else ""
+    return text
+
+
+def recovery_commands(deployment: Deployment) -> dict[str, str]:
+    """Return the commands that help after a deployment did not succeed, with their purposes."""
+    if deployment.state not in (Deployment.FAILED, Deployment.CANCELLED):
+        return {}
+    if deployment.interrupted:
+        stacks = deployments.stacks(deployment)
+        return {f"swarmctl stack history {name}": "list the changes" for name in stacks}
+    details = {
+        f"swarmctl explain {item.service}": "show details" for item in deployment.failures[-1:]
+    }
+    return dict(_recoveries(deployment)) | details
+
+
+def _recoveries(deployment: Deployment) -> Iterator[tuple[str, str]]:
+    subject, retry = deployment.subject, "try again once the cause is fixed"
+    if deployment.created_id:
+        for kind, _, name in (lock.partition(" ") for lock in deployment.locks):
+            if kind in ("stack", "service"):
+                yield f"swarmctl {kind} rollback {name}", "use the previous version again"
+    elif deployment.restored:
+        yield f"swarmctl stack rollback --to {deployment.restored} {subject}", retry
+        yield f"swarmctl stack history {subject}", "choose another revision"
+    elif deployment.action == Deployment.DEPLOY:
+        if number := deployment.checkpoint.revision:
+            yield f"swarmctl stack rollback {subject}", f"return to revision {number}"
+        yield f"swarmctl stack deploy -c FILE {subject}", retry
+    elif any(member.pending for member in deployment.members):
+        yield (
+            f"swarmctl {deployments.command(deployment)} {subject}",
+            "continue with the other services",
+        )
+
+
+def to_fields(deployment: Deployment) -> dict[str, Any]:
+    """Return the documented JSON form of a deployment."""
+    is_active = deployments.is_active(deployment)
+    return {
+        "ID": deployment.id,
+        "Action": deployments.command(deployment),
+        "Name": deployment.subject,
+        "Author": deployment.origin.author,
+        "State": deployments.state_name(deployment),
+        "Cause": deployment.cause,
+        "StartedAt": deployment.meta.created_at.ToJsonString(),
+        "FinishedAt": "" if is_active else deployment.since.ToJsonString(),
+        "Revision": deployment.revision,
+        "RestoredRevision": deployment.restored,
+        "CreatedID": deployment.created_id,
+        "Services": _members(deployment.members),
+        "RolledBackServices": _members(deployment.rollback_members),
+        "Failures": [
+            {"Service": item.service, "Message": item.message, "Output": list(item.output)}
+            for item in deployment.failures
+        ],
+        "Warnings": list(deployment.warnings),
+        "Advice": list(recovery_commands(deployment)),
+    }
+
+
+def _members(members: Iterable[Deployment.Member]) -> list[dict[str, Any]]:
+    return [
+        {
+            "Name": member.name,
+            "ID": member.service_id,
+            "Change": _CHANGES[member.change][0],
+            "Pending": member.pending,
+        }
+        for member in members
+    ]

@@ -1,0 +1,182 @@
+"""The changes that a deployment makes to services."""
+
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
+from random import Random
+from typing import Final
+
+from swarmd import api
+from swarmd.api import services, tasks, times
+from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import dependencies, stopping
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory
+from swarmd.api.releases import canaries
+from swarmd.errors import SwarmError
+from swarmd.rpc.errors import from_status
+from swarmd.store import ReadTx, WriteTx, by
+from workers.manager.control import restore, service_writes
+from workers.manager.control.service_checks import check_service_spec
+from workers.manager.history import record_removal, service_history, stack_history
+from workers.manager.orchestrators import start_order
+
+Member = Deployment.Member
+# A transaction must stay small and short. It stores each spec up to four times.
+_MAX_BATCH_SERVICES: Final = 50
+_MAX_BATCH_BYTES: Final = 200 << 10
+_VERBS: Final = {Deployment.CREATE: "create", Deployment.REMOVE: "remove"}
+
+
+def new_note(
+    deployment: Deployment, cause: RevisionNote.Cause.ValueType, now: float
+) -> RevisionNote:
+    return RevisionNote(cause=cause, time=times.timestamp(now), origin=deployment.origin)
+
+
+def apply_pending(
+    tx: WriteTx,
+    deployment: Deployment,
+    specs: Mapping[str, api.ServiceSpec],
+    now: float,
+    rng: Random,
+) -> None:
+    """Make as many pending changes of the next step as fit into a transaction."""
+    pending = [member for member in deployment.members if member.pending]
+    note, size = new_note(deployment, RevisionNote.UPDATE, now), 0
+    for member in pending[:_MAX_BATCH_SERVICES]:
+        service, spec = tx.services.get(member.service_id), specs.get(member.name)
+        had_changes = size > 0
+        size += max((item.ByteSize() for item in (service, spec) if item is not None), default=0)
+        if member.step != pending[0].step or (had_changes and size > _MAX_BATCH_BYTES):
+            return
+        with _naming_errors(member):
+            _apply(tx, member, spec, note, rng)
+
+
+def _apply(
+    tx: WriteTx,
+    member: Member,
+    spec: api.ServiceSpec | None,
+    note: RevisionNote,
+    rng: Random,
+) -> None:
+    member.pending, service = False, tx.services.get(member.service_id)
+    if member.change == Deployment.CREATE:
+        assert spec is not None
+        created = RevisionNote(cause=RevisionNote.CREATE, time=note.time, origin=note.origin)
+        observe(tx, member, service_writes.recreate(tx, spec, created, rng))
+    elif service is None:
+        return  # another client removed it, which tracking reports
+    elif member.change == Deployment.REMOVE:
+        record_removal(tx, service, note)
+    else:
+        if spec is None:
+            spec = _stop_or_start(tx, member, service)
+        if spec != service.spec:
+            check_service_spec(spec)
+            service = service_writes.set_spec(tx, service, spec, note)
+        observe(tx, member, service)
+
+
+def _stop_or_start(tx: ReadTx, member: Member, service: api.Service) -> api.ServiceSpec:
+    spec = service.spec
+    if member.change == Deployment.START_SERVICE and stopping.is_stopped(spec):
+        return stopping.started(spec)
+    if member.change == Deployment.STOP_SERVICE and not (
+        stopping.is_stopped(spec)
+        # Starting it would run it again.
+        or runs.is_finished_job(service, tx.tasks.find(by.service(service.id)))
+    ):
+        return stopping.stopped(spec)
+    member.change = Deployment.NONE
+    return spec
+
+
+@contextmanager
+def _naming_errors(member: Member) -> Iterator[None]:
+    try:
+        yield
+    except SwarmError as error:
+        verb = _VERBS.get(member.change, "update")
+        raise from_status(
+            error.status, f"failed to {verb} service {member.name}: {error}"
+        ) from error
+
+
+def observe(tx: ReadTx, member: Member, service: api.Service) -> None:
+    """Record the state in which the deployment leaves a service."""
+    member.name, member.service_id = service.spec.annotations.name, service.id
+    member.spec_version = service.spec_version.index
+    member.revision = service_history.read(tx, service)[-1].number
+    member.stopped = stopping.is_stopped(service.spec)
+
+
+def needs_retry(tx: ReadTx, service: api.Service, now: float) -> bool:
+    """Return whether the service would fail again at once, unless its tasks are replaced."""
+    if canaries.is_active(service) or stopping.is_stopped(service.spec):
+        return False
+    return services.update_paused(service) or service_history.has_failed(tx, service, now)
+
+
+def forced(spec: api.ServiceSpec) -> api.ServiceSpec:
+    """Return a copy of the spec that replaces all tasks."""
+    result = api.ServiceSpec()
+    result.CopyFrom(spec)
+    result.task.force_update = (spec.task.force_update + 1) % (1 << 64)
+    return result
+
+
+def restore_stack(
+    tx: WriteTx,
+    history: StackHistory,
+    target: Deployment.Checkpoint,
+    note: RevisionNote,
+    rng: Random,
+    *,
+    skipped: Collection[str] = (),
+) -> list[Member]:
+    """Restore a revision, and return the services that changed or have yet to roll back."""
+    result = restore.restore_stack(tx, history, target, note, rng, skipped=skipped)
+    members = [
+        Member(name=name, service_id=service_id, change=Deployment.REMOVE)
+        for service_id, name in sorted(result.removed.items(), key=lambda item: item[1])
+    ]
+    for name, service in sorted(by_name(tx, history.name).items()):
+        member = Member(pending=name in skipped)
+        observe(tx, member, service)
+        if service.id in result.created:
+            member.change = Deployment.CREATE
+        elif service.id in result.updated or member.pending:
+            member.change = Deployment.RESTORE
+        elif not services.rolling_back(service) and not services.update_paused(service):
+            continue
+        members.append(member)
+    return members
+
+
+def by_name(tx: ReadTx, stack: str) -> dict[str, api.Service]:
+    return {item.spec.annotations.name: item for item in stack_history.list_services(tx, stack)}
+
+
+def running_migrations(tx: ReadTx, stack: str) -> set[str]:
+    """Return the names of the services that run to completion and have a running task."""
+    members = by_name(tx, stack)
+    awaited = {
+        name
+        for service in members.values()
+        for name, condition in dependencies.read(service.spec).items()
+        if condition is dependencies.Condition.COMPLETED
+    }
+    return {
+        name
+        for name, service in members.items()
+        if (services.is_job(service) or name in awaited)
+        and not runs.has_schedule(service)
+        and any(_is_started(tx, task) for task in tx.tasks.find(by.service(service.id)))
+    }
+
+
+def _is_started(tx: ReadTx, task: api.Task) -> bool:
+    """Return whether the task runs, or may start before its node learns of a change."""
+    is_wanted = task.desired_state >= api.TaskState.RUNNING and tasks.is_wanted_job(task)
+    return is_wanted and start_order.may_be_running(tx, task)

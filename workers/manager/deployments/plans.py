@@ -1,0 +1,280 @@
+"""The transaction that begins a deployment."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from random import Random
+from typing import Any, Final
+
+from swarmd import api, ids
+from swarmd.api import services, times
+from swarmd.api.lifecycle import dependencies, stopping
+from swarmd.api.protos.deployments_pb2 import (
+    Deployment,
+    StartDeploymentRequest,
+    StartDeploymentResponse,
+)
+from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory
+from swarmd.api.releases import canaries, deployments, payload_versions
+from swarmd.errors import InvalidArgumentError, NotFoundError
+from swarmd.store import ReadTx, WriteTx
+from workers.manager.control import names, payloads, restore
+from workers.manager.deployments import changes, outcomes, tracking
+from workers.manager.history import stack_history
+from workers.manager.placement import unfinished_updates
+
+_RETAINED_PER_SUBJECT: Final = 10
+_RETAINED: Final = 200
+_PAYLOAD_KINDS: Final = {Deployment.UPDATE_SECRET: "secret", Deployment.UPDATE_CONFIG: "config"}
+_UNSUCCESSFUL: Final = (Deployment.FAILED, Deployment.CANCELLED, Deployment.ROLLED_BACK)
+
+
+class Blocked(Exception):  # noqa: N818 - not an error
+    """Raised to abandon the transaction of a deployment that has to wait."""
+
+    def __init__(self, response: StartDeploymentResponse) -> None:
+        self.response = response
+
+
+def history_of(tx: ReadTx, lock: str = "") -> list[Deployment]:
+    """Return the deployments that have a lock, or all of them, oldest first."""
+    matching = (item for item in tx.deployments.find() if not lock or lock in item.locks)
+    return sorted(matching, key=lambda item: item.sequence)
+
+
+@dataclass(slots=True)
+class Plan:
+    """A new deployment, and the specs that are not stored until it applies them."""
+
+    tx: WriteTx
+    request: StartDeploymentRequest
+    now: float
+    rng: Random
+    deployment: Deployment = field(default_factory=Deployment)
+    specs: dict[str, api.ServiceSpec] = field(default_factory=dict)
+
+    def begin(self, origin: api.Service.Origin) -> None:
+        """Store the deployment with its first changes. Raise Blocked if it has to wait."""
+        tx, request = self.tx, self.request
+        tx.check_readable(deployments.KIND)
+        self.deployment = deployment = Deployment(
+            id=request.id,
+            sequence=max((item.sequence for item in tx.deployments.find()), default=0) + 1,
+            action=request.action,
+            subject=request.subject,
+            origin=api.Service.Origin(author=origin.author, client=request.id, deploys_stack=True),
+            since=times.timestamp(self.now),
+            timeout_seconds=request.timeout_seconds,
+        )
+        if kind := _PAYLOAD_KINDS.get(request.action):
+            self._plan_rotation(kind)
+        else:
+            self._lock([deployments.stack_lock(request.subject)])
+            if request.action == Deployment.DEPLOY:
+                self._plan_deploy()
+            elif request.action == Deployment.ROLLBACK:
+                self._roll_back()
+            else:
+                self._plan_stop_or_start()
+        changes.apply_pending(tx, deployment, self.specs, self.now, self.rng)
+        tx.deployments.create(deployment)
+        self._delete_old()
+
+    def _lock(self, locks: Iterable[str]) -> None:
+        self.deployment.locks[:] = sorted(set(locks))
+        for other in filter(deployments.is_active, history_of(self.tx)):
+            if set(other.locks).intersection(self.deployment.locks):
+                raise Blocked(StartDeploymentResponse(other=other))
+
+    def _running_migrations(self) -> set[str]:
+        stacks = deployments.stacks(self.deployment)
+        return {name for stack in stacks for name in changes.running_migrations(self.tx, stack)}
+
+    def _protect(self, migrations: set[str]) -> None:
+        for member in self.deployment.members:
+            if member.change and member.name in migrations:
+                raise Blocked(StartDeploymentResponse(migration=member.name))
+
+    def _add(
+        self, service: api.Service, change: Deployment.Change.ValueType, step: int = 0
+    ) -> None:
+        member = self.deployment.members.add(change=change, pending=bool(change), step=step)
+        changes.observe(self.tx, member, service)
+
+    def _plan_deploy(self) -> None:
+        tx, request, deployment = self.tx, self.request, self.deployment
+        earlier = history_of(tx, deployment.locks[0])
+        if earlier and earlier[-1].sequence != request.after:
+            raise Blocked(StartDeploymentResponse(other=earlier[-1]))
+        self.specs = {spec.annotations.name: spec for spec in request.specs}
+        stacks = set(map(stack_history.stack_of, request.specs))
+        if len(self.specs) < len(request.specs) or stacks - {request.subject}:
+            raise InvalidArgumentError("each service needs a unique name and the stack's label")
+        existing = changes.by_name(tx, request.subject)
+        if existing:
+            self._take_checkpoint(existing)
+        if request.prune:  # this comes first, because it releases ports
+            for name in sorted(existing.keys() - self.specs.keys()):
+                self._add(existing[name], Deployment.REMOVE)
+        for name in self.specs:
+            if name in existing:
+                self._plan_update(existing[name])
+            else:
+                deployment.members.add(name=name, change=Deployment.CREATE, pending=True)
+        deployment.rollback_on_failure = request.rollback_on_failure
+        self._protect(self._running_migrations())
+
+    def _plan_update(self, service: api.Service) -> None:
+        name, spec = service.spec.annotations.name, api.ServiceSpec()
+        spec.CopyFrom(self.specs[name])
+        # The service may have been restarted since the client read it.
+        spec.task.force_update = max(spec.task.force_update, service.spec.task.force_update)
+        change = Deployment.NONE if spec == service.spec else Deployment.UPDATE
+        if change:
+            canaries.only_scales(service, spec)  # fail before any service is updated
+        elif canaries.is_active(service):
+            self.deployment.warnings.append(
+                f"only the canary of {name} has this spec: run `swarmctl service promote {name}`"
+            )
+        if changes.needs_retry(self.tx, service, self.now) and not (
+            change
+            and (
+                services.is_job(service)
+                or unfinished_updates.replaces_tasks(self.tx, service, spec)
+            )
+        ):
+            spec, change = changes.forced(spec), change or Deployment.RETRY
+        self.specs[name] = spec
+        self._add(service, change)
+
+    def _take_checkpoint(self, existing: dict[str, api.Service]) -> None:
+        history = self._confirm_current(self.request.subject)
+        checkpoint, target = (
+            self.deployment.checkpoint,
+            stack_history.last_working(history.revisions),
+        )
+        if target is None:
+            return
+        if problem := restore.find_stack_problem(self.tx, target):
+            if self.request.rollback_on_failure:
+                self.deployment.warnings.append(
+                    f"revision {target.number} cannot be restored after a failure: {problem}"
+                )
+            return
+        checkpoint.revision = target.number
+        stopped = {name for name, item in existing.items() if stopping.is_stopped(item.spec)}
+        if stopped and all(services.is_job(existing[name]) for name in existing.keys() - stopped):
+            # A finished job that is restored runs again, so it has to wait for `stack start` too.
+            stopped.update(self._changed_names(existing))
+        checkpoint.stopped[:] = sorted(stopped)
+        for name, service in existing.items():
+            if services.is_replicated(service):
+                checkpoint.replicas[name] = stopping.started(service.spec).replicated.replicas
+
+    def _changed_names(self, existing: dict[str, api.Service]) -> list[str]:
+        return [name for name, item in existing.items() if self.specs.get(name) != item.spec]
+
+    def _confirm_current(self, stack: str) -> StackHistory:
+        """Record that the current revision works if it does, and return the stack's history.
+
+        It may come from another client, or have recovered after its deployment failed.
+        """
+        history = stack_history.read_with_failures(self.tx, stack, self.now)
+        if history.revisions[-1].outcome != outcomes.SUCCEEDED and all(
+            tracking.is_working(self.tx, service, self.now)
+            for service in stack_history.list_services(self.tx, stack)
+        ):
+            outcomes.record_success(self.tx, stack)
+            history.revisions[-1].outcome = outcomes.SUCCEEDED
+        return history
+
+    def _last_failed(self, history: StackHistory) -> Deployment | None:
+        """Return the stack's latest deployment if it failed and the stack has not changed since."""
+        earlier = history_of(self.tx, deployments.stack_lock(history.name))
+        if not earlier or earlier[-1].state not in _UNSUCCESSFUL:
+            return None
+        last = earlier[-1]
+        is_current = last.revision == history.revisions[-1].number
+        return last if last.checkpoint.revision and is_current else None
+
+    def _roll_back(self) -> None:
+        tx, deployment = self.tx, self.deployment
+        history = restore.read_stack(tx, deployment.subject, self.now)
+        # A failed deployment may have made no revision, so the one before it would be too old.
+        failed = None if self.request.revision else self._last_failed(history)
+        number = self.request.revision if failed is None else failed.checkpoint.revision
+        revision = restore.choose_revision(history, number)
+        if stack_history.has_failed(revision):
+            outcome = "failed" if revision.outcome == outcomes.FAILED else "was interrupted"
+            deployment.warnings.append(f"the deployment of revision {revision.number} {outcome}")
+        target = Deployment.Checkpoint(revision=revision.number)
+        if failed is not None and failed.state != Deployment.ROLLED_BACK:
+            target.stopped[:] = failed.checkpoint.stopped
+        migrations = self._running_migrations()
+        note = changes.new_note(deployment, RevisionNote.STACK_ROLLBACK, self.now)
+        deployment.members.extend(changes.restore_stack(tx, history, target, note, self.rng))
+        deployment.restored = revision.number
+        for member in (member for member in deployment.members if not member.change):
+            service = tx.services.get(member.service_id)
+            if service is not None and changes.needs_retry(tx, service, self.now):
+                self.specs[member.name] = changes.forced(service.spec)
+                member.change, member.pending = Deployment.RETRY, True
+        self._protect(migrations)
+
+    def _plan_stop_or_start(self) -> None:
+        existing = changes.by_name(self.tx, self.request.subject)
+        if not existing:
+            raise NotFoundError("stack", self.request.subject)
+        steps, change = list(dependencies.dependents_first(existing)), Deployment.STOP_SERVICE
+        if self.request.action == Deployment.START:
+            steps, change = steps[::-1], Deployment.START_SERVICE
+        for number, step in enumerate(steps):
+            for service in step:
+                self._add(service, change, number)
+
+    def _plan_rotation(self, kind: str) -> None:
+        tx, deployment = self.tx, self.deployment
+        table: Any = getattr(tx, f"{kind}s")
+        stored = table.find()
+        versions = [
+            item for item in stored if payload_versions.base_name(item) == deployment.subject
+        ]
+        if not versions:
+            raise NotFoundError(kind, deployment.subject)
+        latest = max(versions, key=payload_versions.version_number)
+        taken = (item.spec.annotations.name for item in stored)
+        created = type(latest)(
+            id=ids.new_id(self.rng), spec=payload_versions.next_version(latest.spec, latest, taken)
+        )
+        created.spec.data = self.request.data
+        names.check_file_name(created.spec.annotations)
+        payloads.check_size(kind, created.spec.data)
+        deployment.created_id, deployment.created_name = created.id, created.spec.annotations.name
+        users = {}
+        for service in tx.services.find():
+            spec = api.ServiceSpec()
+            spec.CopyFrom(service.spec)
+            if payload_versions.update_references(
+                spec, kind, (item.id for item in versions), created
+            ):
+                canaries.only_scales(service, spec)  # fail before any service is updated
+                users[spec.annotations.name], self.specs[spec.annotations.name] = service, spec
+        self._lock([f"{kind} {deployment.subject}", *map(_lock_of, users.values())])
+        for stack in deployments.stacks(deployment):
+            self._confirm_current(stack)
+        graph = {name: dependencies.read(service.spec) for name, service in users.items()}
+        for name in dependencies.in_order(graph):
+            self._add(users[name], Deployment.UPDATE)
+        self._protect(self._running_migrations())
+        table.create(created)
+
+    def _delete_old(self) -> None:
+        finished = [item for item in history_of(self.tx) if not deployments.is_active(item)]
+        same = [item for item in finished if item.subject == self.deployment.subject]
+        old = (*same[: 1 - _RETAINED_PER_SUBJECT], *finished[: 1 - _RETAINED])
+        for deployment_id in dict.fromkeys(item.id for item in old):
+            self.tx.deployments.delete(deployment_id)
+
+
+def _lock_of(service: api.Service) -> str:
+    stack = stack_history.stack_of(service.spec)
+    return deployments.stack_lock(stack) if stack else f"service {service.spec.annotations.name}"

@@ -1,0 +1,119 @@
+"""The leader component that takes each active deployment to its end."""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Callable, Sequence
+from functools import partial
+from random import Random
+from typing import Any, Final
+
+from swarmd import api
+from swarmd.api import times
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.releases import deployments
+from swarmd.clock import Clock, time_limit
+from swarmd.errors import SwarmError
+from swarmd.logs import fields, get_logger
+from swarmd.store import AnyChange, Select, Store, WriteTx
+from workers.manager.deployments import outcomes, tracking
+from workers.manager.orchestrators.loop import MonotonicLoop
+from workers.manager.write_retry import is_store_failure
+
+log = get_logger(__name__)
+SubscribeLogs = Callable[[api.SubscribeLogsRequest, Any], AsyncIterator[api.SubscribeLogsMessage]]
+_MIN_INTERVAL_SECONDS: Final = 0.1
+_MAX_INTERVAL_SECONDS: Final = 1.0
+_AGE_PER_INTERVAL: Final = 100  # a long deployment is checked less often
+_SECONDS_PER_TASK: Final = 0.001  # keeps the checks of a large one from occupying the leader
+_LOG_LINES: Final = 5
+_MAX_LINE_CHARS: Final = 500
+_LOG_TIMEOUT_SECONDS: Final = 3.0  # logs are optional and must not delay a rollback for long
+
+
+class DeploymentRunner(MonotonicLoop):
+    """Checks each active deployment periodically, and commits its next step."""
+
+    def __init__(
+        self, store: Store, clock: Clock, rng: Random, subscribe_logs: SubscribeLogs | None = None
+    ) -> None:
+        super().__init__(store, clock, rng)
+        self._subscribe_logs = subscribe_logs
+        self._trackers: dict[str, tuple[Deployment.State.ValueType, tracking.Tracker]] = {}
+
+    def selects(self) -> Sequence[Select[Any]]:
+        return (Select(Deployment),)
+
+    async def resync(self) -> None:
+        stored = self.store.view().deployments.find()
+        self.queue(*(item.id for item in stored if deployments.is_active(item)))
+
+    def handle_event(self, event: AnyChange) -> None:
+        self.queue(event.object.id)
+
+    async def reconcile(self) -> None:
+        due = self.deadlines.take(self.clock.monotonic())
+        for deployment_id in dict.fromkeys((*self.take_queued(), *due)):
+            deployment = self.store.view().deployments.get(deployment_id)
+            if deployment is None or not deployments.is_active(deployment):
+                self._trackers.pop(deployment_id, None)
+                self.deadlines.set(deployment_id, None)
+                continue
+            with self.guard:
+                await self._check(deployment)
+
+    async def _check(self, deployment: Deployment) -> None:
+        now, monotonic = self.clock.now(), self.clock.monotonic()
+        age = max(0.0, now - times.seconds(deployment.since))
+        state, tracker = self._trackers.get(deployment.id, (None, None))
+        if tracker is None or state != deployment.state:
+            timeout = deployment.timeout_seconds
+            tracker = tracking.Tracker(monotonic + timeout - age if timeout else None)
+            self._trackers[deployment.id] = deployment.state, tracker
+        decision = tracker.decide(self.store.view(), deployment, now, monotonic)
+        interval = min(max(_MIN_INTERVAL_SECONDS, age / _AGE_PER_INTERVAL), _MAX_INTERVAL_SECONDS)
+        self.deadlines.set(
+            deployment.id, monotonic + interval + tracker.task_count * _SECONDS_PER_TASK
+        )
+        if decision is None:
+            return
+        if isinstance(decision, tracking.Fail):
+            await asyncio.gather(*map(self._add_output, decision.failures))
+        await self._commit(deployment, decision)
+
+    async def _commit(self, seen: Deployment, decision: tracking.Decision) -> None:
+        def change(tx: WriteTx, error: str = "") -> Deployment | SwarmError | None:
+            stored = tx.deployments.get(seen.id)
+            if stored is None or stored.meta.version != seen.meta.version:
+                return None
+            deployment, now = tx.deployments.copy(seen.id), self.clock.now()
+            # Another client may have changed a service while the logs were read.
+            current = tracking.find_interference(tx, deployment) or decision
+            if error:
+                outcomes.abandon(tx, deployment, current, error, now)
+            else:
+                outcomes.apply(tx, deployment, current, now, self.rng)
+            return tx.deployments.update(deployment)
+
+        (result,) = await self.guard.batch([change])
+        if is_store_failure(result):
+            return  # the next check tries again
+        if isinstance(result, SwarmError):
+            (result,) = await self.commit([partial(change, error=str(result))])
+        if isinstance(result, Deployment) and result.state != seen.state:
+            details = fields(deployment=result.id, subject=result.subject, cause=result.cause)
+            log.info("deployment %s", deployments.state_name(result), extra=details)
+
+    async def _add_output(self, failure: Deployment.Failure) -> None:
+        if not failure.task_id or self._subscribe_logs is None:
+            return
+        request = api.SubscribeLogsRequest(
+            selector=api.LogSelector(task_ids=[failure.task_id]),
+            options=api.LogSubscriptionOptions(tail=-_LOG_LINES - 1),
+        )
+        data = bytearray()
+        with contextlib.suppress(SwarmError, TimeoutError):
+            async with time_limit(_LOG_TIMEOUT_SECONDS):
+                async for response in self._subscribe_logs(request, None):
+                    data += b"".join(message.data for message in response.messages)
+        lines = [line for line in data.decode(errors="replace").splitlines() if line.strip()]
+        failure.output[:] = [line[:_MAX_LINE_CHARS] for line in lines[-_LOG_LINES:]]

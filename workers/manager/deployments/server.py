@@ -1,0 +1,163 @@
+"""The Deployments gRPC service."""
+
+import asyncio
+import math
+import re
+from functools import partial
+from itertools import islice
+from random import Random
+from typing import Final
+
+from swarmd import api
+from swarmd.api.protos import deployments_pb2 as messages
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.deployments_pb2_grpc import DeploymentsServicer
+from swarmd.api.releases import deployments
+from swarmd.api.releases.verdicts import Verdict
+from swarmd.api.settings import kinds
+from swarmd.clock import Clock
+from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError, SwarmError
+from swarmd.store import ReadTx, Store, WriteTx, by
+from workers.manager.control import service_writes
+from workers.manager.control.handlers import Context
+from workers.manager.deployments import changes, outcomes, plans, tracking
+
+_ID: Final = re.compile(r"[0-9a-z]{25}")
+_WAIT_SECONDS: Final = 0.5
+_POLL_SECONDS: Final = 0.02
+_MAX_PROGRESS: Final = 20
+
+
+class DeploymentsApi(DeploymentsServicer):
+    """Handlers that read and update the store. DeploymentRunner reacts to their changes."""
+
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
+        self._store = store
+        self._clock = clock
+        self._rng = rng
+
+    async def StartDeployment(
+        self, request: messages.StartDeploymentRequest, context: Context
+    ) -> messages.StartDeploymentResponse:
+        if not _ID.fullmatch(request.id):
+            raise InvalidArgumentError("a deployment's ID must have 25 digits or lowercase letters")
+        if not request.subject or request.action not in Deployment.Action.values():
+            raise InvalidArgumentError("a deployment needs a known action and a subject")
+        if not 0 <= request.timeout_seconds < math.inf:
+            raise InvalidArgumentError("the timeout must be a number of seconds, or 0 for none")
+        origin = service_writes.get_origin(self._store.view(), context)
+        # A large deployment takes several transactions, which must not depend on the client.
+        return await asyncio.shield(self._start(request, origin))
+
+    async def _start(
+        self, request: messages.StartDeploymentRequest, origin: api.Service.Origin
+    ) -> messages.StartDeploymentResponse:
+        def begin(tx: WriteTx) -> tuple[Deployment, dict[str, api.ServiceSpec]]:
+            if (known := tx.deployments.get(request.id)) is not None:
+                return known, {}  # the client did not receive the first response
+            plan = plans.Plan(tx, request, self._clock.now(), self._rng)
+            plan.begin(origin)
+            return plan.deployment, plan.specs
+
+        try:
+            deployment, specs = await self._store.update(begin)
+        except plans.Blocked as blocked:
+            return blocked.response
+        while specs and _has_unstored_specs(deployment):
+            try:
+                deployment = await self._store.update(partial(self._store_next, request.id, specs))
+            except SwarmError as error:
+                deployment = await self._store.update(partial(self._fail, request.id, str(error)))
+        return messages.StartDeploymentResponse(deployment=deployment)
+
+    def _store_next(
+        self, deployment_id: str, specs: dict[str, api.ServiceSpec], tx: WriteTx
+    ) -> Deployment:
+        deployment = tx.deployments.copy(deployment_id)
+        if _has_unstored_specs(deployment):
+            changes.apply_pending(tx, deployment, specs, self._clock.now(), self._rng)
+        return tx.deployments.update(deployment)
+
+    def _fail(self, deployment_id: str, cause: str, tx: WriteTx) -> Deployment:
+        deployment = tx.deployments.copy(deployment_id)
+        if _has_unstored_specs(deployment):
+            deployment.cause = cause  # the runner ends it, or rolls it back
+        return tx.deployments.update(deployment)
+
+    async def GetDeployment(
+        self, request: messages.GetDeploymentRequest, context: Context
+    ) -> messages.GetDeploymentResponse:
+        deadline = self._clock.monotonic() + _WAIT_SECONDS
+        while True:
+            tx = self._store.view()
+            deployment = tx.deployments.get(request.id)
+            if deployment is None:
+                raise NotFoundError("deployment", request.id)
+            is_known = deployment.meta.version.index == request.known_version
+            if not (is_known and deployments.is_active(deployment)):
+                return messages.GetDeploymentResponse(deployment=deployment)
+            if self._clock.monotonic() >= deadline:
+                progress = _describe_progress(tx, deployment)
+                return messages.GetDeploymentResponse(deployment=deployment, progress=progress)
+            await self._clock.sleep(_POLL_SECONDS)
+
+    async def ListDeployments(
+        self, request: messages.ListDeploymentsRequest, context: Context
+    ) -> messages.ListDeploymentsResponse:
+        tx = self._store.view()
+        lock = request.stack and deployments.stack_lock(request.stack)
+        response = messages.ListDeploymentsResponse(deployments=plans.history_of(tx, lock))
+        for deployment in response.deployments:
+            del deployment.members[:], deployment.rollback_members[:]
+        outdated = kinds.unaware(deployments.KIND, tx.nodes.find(by.role(api.NodeRole.MANAGER)))
+        if hosts := sorted(node.description.hostname or node.id for node in outdated):
+            response.unsupported = f"upgrade {', '.join(hosts)}"
+        return response
+
+    async def CancelDeployment(
+        self, request: messages.CancelDeploymentRequest, context: Context
+    ) -> messages.CancelDeploymentResponse:
+        author = service_writes.get_origin(self._store.view(), context).author or "swarmd"
+
+        def cancel(tx: WriteTx) -> Deployment:
+            deployment = tx.deployments.copy(request.id)
+            if not deployments.is_active(deployment):
+                state = deployments.state_name(deployment)
+                raise FailedPreconditionError(f"deployment {request.id} has already ended: {state}")
+            outcomes.cancel(tx, deployment, author, self._clock.now())
+            return tx.deployments.update(deployment)
+
+        return messages.CancelDeploymentResponse(deployment=await self._store.update(cancel))
+
+
+def _has_unstored_specs(deployment: Deployment) -> bool:
+    is_running = deployment.state == Deployment.RUNNING and not deployment.cause
+    return is_running and any(member.pending for member in deployment.members)
+
+
+def _describe_progress(
+    tx: ReadTx, deployment: Deployment
+) -> list[messages.GetDeploymentResponse.Progress]:
+    members = sorted(deployments.current_members(deployment), key=lambda item: not item.change)
+    statuses = ((member, tracking.get_status(tx, deployment, member)) for member in members)
+    unfinished = (
+        status
+        for member, status in statuses
+        if status is not None
+        and status.progress.verdict is not Verdict.FAILED
+        and not status.progress.is_final
+        and (member.change or status.progress.verdict is Verdict.WAITING)
+    )
+    return [
+        messages.GetDeploymentResponse.Progress(
+            service=status.service,
+            is_converged=status.progress.verdict is Verdict.CONVERGED,
+            converged=status.progress.converged,
+            desired=status.progress.desired,
+            updated=status.progress.updated,
+            goal=status.progress.goal,
+            states=status.progress.states,
+            reasons=status.progress.reasons,
+        )
+        for status in islice(unfinished, _MAX_PROGRESS)
+    ]

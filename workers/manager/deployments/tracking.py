@@ -1,0 +1,337 @@
+"""Decide from its services and tasks whether a deployment waits, continues or ends.
+
+Only the start of each waiting period is kept in memory. A new leader starts these periods again,
+because agents may not have reported their latest failures to it yet.
+"""
+
+import dataclasses
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from swarmd import api
+from swarmd.api import defaults, nodes, services, tasks, times
+from swarmd.api.lifecycle import breakers, dependencies, stopping
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.revisions_pb2 import RevisionNote
+from swarmd.api.releases import canaries, deployments, reports, verdicts
+from swarmd.api.releases.verdicts import Progress, Verdict
+from swarmd.store import ReadTx, by
+from workers.manager.deployments import changes
+from workers.manager.history import service_history
+from workers.manager.orchestrators import start_order
+from workers.manager.placement import dirty, fit
+
+Member = Deployment.Member
+BLOCKED_SECONDS: Final = 600.0
+"""A deployment fails if a task reports for this long why it cannot start."""
+_UNSTORED_SECONDS: Final = 60.0
+_ORCHESTRATOR_SECONDS: Final = 2.0  # the time allowed for creating a global service's tasks
+_MAX_FAILURES: Final = 10
+_MAX_MESSAGE_CHARS: Final = 1_000
+
+
+@dataclass(frozen=True, slots=True)
+class Continue:
+    """Make the next pending changes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Succeed:
+    warnings: Sequence[str] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Fail:
+    cause: str
+    failures: Sequence[Deployment.Failure] = ()
+    is_interrupted: bool = False
+    """Whether another client took over, so that the release itself may be fine."""
+
+
+Decision = Continue | Succeed | Fail
+
+
+@dataclass(frozen=True, slots=True)
+class Status:
+    """The progress of one service."""
+
+    service: api.Service
+    progress: Progress
+    warning: str = ""
+
+
+def is_working(tx: ReadTx, service: api.Service, now: float) -> bool:
+    """Return whether the service has run with its current spec for the monitor period."""
+    if stopping.is_stopped(service.spec):
+        return False
+    status = _evaluate(tx, service, now, is_rollback=True)
+    return status.progress.verdict is Verdict.CONVERGED and _has_stayed_up(tx, status, now)
+
+
+def _has_stayed_up(tx: ReadTx, status: Status, now: float) -> bool:
+    monitor = defaults.monitor(status.service.spec.update)
+    current = filter(None, map(tx.tasks.get, status.progress.task_ids))
+    return status.progress.is_final or all(now - tasks.since(task) >= monitor for task in current)
+
+
+def get_status(tx: ReadTx, deployment: Deployment, member: Member) -> Status | None:
+    """Return the progress of a service, or None if the deployment does not wait for it."""
+    service = tx.services.get(member.service_id)
+    if service is None or member.pending or member.change == Deployment.REMOVE:
+        return None
+    if deployment.action == Deployment.START and not member.change:
+        return None
+    if member.stopped or deployment.action == Deployment.STOP:
+        return _evaluate_stop(tx, service)
+    is_update = deployment.state == Deployment.RUNNING and member.change in (
+        Deployment.UPDATE,
+        Deployment.RETRY,
+    )
+    return _evaluate(
+        tx,
+        service,
+        times.seconds(deployment.since),
+        is_rollback=not is_update,
+        ignores_pause=member.change == Deployment.START_SERVICE,
+    )
+
+
+def _evaluate(
+    tx: ReadTx, stored: api.Service, since: float, *, is_rollback: bool, ignores_pause: bool = False
+) -> Status:
+    service, current = canaries.as_update(stored), tx.tasks.find(by.service(stored.id))
+    warning = ""
+    if ignores_pause and services.update_paused(service):
+        # A stopped service has no replicas that its paused update has reached.
+        view, current = verdicts.without_slots(service, current, ())
+        service, warning = view, reports.describe_pause(service, view)
+    breaker = tx.breakers.get(service.id)
+    members = tx.nodes.find() if services.is_per_node(service) else []
+    progress = verdicts.evaluate(
+        service,
+        current,
+        {node.id for node in members if nodes.can_keep_tasks(node)},
+        is_rollback=is_rollback,
+        breaker_reasons=(
+            [breakers.cause(breaker)] if breaker and breakers.suspends(breaker, service) else []
+        ),
+        already_running={
+            task.id for task in current if tasks.is_running(task) and tasks.since(task) <= since
+        },
+    )
+    if not stored.HasField("update_status") and _awaits_update(tx, stored, current):
+        progress = dataclasses.replace(progress, verdict=Verdict.WAITING, is_final=False)
+    elif services.is_per_node(service) and not progress.desired and not progress.is_final:
+        warning = f"{service.spec.annotations.name} has no tasks yet: no available node is suitable"
+    return Status(service, progress, warning)
+
+
+def _awaits_update(tx: ReadTx, service: api.Service, current: Iterable[api.Task]) -> bool:
+    """Return whether the service only seems to have converged, because its update has not begun."""
+    if services.is_job(service):
+        return False
+    for task in current:
+        node = tx.nodes.get(task.node_id)
+        is_exempt = services.is_global(service) and not fit.accepts_updates(service.spec.task, node)
+        if tasks.is_wanted(task) and not is_exempt and dirty.is_dirty(service, task, node):
+            return True
+    return False
+
+
+def _evaluate_stop(tx: ReadTx, service: api.Service) -> Status:
+    current = tx.tasks.find(by.service(service.id))
+    remaining = [task for task in current if task.status.state <= api.TaskState.RUNNING]
+    if count := sum(start_order.may_be_running(tx, task) for task in remaining):
+        return Status(service, Progress(Verdict.WAITING, 0, count, goal="stopped"))
+    warning = ""
+    if hosts := sorted(
+        {_hostname(tx, task.node_id) for task in remaining if tasks.is_assigned(task)}
+    ):
+        name = service.spec.annotations.name
+        warning = f"{', '.join(hosts)} cannot be reached; {name} may still be running there"
+    return Status(service, Progress(Verdict.CONVERGED, 0, 0, is_final=True), warning)
+
+
+def _hostname(tx: ReadTx, node_id: str) -> str:
+    node = tx.nodes.get(node_id)
+    return (node.description.hostname if node is not None else "") or node_id
+
+
+def find_interference(tx: ReadTx, deployment: Deployment) -> Fail | None:
+    """Return a failure if another client has changed one of the deployment's services."""
+    members = deployments.current_members(deployment)
+    return next(filter(None, (_find_change(tx, member) for member in members)), None)
+
+
+def _find_change(tx: ReadTx, member: Member) -> Fail | None:
+    if member.change == Deployment.REMOVE or not member.service_id:
+        return None
+    service = tx.services.get(member.service_id)
+    if service is None:
+        return Fail(f"another client removed {member.name}", is_interrupted=True)
+    if service.spec_version.index != member.spec_version:
+        last = service_history.read(tx, service)[-1]
+        if last.number != member.revision and last.note.cause != RevisionNote.AUTOMATIC_ROLLBACK:
+            author = last.note.origin.author or "another client"
+            return Fail(f"{author} changed {member.name}", is_interrupted=True)
+    if not member.pending and stopping.is_stopped(service.spec) != member.stopped:
+        return Fail(f"another client {'started' if member.stopped else 'stopped'} {member.name}")
+    return None
+
+
+@dataclass(slots=True)
+class Tracker:
+    """The waiting periods of one deployment, for as long as it stays in one state."""
+
+    deadline: float | None
+    task_count: int = 0
+    """The number of tasks in the last decision, as a measure of its cost."""
+    _converged: set[str] = field(default_factory=set)
+    _periods: dict[tuple[str, str], tuple[object, float]] = field(default_factory=dict)
+    _monotonic: float = 0.0
+
+    def decide(
+        self, tx: ReadTx, deployment: Deployment, now: float, monotonic: float
+    ) -> Decision | None:
+        """Return the next action, or None to wait."""
+        self._monotonic = monotonic
+        if failure := find_interference(tx, deployment):
+            return failure
+        pending = [member for member in deployments.current_members(deployment) if member.pending]
+        if pending and (decision := self._decide_pending(tx, deployment, pending)):
+            return decision
+        statuses, failed, waiting = self._classify(tx, deployment, now)
+        is_late = self.deadline is not None and monotonic >= self.deadline
+        if failed and (is_late or deployment.rollback_on_failure or _are_stuck(waiting, failed)):
+            return _failure([_describe_failure(tx, status) for status in failed.values()])
+        if waiting or (pending and not _has_steps(deployment)):
+            return (
+                _time_out(tx, deployment, waiting) if is_late else self._find_blocked(tx, waiting)
+            )
+        if pending:
+            return Continue()
+        return Succeed([status.warning for status in statuses.values() if status.warning])
+
+    def _find_blocked(self, tx: ReadTx, waiting: dict[str, Status]) -> Fail | None:
+        for name, status in waiting.items():
+            is_blocked = bool(status.progress.reasons)
+            if self._age(name, "blocked", is_blocked) >= BLOCKED_SECONDS and is_blocked:
+                delay = f"no progress for {BLOCKED_SECONDS / 60:g} minutes"
+                return _failure([_describe_wait(tx, status, delay)])
+        return None
+
+    def _decide_pending(
+        self, tx: ReadTx, deployment: Deployment, pending: Sequence[Member]
+    ) -> Decision | None:
+        if deployment.state == Deployment.ROLLING_BACK:
+            migrations = changes.running_migrations(tx, deployment.subject)
+            return None if any(member.name in migrations for member in pending) else Continue()
+        if _has_steps(deployment):
+            is_partial = any(
+                member.step == pending[0].step and not member.pending
+                for member in deployment.members
+            )
+            return Continue() if is_partial else None
+        if deployment.cause:  # a spec was refused
+            return Fail(deployment.cause)
+        # Only the manager that received the specs can store them.
+        if self._age("", "pending", len(pending)) >= _UNSTORED_SECONDS:
+            return Fail(
+                f"the manager stopped before it had stored {pending[0].name}: run the command again"
+            )
+        return None
+
+    def _classify(
+        self, tx: ReadTx, deployment: Deployment, now: float
+    ) -> tuple[dict[str, Status], dict[str, Status], dict[str, Status]]:
+        """Return all services, those that have failed, and those that have yet to converge."""
+        statuses, failed, waiting = {}, {}, {}
+        for member in deployments.current_members(deployment):
+            if (status := get_status(tx, deployment, member)) is None:
+                continue
+            statuses[member.name] = status
+            verdict = self._confirm(tx, member, status, now)
+            if verdict is Verdict.CONVERGED:
+                self._converged.add(member.name)  # a later restart does not delay the others
+            elif verdict is Verdict.FAILED:
+                failed[member.name] = status
+            elif member.name not in self._converged:
+                waiting[member.name] = status
+        self.task_count = sum(len(status.progress.task_ids) for status in statuses.values())
+        return statuses, failed, waiting
+
+    def _confirm(self, tx: ReadTx, member: Member, status: Status, now: float) -> Verdict:
+        """Return the verdict once it has lasted for the monitor period, and WAITING until then."""
+        service, progress = status.service, status.progress
+        age = self._age(member.name, "verdict", (progress.verdict, progress.task_ids))
+        if progress.is_final or progress.verdict is Verdict.WAITING:
+            return progress.verdict
+        if progress.verdict is Verdict.FAILED and start_order.unmet_dependencies(tx, service):
+            return Verdict.WAITING  # its old version has failed, and the new one has to wait
+        if not member.change and _has_stayed_up(tx, status, now):
+            return progress.verdict
+        period = defaults.monitor(service.spec.update)
+        if not progress.task_ids:
+            period = max(period, _ORCHESTRATOR_SECONDS)
+        return progress.verdict if age >= period else Verdict.WAITING
+
+    def _age(self, name: str, aspect: str, value: object) -> float:
+        """Return for how long an aspect of a service has had this value."""
+        known = self._periods.get((name, aspect))
+        if known is None or known[0] != value:
+            known = self._periods[name, aspect] = value, self._monotonic
+        return self._monotonic - known[1]
+
+
+def _has_steps(deployment: Deployment) -> bool:
+    return deployment.action in (Deployment.STOP, Deployment.START)
+
+
+def _are_stuck(waiting: dict[str, Status], failed: Iterable[str]) -> bool:
+    """Return whether each waiting service reports an error or depends on one that cannot finish."""
+    stuck = {*failed, *(name for name, status in waiting.items() if status.progress.reasons)}
+    graph = {name: dependencies.read(status.service.spec) for name, status in waiting.items()}
+    for name in dependencies.in_order(graph):
+        if stuck.intersection(graph[name]):
+            stuck.add(name)
+    return stuck >= waiting.keys()
+
+
+def _time_out(tx: ReadTx, deployment: Deployment, waiting: dict[str, Status]) -> Fail:
+    delay = f"not converged after {deployment.timeout_seconds:g} s"
+    pending = (member for member in deployments.current_members(deployment) if member.pending)
+    return _failure(
+        [_describe_wait(tx, status, delay) for status in waiting.values()]
+        or [
+            _new_failure(member.name, f"{delay}: it could not be changed yet") for member in pending
+        ]
+    )
+
+
+def _failure(failures: Sequence[Deployment.Failure]) -> Fail:
+    return Fail(failures[0].message, failures[:_MAX_FAILURES])
+
+
+def _new_failure(name: str, text: str, task_id: str = "") -> Deployment.Failure:
+    message = f"{name}: {text}"[:_MAX_MESSAGE_CHARS]
+    return Deployment.Failure(service=name, message=message, task_id=task_id)
+
+
+def _describe_failure(tx: ReadTx, status: Status) -> Deployment.Failure:
+    task, name = status.progress.failed_task, status.service.spec.annotations.name
+    hostname = "" if task is None else _hostname(tx, task.node_id)
+    text = reports.describe_failure(status.service, status.progress, hostname)
+    return _new_failure(
+        name, text, task.id if task is not None and reports.has_output(task) else ""
+    )
+
+
+def _describe_wait(tx: ReadTx, status: Status, delay: str) -> Deployment.Failure:
+    service, progress = status.service, status.progress
+    reason = (
+        "; ".join(progress.reasons)
+        or dependencies.describe_unmet(start_order.unmet_dependencies(tx, service))
+        or reports.summarize(service, progress)
+    )
+    return _new_failure(service.spec.annotations.name, f"{delay}: {reason}")
