@@ -13,6 +13,7 @@ from swarmd.artifacts.limits import ArtifactError
 from swarmd.state.state_dir import fsync_path
 
 PARTIAL_SUFFIX: Final = ".part"
+_SYNC_BYTES: Final = 16 << 20  # one large fsync would delay the store's commits on the same disk
 
 
 class ChecksumError(ArtifactError):
@@ -48,6 +49,8 @@ class IncomingFile:
         with self._disk_errors():
             limits.check_space(self._path.parent, total - self.received)
             self._file.write(data)
+            if (self.received + len(data)) // _SYNC_BYTES > self.received // _SYNC_BYTES:
+                os.fsync(self._file.fileno())
         self._hash.update(data)
         self.received += len(data)
 

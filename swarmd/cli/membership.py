@@ -214,7 +214,7 @@ def _demote_if_needed(
     if member is None or member.role != MANAGER or not _has_other_managers(state_dir):
         return member
     try:
-        step_down(state_dir, member.node_id, deadline)
+        step_down(state_dir, member.node_id, deadline, force=force)
     except UnavailableError as error:
         if not force:
             raise UnavailableError(f"{error}. Use --force to leave anyway") from error

@@ -4,7 +4,7 @@ import asyncio
 import sys
 import time
 from codecs import BOM_UTF8
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from pathlib import Path
@@ -15,6 +15,8 @@ import click
 
 from swarmd import api
 from swarmd.api import times
+from swarmd.api.display.words import counted
+from swarmd.api.releases import upload_copies
 from swarmd.cli.failures import report_failures
 from swarmd.cli.lifecycle import count_tasks
 from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
@@ -24,6 +26,7 @@ from swarmd.node.lock import hold_lock
 from swarmd.rpc.channel import fetch_identity
 from swarmd.security import recovery_key
 from swarmd.security.backup_format import BackupHeader, SecretKind, encode_passphrase
+from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir, make_private
 from swarmd.store import recovery
 from swarmd.store.consistency import find_inconsistencies
@@ -69,7 +72,9 @@ def restore(  # noqa: PLR0917
         plan = _read_backup(file, passphrase_file)
         _print_summary(plan)
         _warn_about_running_managers(plan)
-        if not dry_run:
+        if dry_run:
+            _print_uploads(plan, {chunk.digest for chunk in plan.uploads})
+        else:
             asyncio.run(_restore(plan, directory, force=force))
 
 
@@ -124,6 +129,20 @@ def _print_summary(plan: RestorePlan) -> None:
         click.echo(f"Warning: {finding}", err=True)
 
 
+def _print_uploads(plan: RestorePlan, available: Collection[str]) -> None:
+    needed = plan.info.needed.uploads
+    missing = [upload for upload in needed if upload.digest not in available]
+    if needed:
+        click.echo(f"{len(needed) - len(missing)} of {counted(len(needed), 'upload')} available")
+    for upload in missing:
+        if upload.services:
+            click.echo(
+                f"Warning: {upload_copies.title(upload)} is not in the backup: deploy the same"
+                " files again after the restore",
+                err=True,
+            )
+
+
 def _warn_about_running_managers(plan: RestorePlan) -> None:
     """Warn about managers from the backup that are still reachable."""
     addresses = {node.id: node.manager_status.addr for node in plan.takeover.removed}
@@ -146,6 +165,7 @@ async def _restore(plan: RestorePlan, state_dir: StateDir, *, force: bool) -> No
         old_state = recovery.install_staged(staged, state_dir)
     if old_state is not None:
         click.echo(f"moved the previous state to {old_state}: delete it after checking the restore")
+    _print_uploads(plan, {path.name for path in ArtifactDirs(state_dir).uploads.glob("*")})
     _print_next_steps(plan)
 
 

@@ -46,6 +46,9 @@ _COMMANDS: Final = {
     "config": LazyCommand(f"{_PACKAGE}.secret", "Manage configs", _RESOURCES),
     "network": LazyCommand(f"{_PACKAGE}.network", "Manage networks", _RESOURCES),
     "volume": LazyCommand(f"{_PACKAGE}.volume", "Manage cluster volumes", _RESOURCES),
+    "upload": LazyCommand(
+        f"{_PACKAGE}.upload", "List uploaded artifacts and their copies", _RESOURCES
+    ),
     "node": LazyCommand(f"{_PACKAGE}.node.commands", "Manage nodes", _ADMIN),
     "plan": LazyCommand(
         f"{_PACKAGE}.plan",

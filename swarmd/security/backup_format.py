@@ -1,6 +1,6 @@
 """The encrypted backup file format: a header followed by separately encrypted parts.
 
-    header:  "swarmd backup\\n" | version 01 | kind | log2 N | salt, 16 bytes | MAC, 16 bytes
+    header:  "swarmd backup\\n" | format | kind | log2 N | salt, 16 bytes | MAC, 16 bytes
     part:    length, 4 bytes, big-endian | AES-256-GCM of the zlib-compressed data
 
 The kind identifies the secret. A passphrase (01) is normalized to NFC, encoded as UTF-8 and
@@ -16,6 +16,7 @@ Its associated data is the header without the MAC. Truncated, missing, reordered
 are therefore all detected. Each file has a new salt, so a nonce is never reused with the same key.
 
 Each part is a swarmd.v1.BackupPart. The first describes the backup; the others contain objects.
+Format 02 may continue with uploads. Other backups have format 01, which all releases read.
 """
 
 import hmac
@@ -36,7 +37,8 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 from swarmd.errors import CannotBootError, CorruptStateError, PermissionDeniedError
 
 _MAGIC: Final = b"swarmd backup\n"
-_FORMAT_VERSION: Final = 1
+BASE_FORMAT: Final = 1
+UPLOADS_FORMAT: Final = 2
 _SALT_BYTES: Final = 16
 _MAC_BYTES: Final = 16
 _LENGTH_BYTES: Final = 4
@@ -64,11 +66,12 @@ class BackupHeader:
     salt: bytes
     mac: bytes = b""
     location: str = ""
+    version: int = BASE_FORMAT
 
     @classmethod
-    def generate(cls, kind: SecretKind) -> Self:
+    def generate(cls, kind: SecretKind, version: int = BASE_FORMAT) -> Self:
         log_n = _LOG_N if kind is SecretKind.PASSPHRASE else 0
-        return cls(kind, log_n, os.urandom(_SALT_BYTES))
+        return cls(kind, log_n, os.urandom(_SALT_BYTES), version=version)
 
     @classmethod
     def read(cls, file: BinaryIO, location: str) -> Self:
@@ -81,27 +84,23 @@ class BackupHeader:
         rest = file.read(3 + _SALT_BYTES + _MAC_BYTES)
         if magic != _MAGIC:
             raise CorruptStateError(f"{location} is not a swarmd backup")
-        if rest and rest[0] > _FORMAT_VERSION:
+        if rest and rest[0] > UPLOADS_FORMAT:
             raise CannotBootError(
                 f"{location} was written by a newer swarmd (format {rest[0]}; this version "
-                f"supports {_FORMAT_VERSION}): upgrade swarmd"
+                f"supports up to {UPLOADS_FORMAT}): upgrade swarmd"
             )
         try:
             version, kind, log_n = rest[0], SecretKind(rest[1]), rest[2]
         except (IndexError, ValueError) as error:
             raise corrupt_backup_error(location, "invalid header") from error
-        if (
-            version != _FORMAT_VERSION
-            or log_n > _MAX_LOG_N
-            or len(rest) != 3 + _SALT_BYTES + _MAC_BYTES
-        ):
+        if version < BASE_FORMAT or log_n > _MAX_LOG_N or len(rest) != 3 + _SALT_BYTES + _MAC_BYTES:
             raise corrupt_backup_error(location, "invalid header")
-        return cls(kind, log_n, rest[3:-_MAC_BYTES], rest[-_MAC_BYTES:], location)
+        return cls(kind, log_n, rest[3:-_MAC_BYTES], rest[-_MAC_BYTES:], location, version)
 
     @property
     def associated_data(self) -> bytes:
         """The header bytes that the MAC and every part authenticate."""
-        return _MAGIC + bytes([_FORMAT_VERSION, self.kind, self.log_n]) + self.salt
+        return _MAGIC + bytes([self.version, self.kind, self.log_n]) + self.salt
 
     def derive_keys(self, secret: bytes) -> tuple[AESGCM, bytes]:
         """Return the part cipher and the header MAC. This is slow for a passphrase."""
@@ -121,8 +120,10 @@ def encode_passphrase(text: str) -> bytes:
 class PartWriter:
     """A writer for one backup file. The file is invalid until its last part is written."""
 
-    def __init__(self, file: BinaryIO, kind: SecretKind, secret: bytes) -> None:
-        header = BackupHeader.generate(kind)
+    def __init__(
+        self, file: BinaryIO, kind: SecretKind, secret: bytes, version: int = BASE_FORMAT
+    ) -> None:
+        header = BackupHeader.generate(kind, version)
         self._cipher, mac = header.derive_keys(secret)
         self._associated_data = header.associated_data
         self._file = file

@@ -6,16 +6,18 @@ Versions are preserved here, and adjusted on restore by `takeover`.
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
 import swarmd
 from swarmd.api import times
-from swarmd.api.protos.backup_pb2 import BackupInfo, BackupObject, BackupPart
+from swarmd.api.protos.backup_pb2 import BackupInfo, BackupObject, BackupPart, UploadChunk
 from swarmd.errors import FailedPreconditionError
 from swarmd.security.backup_format import corrupt_backup_error
 from swarmd.store.backend import Row
+from swarmd.store.backup_uploads import verify_uploads
 from swarmd.store.store import Store
 from swarmd.store.tables import ALL_KINDS
 from swarmd.store.transaction import get_cluster
@@ -81,6 +83,8 @@ class BackupContents(NamedTuple):
 
     info: BackupInfo
     rows: list[Row]
+    uploads: Iterable[UploadChunk] = ()
+    """The rest of the file, which is read and verified during iteration."""
 
 
 def unpack(encoded_parts: Iterable[bytes], location: str) -> BackupContents:
@@ -88,7 +92,14 @@ def unpack(encoded_parts: Iterable[bytes], location: str) -> BackupContents:
 
     Raises CorruptStateError, naming `location`, if the backup is incomplete or invalid.
     """
-    parts = [_decode_part(data, location) for data in encoded_parts]
+    decoded = (_decode_part(data, location) for data in encoded_parts)
+    parts: list[BackupPart] = []
+    uploads: Iterable[UploadChunk] = ()
+    for part in decoded:
+        if part.HasField("upload"):
+            uploads = verify_uploads((rest.upload for rest in chain([part], decoded)), location)
+            break
+        parts.append(part)
     if not parts or not parts[0].HasField("info"):
         raise corrupt_backup_error(location, "its header is missing")
     info, counts = parts[0].info, dict.fromkeys(parts[0].info.counts, 0)
@@ -98,7 +109,7 @@ def unpack(encoded_parts: Iterable[bytes], location: str) -> BackupContents:
         rows.append(Row(obj.kind, obj.id, obj.version, obj.data))
     if counts != dict(info.counts):
         raise corrupt_backup_error(location, "the object counts do not match its header")
-    return BackupContents(info, rows)
+    return BackupContents(info, rows, uploads)
 
 
 def _decode_part(data: bytes, location: str) -> BackupPart:

@@ -1,8 +1,8 @@
 """Restore a backup into the state directory of a single manager.
 
-1. Read the whole backup and adapt it with `take_over`.
-2. Write the store and certificates to STATE_DIR/restoring.
-3. Move any existing state aside, if the user asked to replace it.
+1. Read the objects in the backup and adapt them with `take_over`.
+2. Write the store, the certificates and any uploads to STATE_DIR/restoring.
+3. Move the uploads into place, and any existing state aside if the user asked to replace it.
 4. Move the certificates into place, then the store.
 
 Existing state is untouched until step 3. A crash during step 4 can leave certificates without a
@@ -17,17 +17,19 @@ from random import Random
 from typing import BinaryIO, NamedTuple
 
 from swarmd.api import times
-from swarmd.api.protos.backup_pb2 import BackupInfo
-from swarmd.errors import CannotBootError, SwarmError, UnavailableError
+from swarmd.api.protos.backup_pb2 import BackupInfo, UploadChunk
+from swarmd.errors import CannotBootError, CorruptStateError, SwarmError, UnavailableError
 from swarmd.ids import new_id
 from swarmd.security import data_key
 from swarmd.security.backup_format import BackupHeader, read_parts
 from swarmd.security.certificates import BadCertificateError, NodeCertificates
 from swarmd.security.identity import MANAGER, Identity
 from swarmd.security.root_ca import issue_node_certificates
+from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import PRIVATE_DIR, StateDir, fsync_path
 from swarmd.store.backend import Snapshot
 from swarmd.store.backup import unpack
+from swarmd.store.backup_uploads import write_uploads
 from swarmd.store.sqlite import SqliteBackend
 from swarmd.store.takeover import Takeover, take_over
 
@@ -40,12 +42,14 @@ class RestorePlan(NamedTuple):
     takeover: Takeover
     certificates: NodeCertificates
     """This host's new certificates, issued by the cluster's root CA."""
+    uploads: Iterable[UploadChunk] = ()
+    """The rest of the file. It can be read once, and raises CorruptStateError if it is damaged."""
 
 
 def read_backup(
     file: BinaryIO, header: BackupHeader, secret: bytes, now: float, rng: Random
 ) -> RestorePlan:
-    """Read and verify the backup that follows the header.
+    """Read and verify the objects that follow the header.
 
     Raises PermissionDeniedError for a wrong secret, CorruptStateError or CannotBootError for an
     unusable file, or OSError.
@@ -53,13 +57,15 @@ def read_backup(
     contents = unpack(read_parts(file, header, secret), header.location)
     original = Snapshot(contents.info.version, contents.rows)
     takeover = take_over(original, new_id(rng), now, header.location)
-    return RestorePlan(
-        contents.info, original, takeover, _issue_certificates(takeover, header.location, now)
-    )
+    certificates = _issue_certificates(takeover, header.location, now)
+    return RestorePlan(contents.info, original, takeover, certificates, contents.uploads)
 
 
 async def stage(plan: RestorePlan, state_dir: StateDir) -> StateDir:
-    """Write the new state to a staging subdirectory and return it. Raises UnavailableError."""
+    """Write the new state to a staging subdirectory and return it.
+
+    Raises UnavailableError, or CorruptStateError if the rest of the backup is damaged.
+    """
     staging = StateDir(state_dir.root / "restoring")
     try:
         shutil.rmtree(staging.root, ignore_errors=True)  # left by an interrupted restore
@@ -67,9 +73,10 @@ async def stage(plan: RestorePlan, state_dir: StateDir) -> StateDir:
             path.mkdir(mode=PRIVATE_DIR, parents=True)
         await _write_store(plan.takeover.store, staging)
         plan.certificates.save(staging)
+        write_uploads(plan.uploads, ArtifactDirs(staging).uploads)
     except BaseException as error:
         shutil.rmtree(staging.root, ignore_errors=True)
-        if isinstance(error, OSError | SwarmError):
+        if isinstance(error, OSError | SwarmError) and not isinstance(error, CorruptStateError):
             reason = error.strerror if isinstance(error, OSError) else error
             raise UnavailableError(f"nothing in {state_dir.root} was changed: {reason}") from error
         raise
@@ -81,6 +88,7 @@ def install_staged(staging: StateDir, state_dir: StateDir) -> Path | None:
 
     Return the directory to which any existing state was moved. Raises OSError.
     """
+    _install_uploads(ArtifactDirs(staging).uploads, ArtifactDirs(state_dir).uploads)
     existing = state_dir.cluster_state_paths()
     archive = _move_aside(existing, state_dir) if existing else None
     for path in (staging.root_ca.parent, staging.store.parent):
@@ -91,6 +99,16 @@ def install_staged(staging: StateDir, state_dir: StateDir) -> Path | None:
     staging.root.rmdir()
     fsync_path(state_dir.root)
     return archive
+
+
+def _install_uploads(staged: Path, directory: Path) -> None:
+    """Add the staged uploads to any existing ones, which the restored cluster may also need."""
+    if staged.exists():
+        directory.mkdir(mode=PRIVATE_DIR, parents=True, exist_ok=True)
+        for path in list(staged.iterdir()):
+            shutil.move(path, directory / path.name)  # the directory may be on its own disk
+        fsync_path(directory)
+        shutil.rmtree(staged.parent)
 
 
 async def _write_store(snapshot: Snapshot, staging: StateDir) -> None:

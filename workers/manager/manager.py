@@ -68,6 +68,7 @@ class Manager:
         address, port = self._mode.address, get_port(self._listener)
         is_wildcard = listens_everywhere(self._config)
         uploads = Uploads(ArtifactDirs(state_dir).uploads, self._store, self._clock)
+        await asyncio.to_thread(uploads.delete_partial)
         servicers = Servicers(
             self._store,
             self._clock,
@@ -138,6 +139,7 @@ class Manager:
             servicers.dispatcher.probes,
             servicers.discovery,
             uploads,
+            servicers.artifacts.copier,
             *self._http_pages(),
         )
         async with asyncio.TaskGroup() as group:

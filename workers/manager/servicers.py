@@ -11,6 +11,7 @@ from workers.manager.alerts.server import AlertsApi
 from workers.manager.apis.attachments import Attachments
 from workers.manager.apis.backup import BackupApi
 from workers.manager.apis.watch import WatchServicer
+from workers.manager.artifacts.peers import Peers
 from workers.manager.artifacts.retention import RetentionApi
 from workers.manager.artifacts.server import ArtifactsApi
 from workers.manager.artifacts.uploads import Uploads
@@ -87,6 +88,8 @@ class Servicers:
         alerts = AlertsApi(store, clock, rng)
         one_off_tasks = OneOffTasks(store, clock, rng)
         log_broker = LogBroker(store, clock, rng)
+        peers = Peers(store, node_id, load_certificates)
+        self.artifacts = artifacts = ArtifactsApi(uploads, peers, store, clock, rng)
         self.all: Sequence[object] = (
             control,
             PagesServicer(control),
@@ -104,12 +107,18 @@ class Servicers:
             ),
             one_off_tasks,
             Attachments(store, clock, rng),
-            ArtifactsApi(uploads, store, clock),
+            artifacts,
             RetentionApi(store),
             BackupApi(store, clock),
             SettingsApi(store),
             alerts,
-            ConditionApi(store, clock, self.dispatcher.vitals, lambda: self.status.lags),
+            ConditionApi(
+                store,
+                clock,
+                self.dispatcher.vitals,
+                lambda: self.status.lags,
+                lambda: artifacts.survey.at_risk,
+            ),
             GovernorApi(store, clock),
             MaintenanceApi(store, clock, rng),
             JournalApi(store),
@@ -120,6 +129,7 @@ class Servicers:
             signer,
             self.dispatcher,
             JobSuccesses(store),
+            artifacts.survey,
             one_off_tasks,
             alerts,
             DeploymentRunner(store, clock, rng, log_broker.SubscribeLogs),

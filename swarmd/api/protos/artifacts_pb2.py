@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from swarmd.api.protos import plugin_pb2 as swarmd_dot_api_dot_protos_dot_plugin__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!swarmd/api/protos/artifacts.proto\x12\tswarmd.v1\x1a\x1eswarmd/api/protos/plugin.proto\"#\n\x11\x46indUploadRequest\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\"$\n\x12\x46indUploadResponse\x12\x0e\n\x06\x65xists\x18\x01 \x01(\x08\";\n\rUploadRequest\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x0c\n\x04size\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\"\x10\n\x0eUploadResponse\"\"\n\x0f\x44ownloadRequest\x12\x0f\n\x07task_id\x18\x01 \x01(\t\".\n\x10\x44ownloadResponse\x12\x0c\n\x04size\x18\x01 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\"8\n\x16ResolveArtifactRequest\x12\x0b\n\x03url\x18\x01 \x01(\t\x12\x11\n\tsecret_id\x18\x02 \x01(\t\"I\n\x17ResolveArtifactResponse\x12\x10\n\x08received\x18\x01 \x01(\x04\x12\x0c\n\x04size\x18\x02 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x03 \x01(\t\"\x8c\x01\n\x13ListRetainedRequest\x12\r\n\x05names\x18\x01 \x03(\t\x12\x38\n\x05links\x18\x02 \x03(\x0b\x32).swarmd.v1.ListRetainedRequest.LinksEntry\x1a,\n\nLinksEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"=\n\x14ListRetainedResponse\x12\r\n\x05names\x18\x01 \x03(\t\x12\x16\n\x0eobsolete_links\x18\x02 \x03(\t2\x94\x03\n\tArtifacts\x12^\n\nFindUpload\x12\x1c.swarmd.v1.FindUploadRequest\x1a\x1d.swarmd.v1.FindUploadResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12T\n\x06Upload\x12\x18.swarmd.v1.UploadRequest\x1a\x19.swarmd.v1.UploadResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager(\x01\x12h\n\x08\x44ownload\x12\x1a.swarmd.v1.DownloadRequest\x1a\x1b.swarmd.v1.DownloadResponse\"!\xda\xe4\x19\x1d\n\x0cswarm-worker\n\rswarm-manager0\x01\x12g\n\x07Resolve\x12!.swarmd.v1.ResolveArtifactRequest\x1a\".swarmd.v1.ResolveArtifactResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager0\x01\x32\x87\x01\n\x11\x41rtifactRetention\x12r\n\x0cListRetained\x12\x1e.swarmd.v1.ListRetainedRequest\x1a\x1f.swarmd.v1.ListRetainedResponse\"!\xda\xe4\x19\x1d\n\x0cswarm-worker\n\rswarm-managerb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!swarmd/api/protos/artifacts.proto\x12\tswarmd.v1\x1a\x1eswarmd/api/protos/plugin.proto\"#\n\x11\x46indUploadRequest\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\"$\n\x12\x46indUploadResponse\x12\x0e\n\x06\x65xists\x18\x01 \x01(\x08\"L\n\rUploadRequest\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x0c\n\x04size\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\x12\x0f\n\x07is_copy\x18\x04 \x01(\x08\"\x10\n\x0eUploadResponse\"\"\n\x0f\x44ownloadRequest\x12\x0f\n\x07task_id\x18\x01 \x01(\t\".\n\x10\x44ownloadResponse\x12\x0c\n\x04size\x18\x01 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\"2\n\x11ReadUploadRequest\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\r\n\x05local\x18\x02 \x01(\x08\"\xba\x01\n\nUploadCopy\x12*\n\x05state\x18\x01 \x01(\x0e\x32\x1b.swarmd.v1.UploadCopy.State\x12\x0c\n\x04size\x18\x02 \x01(\x04\x12\x0f\n\x07problem\x18\x03 \x01(\t\x12\x0f\n\x07node_id\x18\x04 \x01(\t\x12\x10\n\x08hostname\x18\x05 \x01(\t\">\n\x05State\x12\x0f\n\x0bUNREACHABLE\x10\x00\x12\x0b\n\x07MISSING\x10\x01\x12\x0b\n\x07\x43OPYING\x10\x02\x12\n\n\x06STORED\x10\x03\"e\n\x0cUploadStatus\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x10\n\x08services\x18\x03 \x03(\t\x12%\n\x06\x63opies\x18\x04 \x03(\x0b\x32\x15.swarmd.v1.UploadCopy\"$\n\x11ListCopiesRequest\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\";\n\x12ListCopiesResponse\x12%\n\x06\x63opies\x18\x01 \x03(\x0b\x32\x15.swarmd.v1.UploadCopy\"\x14\n\x12ListUploadsRequest\"?\n\x13ListUploadsResponse\x12(\n\x07uploads\x18\x01 \x03(\x0b\x32\x17.swarmd.v1.UploadStatus\"8\n\x16ResolveArtifactRequest\x12\x0b\n\x03url\x18\x01 \x01(\t\x12\x11\n\tsecret_id\x18\x02 \x01(\t\"I\n\x17ResolveArtifactResponse\x12\x10\n\x08received\x18\x01 \x01(\x04\x12\x0c\n\x04size\x18\x02 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x03 \x01(\t\"\x8c\x01\n\x13ListRetainedRequest\x12\r\n\x05names\x18\x01 \x03(\t\x12\x38\n\x05links\x18\x02 \x03(\x0b\x32).swarmd.v1.ListRetainedRequest.LinksEntry\x1a,\n\nLinksEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"=\n\x14ListRetainedResponse\x12\r\n\x05names\x18\x01 \x03(\t\x12\x16\n\x0eobsolete_links\x18\x02 \x03(\t2\xb7\x05\n\tArtifacts\x12^\n\nFindUpload\x12\x1c.swarmd.v1.FindUploadRequest\x1a\x1d.swarmd.v1.FindUploadResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12T\n\x06Upload\x12\x18.swarmd.v1.UploadRequest\x1a\x19.swarmd.v1.UploadResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager(\x01\x12h\n\x08\x44ownload\x12\x1a.swarmd.v1.DownloadRequest\x1a\x1b.swarmd.v1.DownloadResponse\"!\xda\xe4\x19\x1d\n\x0cswarm-worker\n\rswarm-manager0\x01\x12^\n\nReadUpload\x12\x1c.swarmd.v1.ReadUploadRequest\x1a\x1b.swarmd.v1.DownloadResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager0\x01\x12^\n\nListCopies\x12\x1c.swarmd.v1.ListCopiesRequest\x1a\x1d.swarmd.v1.ListCopiesResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12\x61\n\x0bListUploads\x12\x1d.swarmd.v1.ListUploadsRequest\x1a\x1e.swarmd.v1.ListUploadsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12g\n\x07Resolve\x12!.swarmd.v1.ResolveArtifactRequest\x1a\".swarmd.v1.ResolveArtifactResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager0\x01\x32\x87\x01\n\x11\x41rtifactRetention\x12r\n\x0cListRetained\x12\x1e.swarmd.v1.ListRetainedRequest\x1a\x1f.swarmd.v1.ListRetainedResponse\"!\xda\xe4\x19\x1d\n\x0cswarm-worker\n\rswarm-managerb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -40,6 +40,12 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_ARTIFACTS'].methods_by_name['Upload']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
   _globals['_ARTIFACTS'].methods_by_name['Download']._loaded_options = None
   _globals['_ARTIFACTS'].methods_by_name['Download']._serialized_options = b'\332\344\031\035\n\014swarm-worker\n\rswarm-manager'
+  _globals['_ARTIFACTS'].methods_by_name['ReadUpload']._loaded_options = None
+  _globals['_ARTIFACTS'].methods_by_name['ReadUpload']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
+  _globals['_ARTIFACTS'].methods_by_name['ListCopies']._loaded_options = None
+  _globals['_ARTIFACTS'].methods_by_name['ListCopies']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
+  _globals['_ARTIFACTS'].methods_by_name['ListUploads']._loaded_options = None
+  _globals['_ARTIFACTS'].methods_by_name['ListUploads']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
   _globals['_ARTIFACTS'].methods_by_name['Resolve']._loaded_options = None
   _globals['_ARTIFACTS'].methods_by_name['Resolve']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
   _globals['_ARTIFACTRETENTION'].methods_by_name['ListRetained']._loaded_options = None
@@ -49,25 +55,41 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_FINDUPLOADRESPONSE']._serialized_start=117
   _globals['_FINDUPLOADRESPONSE']._serialized_end=153
   _globals['_UPLOADREQUEST']._serialized_start=155
-  _globals['_UPLOADREQUEST']._serialized_end=214
-  _globals['_UPLOADRESPONSE']._serialized_start=216
-  _globals['_UPLOADRESPONSE']._serialized_end=232
-  _globals['_DOWNLOADREQUEST']._serialized_start=234
-  _globals['_DOWNLOADREQUEST']._serialized_end=268
-  _globals['_DOWNLOADRESPONSE']._serialized_start=270
-  _globals['_DOWNLOADRESPONSE']._serialized_end=316
-  _globals['_RESOLVEARTIFACTREQUEST']._serialized_start=318
-  _globals['_RESOLVEARTIFACTREQUEST']._serialized_end=374
-  _globals['_RESOLVEARTIFACTRESPONSE']._serialized_start=376
-  _globals['_RESOLVEARTIFACTRESPONSE']._serialized_end=449
-  _globals['_LISTRETAINEDREQUEST']._serialized_start=452
-  _globals['_LISTRETAINEDREQUEST']._serialized_end=592
-  _globals['_LISTRETAINEDREQUEST_LINKSENTRY']._serialized_start=548
-  _globals['_LISTRETAINEDREQUEST_LINKSENTRY']._serialized_end=592
-  _globals['_LISTRETAINEDRESPONSE']._serialized_start=594
-  _globals['_LISTRETAINEDRESPONSE']._serialized_end=655
-  _globals['_ARTIFACTS']._serialized_start=658
-  _globals['_ARTIFACTS']._serialized_end=1062
-  _globals['_ARTIFACTRETENTION']._serialized_start=1065
-  _globals['_ARTIFACTRETENTION']._serialized_end=1200
+  _globals['_UPLOADREQUEST']._serialized_end=231
+  _globals['_UPLOADRESPONSE']._serialized_start=233
+  _globals['_UPLOADRESPONSE']._serialized_end=249
+  _globals['_DOWNLOADREQUEST']._serialized_start=251
+  _globals['_DOWNLOADREQUEST']._serialized_end=285
+  _globals['_DOWNLOADRESPONSE']._serialized_start=287
+  _globals['_DOWNLOADRESPONSE']._serialized_end=333
+  _globals['_READUPLOADREQUEST']._serialized_start=335
+  _globals['_READUPLOADREQUEST']._serialized_end=385
+  _globals['_UPLOADCOPY']._serialized_start=388
+  _globals['_UPLOADCOPY']._serialized_end=574
+  _globals['_UPLOADCOPY_STATE']._serialized_start=512
+  _globals['_UPLOADCOPY_STATE']._serialized_end=574
+  _globals['_UPLOADSTATUS']._serialized_start=576
+  _globals['_UPLOADSTATUS']._serialized_end=677
+  _globals['_LISTCOPIESREQUEST']._serialized_start=679
+  _globals['_LISTCOPIESREQUEST']._serialized_end=715
+  _globals['_LISTCOPIESRESPONSE']._serialized_start=717
+  _globals['_LISTCOPIESRESPONSE']._serialized_end=776
+  _globals['_LISTUPLOADSREQUEST']._serialized_start=778
+  _globals['_LISTUPLOADSREQUEST']._serialized_end=798
+  _globals['_LISTUPLOADSRESPONSE']._serialized_start=800
+  _globals['_LISTUPLOADSRESPONSE']._serialized_end=863
+  _globals['_RESOLVEARTIFACTREQUEST']._serialized_start=865
+  _globals['_RESOLVEARTIFACTREQUEST']._serialized_end=921
+  _globals['_RESOLVEARTIFACTRESPONSE']._serialized_start=923
+  _globals['_RESOLVEARTIFACTRESPONSE']._serialized_end=996
+  _globals['_LISTRETAINEDREQUEST']._serialized_start=999
+  _globals['_LISTRETAINEDREQUEST']._serialized_end=1139
+  _globals['_LISTRETAINEDREQUEST_LINKSENTRY']._serialized_start=1095
+  _globals['_LISTRETAINEDREQUEST_LINKSENTRY']._serialized_end=1139
+  _globals['_LISTRETAINEDRESPONSE']._serialized_start=1141
+  _globals['_LISTRETAINEDRESPONSE']._serialized_end=1202
+  _globals['_ARTIFACTS']._serialized_start=1205
+  _globals['_ARTIFACTS']._serialized_end=1900
+  _globals['_ARTIFACTRETENTION']._serialized_start=1903
+  _globals['_ARTIFACTRETENTION']._serialized_end=2038
 # @@protoc_insertion_point(module_scope)

@@ -50,6 +50,21 @@ class ArtifactsStub:
                 request_serializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.DownloadRequest.SerializeToString,
                 response_deserializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.DownloadResponse.FromString,
                 _registered_method=True)
+        self.ReadUpload = channel.unary_stream(
+                '/swarmd.v1.Artifacts/ReadUpload',
+                request_serializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ReadUploadRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.DownloadResponse.FromString,
+                _registered_method=True)
+        self.ListCopies = channel.unary_unary(
+                '/swarmd.v1.Artifacts/ListCopies',
+                request_serializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListCopiesRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListCopiesResponse.FromString,
+                _registered_method=True)
+        self.ListUploads = channel.unary_unary(
+                '/swarmd.v1.Artifacts/ListUploads',
+                request_serializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListUploadsRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListUploadsResponse.FromString,
+                _registered_method=True)
         self.Resolve = channel.unary_stream(
                 '/swarmd.v1.Artifacts/Resolve',
                 request_serializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ResolveArtifactRequest.SerializeToString,
@@ -81,6 +96,27 @@ class ArtifactsServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReadUpload(self, request, context):
+        """Streams any upload, from another manager if this one lacks it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListCopies(self, request, context):
+        """Reports the state of uploads on this manager.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListUploads(self, request, context):
+        """Lists the uploads that the cluster needs, and asks every manager for its copies.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Resolve(self, request, context):
         """Computes the digest of a URL's content. Clients cannot, because they cannot read secrets.
         """
@@ -105,6 +141,21 @@ def add_ArtifactsServicer_to_server(servicer, server):
                     servicer.Download,
                     request_deserializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.DownloadRequest.FromString,
                     response_serializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.DownloadResponse.SerializeToString,
+            ),
+            'ReadUpload': grpc.unary_stream_rpc_method_handler(
+                    servicer.ReadUpload,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ReadUploadRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.DownloadResponse.SerializeToString,
+            ),
+            'ListCopies': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListCopies,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListCopiesRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListCopiesResponse.SerializeToString,
+            ),
+            'ListUploads': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListUploads,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListUploadsRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListUploadsResponse.SerializeToString,
             ),
             'Resolve': grpc.unary_stream_rpc_method_handler(
                     servicer.Resolve,
@@ -194,6 +245,87 @@ class Artifacts:
             '/swarmd.v1.Artifacts/Download',
             swarmd_dot_api_dot_protos_dot_artifacts__pb2.DownloadRequest.SerializeToString,
             swarmd_dot_api_dot_protos_dot_artifacts__pb2.DownloadResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReadUpload(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/swarmd.v1.Artifacts/ReadUpload',
+            swarmd_dot_api_dot_protos_dot_artifacts__pb2.ReadUploadRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_artifacts__pb2.DownloadResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListCopies(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/swarmd.v1.Artifacts/ListCopies',
+            swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListCopiesRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListCopiesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListUploads(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/swarmd.v1.Artifacts/ListUploads',
+            swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListUploadsRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListUploadsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -38,6 +38,12 @@ class ArtifactsStub:
     Upload: _grpc.StreamUnaryMultiCallable[_artifacts_pb2.UploadRequest, _artifacts_pb2.UploadResponse]
     Download: _grpc.UnaryStreamMultiCallable[_artifacts_pb2.DownloadRequest, _artifacts_pb2.DownloadResponse]
     """Streams the upload that a task refers to. The task must be assigned to the calling node."""
+    ReadUpload: _grpc.UnaryStreamMultiCallable[_artifacts_pb2.ReadUploadRequest, _artifacts_pb2.DownloadResponse]
+    """Streams any upload, from another manager if this one lacks it."""
+    ListCopies: _grpc.UnaryUnaryMultiCallable[_artifacts_pb2.ListCopiesRequest, _artifacts_pb2.ListCopiesResponse]
+    """Reports the state of uploads on this manager."""
+    ListUploads: _grpc.UnaryUnaryMultiCallable[_artifacts_pb2.ListUploadsRequest, _artifacts_pb2.ListUploadsResponse]
+    """Lists the uploads that the cluster needs, and asks every manager for its copies."""
     Resolve: _grpc.UnaryStreamMultiCallable[_artifacts_pb2.ResolveArtifactRequest, _artifacts_pb2.ResolveArtifactResponse]
     """Computes the digest of a URL's content. Clients cannot, because they cannot read secrets."""
 
@@ -51,6 +57,12 @@ class ArtifactsAsyncStub(ArtifactsStub):
     Upload: _aio.StreamUnaryMultiCallable[_artifacts_pb2.UploadRequest, _artifacts_pb2.UploadResponse]  # type: ignore[assignment]
     Download: _aio.UnaryStreamMultiCallable[_artifacts_pb2.DownloadRequest, _artifacts_pb2.DownloadResponse]  # type: ignore[assignment]
     """Streams the upload that a task refers to. The task must be assigned to the calling node."""
+    ReadUpload: _aio.UnaryStreamMultiCallable[_artifacts_pb2.ReadUploadRequest, _artifacts_pb2.DownloadResponse]  # type: ignore[assignment]
+    """Streams any upload, from another manager if this one lacks it."""
+    ListCopies: _aio.UnaryUnaryMultiCallable[_artifacts_pb2.ListCopiesRequest, _artifacts_pb2.ListCopiesResponse]  # type: ignore[assignment]
+    """Reports the state of uploads on this manager."""
+    ListUploads: _aio.UnaryUnaryMultiCallable[_artifacts_pb2.ListUploadsRequest, _artifacts_pb2.ListUploadsResponse]  # type: ignore[assignment]
+    """Lists the uploads that the cluster needs, and asks every manager for its copies."""
     Resolve: _aio.UnaryStreamMultiCallable[_artifacts_pb2.ResolveArtifactRequest, _artifacts_pb2.ResolveArtifactResponse]  # type: ignore[assignment]
     """Computes the digest of a URL's content. Clients cannot, because they cannot read secrets."""
 
@@ -79,6 +91,30 @@ class ArtifactsServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_artifacts_pb2.DownloadResponse], _abc.AsyncIterator[_artifacts_pb2.DownloadResponse]]:
         """Streams the upload that a task refers to. The task must be assigned to the calling node."""
+
+    @_abc_1.abstractmethod
+    def ReadUpload(
+        self,
+        request: _artifacts_pb2.ReadUploadRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_artifacts_pb2.DownloadResponse], _abc.AsyncIterator[_artifacts_pb2.DownloadResponse]]:
+        """Streams any upload, from another manager if this one lacks it."""
+
+    @_abc_1.abstractmethod
+    def ListCopies(
+        self,
+        request: _artifacts_pb2.ListCopiesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_artifacts_pb2.ListCopiesResponse, _abc.Awaitable[_artifacts_pb2.ListCopiesResponse]]:
+        """Reports the state of uploads on this manager."""
+
+    @_abc_1.abstractmethod
+    def ListUploads(
+        self,
+        request: _artifacts_pb2.ListUploadsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_artifacts_pb2.ListUploadsResponse, _abc.Awaitable[_artifacts_pb2.ListUploadsResponse]]:
+        """Lists the uploads that the cluster needs, and asks every manager for its copies."""
 
     @_abc_1.abstractmethod
     def Resolve(

@@ -23,10 +23,11 @@ _sym_db = _symbol_database.Default()
 
 
 from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__pb2
+from swarmd.api.protos import artifacts_pb2 as swarmd_dot_api_dot_protos_dot_artifacts__pb2
 from swarmd.api.protos import plugin_pb2 as swarmd_dot_api_dot_protos_dot_plugin__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eswarmd/api/protos/backup.proto\x12\tswarmd.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1eswarmd/api/protos/plugin.proto\"\x13\n\x11TakeBackupRequest\"[\n\nBackupPart\x12#\n\x04info\x18\x01 \x01(\x0b\x32\x15.swarmd.v1.BackupInfo\x12(\n\x07objects\x18\x02 \x03(\x0b\x32\x17.swarmd.v1.BackupObject\"\xd9\x01\n\nBackupInfo\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12,\n\x08taken_at\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0f\n\x07version\x18\x03 \x01(\x04\x12\x16\n\x0eswarmd_version\x18\x04 \x01(\t\x12\x31\n\x06\x63ounts\x18\x05 \x03(\x0b\x32!.swarmd.v1.BackupInfo.CountsEntry\x1a-\n\x0b\x43ountsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"G\n\x0c\x42\x61\x63kupObject\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\n\n\x02id\x18\x02 \x01(\t\x12\x0f\n\x07version\x18\x03 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\x32\\\n\x06\x42\x61\x63kup\x12R\n\x04Take\x12\x1c.swarmd.v1.TakeBackupRequest\x1a\x15.swarmd.v1.BackupPart\"\x13\xda\xe4\x19\x0f\n\rswarm-manager0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eswarmd/api/protos/backup.proto\x12\tswarmd.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!swarmd/api/protos/artifacts.proto\x1a\x1eswarmd/api/protos/plugin.proto\"\x13\n\x11TakeBackupRequest\"\x83\x01\n\nBackupPart\x12#\n\x04info\x18\x01 \x01(\x0b\x32\x15.swarmd.v1.BackupInfo\x12(\n\x07objects\x18\x02 \x03(\x0b\x32\x17.swarmd.v1.BackupObject\x12&\n\x06upload\x18\x03 \x01(\x0b\x32\x16.swarmd.v1.UploadChunk\"9\n\x0bUploadChunk\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x0c\n\x04size\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\"\x89\x02\n\nBackupInfo\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12,\n\x08taken_at\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0f\n\x07version\x18\x03 \x01(\x04\x12\x16\n\x0eswarmd_version\x18\x04 \x01(\t\x12\x31\n\x06\x63ounts\x18\x05 \x03(\x0b\x32!.swarmd.v1.BackupInfo.CountsEntry\x12.\n\x06needed\x18\x06 \x01(\x0b\x32\x1e.swarmd.v1.ListUploadsResponse\x1a-\n\x0b\x43ountsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"G\n\x0c\x42\x61\x63kupObject\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\n\n\x02id\x18\x02 \x01(\t\x12\x0f\n\x07version\x18\x03 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\x32\\\n\x06\x42\x61\x63kup\x12R\n\x04Take\x12\x1c.swarmd.v1.TakeBackupRequest\x1a\x15.swarmd.v1.BackupPart\"\x13\xda\xe4\x19\x0f\n\rswarm-manager0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -37,16 +38,18 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_BACKUPINFO_COUNTSENTRY']._serialized_options = b'8\001'
   _globals['_BACKUP'].methods_by_name['Take']._loaded_options = None
   _globals['_BACKUP'].methods_by_name['Take']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
-  _globals['_TAKEBACKUPREQUEST']._serialized_start=110
-  _globals['_TAKEBACKUPREQUEST']._serialized_end=129
-  _globals['_BACKUPPART']._serialized_start=131
-  _globals['_BACKUPPART']._serialized_end=222
-  _globals['_BACKUPINFO']._serialized_start=225
-  _globals['_BACKUPINFO']._serialized_end=442
-  _globals['_BACKUPINFO_COUNTSENTRY']._serialized_start=397
-  _globals['_BACKUPINFO_COUNTSENTRY']._serialized_end=442
-  _globals['_BACKUPOBJECT']._serialized_start=444
-  _globals['_BACKUPOBJECT']._serialized_end=515
-  _globals['_BACKUP']._serialized_start=517
-  _globals['_BACKUP']._serialized_end=609
+  _globals['_TAKEBACKUPREQUEST']._serialized_start=145
+  _globals['_TAKEBACKUPREQUEST']._serialized_end=164
+  _globals['_BACKUPPART']._serialized_start=167
+  _globals['_BACKUPPART']._serialized_end=298
+  _globals['_UPLOADCHUNK']._serialized_start=300
+  _globals['_UPLOADCHUNK']._serialized_end=357
+  _globals['_BACKUPINFO']._serialized_start=360
+  _globals['_BACKUPINFO']._serialized_end=625
+  _globals['_BACKUPINFO_COUNTSENTRY']._serialized_start=580
+  _globals['_BACKUPINFO_COUNTSENTRY']._serialized_end=625
+  _globals['_BACKUPOBJECT']._serialized_start=627
+  _globals['_BACKUPOBJECT']._serialized_end=698
+  _globals['_BACKUP']._serialized_start=700
+  _globals['_BACKUP']._serialized_end=792
 # @@protoc_insertion_point(module_scope)

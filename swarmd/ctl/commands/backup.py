@@ -11,19 +11,31 @@ from typing import Any, BinaryIO, Final, TypeVar
 
 import click
 
-from swarmd.api.protos.backup_pb2 import BackupInfo, BackupPart, TakeBackupRequest
+from swarmd.api.display.words import counted
+from swarmd.api.protos.artifacts_pb2 import ReadUploadRequest, UploadStatus
+from swarmd.api.protos.backup_pb2 import BackupInfo, BackupPart, TakeBackupRequest, UploadChunk
+from swarmd.api.releases import upload_copies
 from swarmd.clock import time_limit
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.errors import UnavailableError
+from swarmd.ctl.output.table import printable
+from swarmd.errors import UnavailableError, UnimplementedError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
+from swarmd.rpc.lists import get_status_name
 from swarmd.security import recovery_key
-from swarmd.security.backup_format import PartWriter, SecretKind, encode_passphrase
+from swarmd.security.backup_format import (
+    BASE_FORMAT,
+    UPLOADS_FORMAT,
+    PartWriter,
+    SecretKind,
+    encode_passphrase,
+)
 from swarmd.state.state_dir import fsync_path
 from swarmd.text import first_line
 
 _STDOUT: Final = Path("-")
 _IDLE_TIMEOUT_SECONDS: Final = 30.0
+_TOO_OLD: Final = "is too old to back up uploads: upgrade it, or omit --include-uploads"
 T = TypeVar("T")
 
 
@@ -31,6 +43,7 @@ T = TypeVar("T")
     cls=SwarmCommand,
     examples="""
     swarmctl backup cluster.backup
+    swarmctl backup --include-uploads cluster.backup
     swarmctl backup --passphrase-file /root/backup.pass --force /mnt/backups/cluster.backup
     swarmctl backup - | ssh backup-host 'cat > cluster.backup'
     """,
@@ -48,29 +61,43 @@ T = TypeVar("T")
     metavar="FILE",
     help="Encrypt with the passphrase on the first line of a file (- for standard input)",
 )
+@click.option("--include-uploads", is_flag=True, help="Include the uploaded artifacts")
 @click.option("--force", is_flag=True, help="Overwrite FILE if it exists")
 @with_control
 async def backup(
-    control: Control, file: Path, passphrase: bool, passphrase_file: Any, force: bool
-) -> None:
+    control: Control,
+    file: Path,
+    *,
+    passphrase: bool,
+    passphrase_file: Any,
+    include_uploads: bool,
+    force: bool,
+) -> int:
     """Back up the cluster to an encrypted file
 
     The backup contains all objects, including secrets, join tokens and the root CA key. Without a
     passphrase, it is encrypted with a new recovery key that is displayed only once.
 
+    With --include-uploads, the exit status is 1 if the backup was written without an upload that a
+    service uses, because no reachable manager has it.
+
     Use - as FILE to write to standard output. To restore a backup, run `swarmd restore`.
     """
     _check_destination(file, force=force)
     kind, secret = _get_secret(passphrase_file, prompt=passphrase)
+    source = _Source(control, include_uploads=include_uploads)
     try:
         with _open_atomic(file, force=force) as out:
-            info, size = await _write_backup(control, out, kind, secret)
+            size = await _write_backup(source, out, kind, secret)
     except OSError as error:
         raise click.ClickException(
             f"cannot write {_display_name(file)}: {error.strerror}"
         ) from error
-    objects = sum(info.counts.values())
-    summary = f"{_display_name(file)}: cluster {info.cluster_id}, {objects} objects, {size:,} bytes"
+    info = source.info
+    contents = f"{sum(info.counts.values())} objects"
+    if include_uploads:
+        contents += f", {counted(len(info.needed.uploads) - len(source.omitted), 'upload')}"
+    summary = f"{_display_name(file)}: cluster {info.cluster_id}, {contents}, {size:,} bytes"
     click.echo(f"{summary}, as of version {info.version}", err=True)
     if kind is SecretKind.RECOVERY_KEY:
         click.echo(
@@ -78,6 +105,62 @@ async def backup(
             f"separately from the backup:\n\n    {recovery_key.encode(secret)}\n",
             err=True,
         )
+    return _report_omitted(source)
+
+
+class _Source:
+    """The parts of one backup: the leader's snapshot, then the uploads that it refers to."""
+
+    def __init__(self, control: Control, *, include_uploads: bool) -> None:
+        self._control = control
+        self.include_uploads = include_uploads
+        self.info = BackupInfo()
+        self.omitted: list[UploadStatus] = []
+        """The uploads that were requested, but that no manager could send."""
+
+    async def parts(self) -> AsyncIterator[BackupPart]:
+        snapshot = self._control.backup.Take(TakeBackupRequest(), metadata=(NO_RECEIVE_LIMIT,))
+        async for part in _with_idle_timeout(snapshot):
+            if part.HasField("info"):
+                self.info = part.info
+                if self.include_uploads and not self.info.HasField("needed"):
+                    raise UnimplementedError(f"the leader {_TOO_OLD}")
+            yield part
+        if not self.info.cluster_id:
+            raise UnavailableError("the manager sent no data: try again")
+        for upload in self.info.needed.uploads if self.include_uploads else ():
+            async for part in self._read_upload(upload):
+                yield part
+
+    async def _read_upload(self, upload: UploadStatus) -> AsyncIterator[BackupPart]:
+        stream = self._control.artifacts.ReadUpload(ReadUploadRequest(digest=upload.digest))
+        has_started = False
+        try:
+            async for chunk in _with_idle_timeout(stream):
+                has_started = True
+                yield BackupPart(
+                    upload=UploadChunk(digest=upload.digest, size=chunk.size, data=chunk.data)
+                )
+        except Exception as error:
+            if get_status_name(error) == "UNIMPLEMENTED":
+                raise UnimplementedError(f"this manager {_TOO_OLD}") from error
+            if get_status_name(error) != "NOT_FOUND" or has_started:
+                raise
+            self.omitted.append(upload)
+
+
+def _report_omitted(source: _Source) -> int:
+    """Report the uploads that the backup lacks, and return the exit status."""
+    if (needed := source.info.needed.uploads) and not source.include_uploads:
+        uploads = counted(len(needed), "upload")
+        click.echo(f"The backup omits {uploads}: see --include-uploads", err=True)
+    for upload in source.omitted:
+        click.echo(
+            f"Warning: the backup lacks {printable(upload_copies.title(upload))}, which no"
+            " reachable manager can send: see `swarmctl upload ls`",
+            err=True,
+        )
+    return int(any(upload.services for upload in source.omitted))
 
 
 def _check_destination(file: Path, *, force: bool) -> None:
@@ -130,24 +213,16 @@ def _open_atomic(file: Path, *, force: bool) -> Iterator[BinaryIO]:
     fsync_path(file.parent)
 
 
-async def _write_backup(
-    control: Control, out: BinaryIO, kind: SecretKind, secret: bytes
-) -> tuple[BackupInfo, int]:
-    """Encrypt and write the parts as they arrive. Return the backup's metadata and size."""
-    writer = await asyncio.to_thread(PartWriter, out, kind, secret)
-    info: BackupInfo | None = None
-    stream = _with_idle_timeout(
-        control.backup.Take(TakeBackupRequest(), metadata=(NO_RECEIVE_LIMIT,))
-    )
-    async for part, last in _mark_last(stream):
-        info = info or part.info
+async def _write_backup(source: _Source, out: BinaryIO, kind: SecretKind, secret: bytes) -> int:
+    """Encrypt and write the parts as they arrive, and return the size of the backup."""
+    version = UPLOADS_FORMAT if source.include_uploads else BASE_FORMAT
+    writer = await asyncio.to_thread(PartWriter, out, kind, secret, version)
+    async for part, last in _mark_last(source.parts()):
         await asyncio.to_thread(writer.write, part.SerializeToString(), last=last)
-    if info is None:
-        raise UnavailableError("the manager sent no data: try again")
-    return info, writer.size
+    return writer.size
 
 
-async def _with_idle_timeout(stream: Any) -> AsyncIterator[BackupPart]:
+async def _with_idle_timeout(stream: Any) -> AsyncIterator[Any]:
     """Yield the parts of the stream, and raise UnavailableError if the manager stalls."""
     parts = aiter(stream)
     while True:

@@ -1,33 +1,118 @@
-"""An upload stays on one manager, and reaches every node whichever manager leads."""
+"""Uploads are copied to every manager, and survive the loss of the one that received them."""
 
+import contextlib
+import json
 import os
 import signal
+from pathlib import Path
 
 import pytest
 
+from swarmd import api
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import wait
-from tests.support.quorum import Managers
+from tests.support.cluster import RealNode, wait
+from tests.support.disks import tmpfs_mounts
+from tests.support.quorum import (
+    Managers,
+    host_pids,
+    join_environment,
+    manager_cluster,
+    signal_all,
+    skip_reason,
+)
+from tests.support.releases import UpgradableNode, check_out, install_release
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
+pytestmark = [
+    pytest.mark.faults,
+    pytest.mark.timeout(400),
+    pytest.mark.skipif(bool(skip_reason()), reason=skip_reason()),
+]
 
 
-def test_upload_to_a_follower_survives_the_loss_of_the_leader(managers: Managers, tmp_path):
-    (tmp_path / "run").write_text("#!/bin/sh\nexec sleep 10000\n")
-    holder = managers.followers[0]
-    flags = ("--name=uploaded", "--replicas=0", "--replicas-max-per-node=1", "--detach")
-    result = holder.ctl("service", "create", *flags, f"--artifact={tmp_path}/run", "host", "./run")
+def named(number: int) -> RealNode:
+    return RealNode(f"--hostname=m{number}")
+
+
+def deploy(node: RealNode, directory: Path, name: str, *flags: str) -> str:
+    """Create a service without replicas from an upload of several chunks, and return its ID."""
+    (directory / name).write_text(f"#!/bin/sh\nexec sleep 10000\n# {os.urandom(1 << 20).hex()}\n")
+    flags += (f"--name={name}", "--replicas=0", "--detach", f"--artifact={directory / name}")
+    result = node.ctl("service", "create", *flags, "host", f"./{name}")
     assert 0 == result.returncode, result.stderr
-    try:
-        has_uploads = [ArtifactDirs(StateDir(n.state_dir)).uploads.exists() for n in managers.nodes]
-        assert [node is holder for node in managers.nodes] == has_uploads
+    return result.stdout.strip()
 
+
+def listed(node: RealNode, name: str) -> dict[str, str]:
+    lines = node.ctl("upload", "ls", "--format=json").stdout.splitlines()
+    return next((row for row in map(json.loads, lines) if row["Name"] == name), {})
+
+
+def wait_copies(node: RealNode, name: str, copies: str) -> None:
+    wait(lambda: listed(node, name).get("Copies") == copies, f"{copies} copies of {name}", 120)
+
+
+def uploads_of(node: RealNode) -> Path:
+    return ArtifactDirs(StateDir(node.state_dir)).uploads
+
+
+def test_upload_survives_the_leader_that_received_it(tmp_path):
+    with manager_cluster(3, named) as managers, RealNode("--hostname=fresh") as fresh:
         leader = managers.leader
-        os.kill(pid := leader.worker_pid("manager"), signal.SIGKILL)
-        leader.wait_ready(without=pid)
-        managers.wait_healthy()
-        wait(lambda: holder.ctl("service", "scale", "-d", "uploaded=3").returncode == 0, "a write")
-        holder.wait_running(result.stdout.strip(), 3)
-    finally:
-        holder.ctl("service", "rm", "uploaded")
+        survivor, pids = managers.others(leader)[0], host_pids(leader)
+        service = deploy(leader, tmp_path, "first", "--constraint=node.hostname==fresh")
+        signal_all(pids, signal.SIGKILL)
+        (upload,) = uploads_of(leader).iterdir()
+        partial = upload.rename(upload.with_suffix(".part"))
+        managers.wait_replaced(leader)
+        wait(lambda: survivor.ctl("service", "scale", "-d", "first=1").returncode == 0, "a write")
+        cluster = survivor.call("ListClusters", api.ListClustersRequest()).clusters[0]
+        fresh.environment |= join_environment(survivor)
+        fresh.environment["SWARMD_JOIN_TOKEN"] = cluster.root_ca.join_tokens.worker
+        fresh.run()
+        survivor.wait_running(service, 1)
+        wait_copies(survivor, "first", "2/3")
+        assert listed(survivor, "first")["Status"].endswith(": unreachable")
+
+        deploy(survivor, tmp_path, "second")
+        leader.run()
+        assert 0 == survivor.ctl("node", "promote", "fresh").returncode
+        for name in ("first", "second"):
+            wait_copies(survivor, name, "4/4")
+        assert "complete" == listed(survivor, "first")["Status"]
+        assert not partial.exists()
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="requires root to mount a small disk")
+def test_full_disk_is_reported_and_prevents_demotion_of_the_only_holder(tmp_path):
+    with tmpfs_mounts() as mount, manager_cluster(2, named) as managers:
+        holder, full = managers.nodes
+        uploads_of(full).parent.symlink_to(mount("size=100m"))
+        deploy(holder, tmp_path, "app")
+        wait(lambda: "m1: no space left" in listed(full, "app").get("Status", ""), "the cause")
+        wait(lambda: "is on 1 of 2 managers" in full.ctl("cluster", "inspect").stdout, "a warning")
+        for result in (full.ctl("node", "demote", "m0"), holder.swarmd("leave")):
+            assert 0 != result.returncode
+            assert "it has the only copy of upload app" in result.stderr
+        result = full.ctl("backup", "--include-uploads", str(tmp_path / "backup"))
+        assert (0, True) == (result.returncode, " 1 upload," in result.stderr), result.stderr
+
+        uploads_of(full).parent.unlink()
+        wait_copies(full, "app", "2/2")
+        wait(lambda: "upload" not in full.ctl("cluster", "inspect").stdout, "no warning")
+        assert 0 == full.ctl("node", "demote", "m0").returncode
+
+
+def test_manager_of_release_0_3_receives_copies_but_sends_none(tmp_path):
+    release = install_release(check_out("824e1bbc", tmp_path / "source"), tmp_path / "release")
+    with contextlib.ExitStack() as stack:
+        new, old = map(stack.enter_context, (named(0), UpgradableNode("--hostname=old")))
+        old.use(release)
+        managers = Managers([new, old])
+        managers.form()
+        deploy(new, tmp_path, "new")
+        wait_copies(new, "new", "2/2")
+        assert "complete" == listed(new, "new")["Status"]
+        deploy(old, tmp_path, "old")
+        wait_copies(new, "old", "1/2")
+        assert "old: this manager must be upgraded" in listed(new, "old")["Status"]

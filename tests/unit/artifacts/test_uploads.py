@@ -1,19 +1,23 @@
 """Access to a manager's uploads, and their deletion."""
 
+import asyncio
 import hashlib
 import os
+from random import Random
 from types import SimpleNamespace
 
 import pytest
 
 from swarmd import api
-from swarmd.api.protos.artifacts_pb2 import DownloadRequest, UploadRequest
-from swarmd.errors import PermissionDeniedError, SwarmError
+from swarmd.api.protos.artifacts_pb2 import DownloadRequest, UploadCopy, UploadRequest
+from swarmd.errors import AlreadyExistsError, PermissionDeniedError, SwarmError, UnavailableError
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders, store_helpers
+from workers.manager.artifacts.peers import Peers
 from workers.manager.artifacts.server import ArtifactsApi
 from workers.manager.artifacts.uploads import MIN_AGE_SECONDS, Uploads
+from workers.manager.condition.warnings import ClusterState, build_warnings
 
 CLOCK = FakeClock()
 
@@ -39,7 +43,7 @@ def uploads(tmp_path, store):
 
 @pytest.fixture
 def server(uploads, store):
-    return ArtifactsApi(uploads, store, CLOCK)
+    return ArtifactsApi(uploads, Peers(store, "self", pytest.fail), store, CLOCK, Random(0))
 
 
 async def upload(server: ArtifactsApi, data: bytes, **header) -> None:
@@ -93,3 +97,54 @@ async def test_only_old_unused_uploads_are_deleted(server, uploads, store):
     await uploads.collect()
     kept = set(map(digest_of, (b"current", b"previous", b"running", b"new")))
     assert kept == {path.name for path in uploads.directory.iterdir()}
+
+
+async def test_damaged_upload_is_deleted_when_it_is_read(server, uploads):
+    await upload(server, b"code")
+    uploads.path(digest_of(b"code")).write_bytes(b"cade")
+    with pytest.raises(UnavailableError, match="was damaged"):
+        _ = [chunk async for chunk in uploads.read(digest_of(b"code"))]
+    assert not uploads.list_stored()
+
+
+async def test_arriving_copy_is_reported_and_not_accepted_twice(server, uploads):
+    digest, started, may_finish = digest_of(b"code"), asyncio.Event(), asyncio.Event()
+
+    async def slow_requests():
+        yield UploadRequest(digest=digest, size=4, is_copy=True)
+        started.set()
+        await may_finish.wait()
+        yield UploadRequest(data=b"code")
+
+    first = asyncio.create_task(server.Upload(slow_requests(), None))
+    await started.wait()
+    assert [UploadCopy(state=UploadCopy.COPYING)] == uploads.describe([digest])
+    with pytest.raises(AlreadyExistsError):
+        await upload(server, b"code", is_copy=True)
+    with pytest.raises(UnavailableError, match="still being copied"):
+        await anext(uploads.read(digest))
+    may_finish.set()
+    await first
+    assert [UploadCopy(state=UploadCopy.STORED, size=4)] == uploads.describe([digest])
+
+
+async def test_warning_about_an_unreachable_manager_waits_a_minute(uploads, store):
+    def refuse():
+        raise UnavailableError("down")
+
+    def warnings():
+        state = ClusterState(2, clock.now(), None, None, uploads_at_risk=server.survey.at_risk)
+        return [warning.sentence for warning in build_warnings(state, clock.now())]
+
+    clock = FakeClock()
+    server = ArtifactsApi(uploads, Peers(store, "self", refuse), store, clock, Random(0))
+    status = api.ManagerStatus(addr="127.0.0.1:1")
+    other = builders.node("other", role=api.NodeRole.MANAGER, manager_status=status)
+    await store_helpers.add(store, other, service_using(b"code"))
+    await upload(server, b"code")
+    await server.survey.refresh()
+    assert [] == warnings()
+    clock.advance(seconds=60)
+    await server.survey.refresh()
+    (warning,) = warnings()
+    assert warning.endswith("is on 1 of 2 managers (other: unreachable)")

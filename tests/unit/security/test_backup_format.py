@@ -123,7 +123,7 @@ def test_part_from_another_file_is_detected() -> None:
 
 def test_newer_format_is_distinguished_from_corruption() -> None:
     data = bytearray(encrypt())
-    data[14] = 2
+    data[14] = 3
     with pytest.raises(CannotBootError, match="written by a newer swarmd"):
         decrypt(bytes(data))
 

@@ -38,7 +38,7 @@ async def test_backup_contains_all_rows() -> None:
     async with Store(backend, FakeClock()) as store:
         await populate(store, tasks=1_200)
         snapshot = backup.take_snapshot(store, NOW)
-    info, rows = round_trip(snapshot)
+    info, rows, _ = round_trip(snapshot)
     stored = await backend.load()
     assert Snapshot(stored.version, sorted(stored.rows)) == Snapshot(info.version, sorted(rows))
     assert (1, 1, 1_200) == tuple(info.counts[kind] for kind in ("cluster", "breaker", "task"))
@@ -99,6 +99,6 @@ async def test_backup_contains_pins() -> None:
     async with Store(MemoryBackend(), FakeClock()) as store:
         await populate(store)
         pin = await store.update(lambda tx: tx.pins.create(Pin(id="db-1", node_id="a")))
-        info, rows = round_trip(backup.take_snapshot(store, NOW))
+        info, rows, _ = round_trip(backup.take_snapshot(store, NOW))
     assert info.counts["pin"] == 1
     assert decode_objects(Snapshot(info.version, rows), "the file")["pin"] == {"db-1": pin}

@@ -71,10 +71,10 @@ class Managers:
             )
             if is_lost or self._clock.monotonic() > deadline:
                 raise ArtifactError(
-                    f"no reachable manager has this upload ({reasons}); deploy the same files"
-                    " again to upload them to another manager"
+                    f"no reachable manager has this upload ({reasons}); see `swarmctl upload ls`,"
+                    " and if it is lost, deploy the same files again"
                 )
-            report("waiting for the manager that has the upload")
+            report("waiting for a manager that has the upload")
             await self._clock.sleep(_RETRY_SECONDS)
 
     async def _download_from(

@@ -12,6 +12,7 @@ from swarmd.errors import NotLeaderError, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.authorize import get_caller
 from swarmd.store import Store, WriteTx, backup, get_cluster
+from workers.manager.artifacts.retention import find_uploads
 
 log = get_logger(__name__)
 
@@ -28,6 +29,8 @@ class BackupApi(BackupServicer):
         if not self._store.lease.held:
             raise NotLeaderError
         snapshot = backup.take_snapshot(self._store, self._clock.now())
+        snapshot.info.needed.SetInParent()
+        snapshot.info.needed.uploads.extend(await find_uploads(self._store.view()))
         client = get_caller(context)
         log.info(
             "taking a backup",

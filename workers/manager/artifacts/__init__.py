@@ -1,1 +1,1 @@
-"""A manager's uploads, and the rules for keeping artifacts on managers and nodes."""
+"""A manager's uploads, their copies on other managers, and the rules for keeping artifacts."""

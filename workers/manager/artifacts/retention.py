@@ -1,9 +1,11 @@
 """Determine which artifacts are still needed."""
 
+from collections.abc import Iterable
 from typing import Any
 
+from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.protos.artifacts_pb2 import ListRetainedRequest, ListRetainedResponse
+from swarmd.api.protos.artifacts_pb2 import ListRetainedRequest, ListRetainedResponse, UploadStatus
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactRetentionServicer
 from swarmd.api.releases import artifacts
 from swarmd.clock import iter_cooperatively
@@ -55,3 +57,40 @@ async def retained_names(tx: ReadTx) -> set[str]:
         if release := artifacts.of_service(spec):
             names |= {release.source.digest, release.name}
     return names
+
+
+async def find_uploads(tx: ReadTx) -> list[UploadStatus]:
+    """Return the uploads of current specs, then those of retained revisions and current tasks."""
+    services, specs, all_tasks = tx.services.find(), list(retained_specs(tx)), tx.tasks.find()
+    uploads = await _describe_current(services)
+    async for spec in iter_cooperatively(specs):
+        _add(uploads, artifacts.of_service(spec))
+    async for task in iter_cooperatively(all_tasks):
+        if tasks.is_wanted_job(task):
+            _add(uploads, artifacts.of_task(task))
+    return list(uploads.values())
+
+
+async def find_current_uploads(tx: ReadTx) -> list[UploadStatus]:
+    """Return the uploads of the services' current specs."""
+    return list((await _describe_current(tx.services.find())).values())
+
+
+async def _describe_current(services: Iterable[api.Service]) -> dict[str, UploadStatus]:
+    uploads: dict[str, UploadStatus] = {}
+    async for service in iter_cooperatively(services):
+        if (status := _add(uploads, artifacts.of_service(service.spec))) is not None:
+            status.services.append(service.spec.annotations.name)
+    for status in uploads.values():
+        status.services.sort()
+    return dict(sorted(uploads.items(), key=lambda item: item[1].services[0]))
+
+
+def _add(
+    uploads: dict[str, UploadStatus], release: artifacts.Release | None
+) -> UploadStatus | None:
+    if release is None or not (source := release.source).is_upload:
+        return None
+    if source.digest not in uploads:
+        uploads[source.digest] = UploadStatus(digest=source.digest, name=source.name)
+    return uploads[source.digest]

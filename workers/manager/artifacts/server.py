@@ -2,22 +2,25 @@
 
 import asyncio
 import hashlib
-import os
 from collections.abc import AsyncIterator, Iterator
+from contextlib import aclosing
+from random import Random
 from typing import Any, Final
 
 from swarmd.api import tasks
 from swarmd.api.protos import artifacts_pb2 as pb
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactsServicer
 from swarmd.api.releases import artifact_sources, artifacts
-from swarmd.artifacts import formats, limits
-from swarmd.artifacts.incoming import IncomingFile
+from swarmd.artifacts import formats
 from swarmd.clock import Clock
-from swarmd.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
-from swarmd.logs import fields, get_logger
+from swarmd.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError, SwarmError
+from swarmd.logs import get_logger
 from swarmd.rpc.authorize import get_caller
-from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.store import Store
+from workers.manager.artifacts.copier import Copier
+from workers.manager.artifacts.peers import Peers
+from workers.manager.artifacts.retention import find_uploads
+from workers.manager.artifacts.survey import Survey
 from workers.manager.artifacts.uploads import Uploads
 
 log = get_logger(__name__)
@@ -29,33 +32,71 @@ _PROGRESS_SECONDS: Final = 0.5
 class ArtifactsApi(ArtifactsServicer):
     """The Artifacts servicer. Files and URLs are read in threads, one chunk at a time."""
 
-    def __init__(self, uploads: Uploads, store: Store, clock: Clock) -> None:
+    def __init__(
+        self,
+        uploads: Uploads,
+        peers: Peers,
+        store: Store,
+        clock: Clock,
+        rng: Random,
+    ) -> None:
         self._uploads = uploads
+        self._peers = peers
         self._store = store
         self._clock = clock
+        self.copier = Copier(uploads, peers, store, clock, rng)
+        self.survey = Survey(uploads, peers, store, clock)
 
     async def FindUpload(
         self, request: pb.FindUploadRequest, context: Any
     ) -> pb.FindUploadResponse:
-        exists = await asyncio.to_thread(self._uploads.renew, request.digest)
+        if exists := await asyncio.to_thread(self._uploads.renew, request.digest):
+            self.copier.add(request.digest)  # the client is about to use it
         return pb.FindUploadResponse(exists=exists)
 
     async def Upload(
         self, request_iterator: AsyncIterator[pb.UploadRequest], context: Any
     ) -> pb.UploadResponse:
         first = await anext(request_iterator, pb.UploadRequest())
-        path = self._uploads.path(first.digest)
-        try:
-            path.parent.mkdir(mode=PRIVATE_DIR, parents=True, exist_ok=True)
-        except OSError as error:
-            raise limits.disk_error(error, path.parent) from error
-        with IncomingFile(path) as file:
-            await asyncio.to_thread(file.write, first.data, first.size)
-            async for request in request_iterator:
-                await asyncio.to_thread(file.write, request.data, first.size)
-            await asyncio.to_thread(file.commit)
-        log.info("stored an upload", extra=fields(digest=first.digest, bytes=file.received))
+        await self._uploads.receive(first, request_iterator)
+        self.copier.add(first.digest)
+        if not first.is_copy:
+            await self.copier.wait_for_copy(first.digest)
         return pb.UploadResponse()
+
+    async def ListCopies(
+        self, request: pb.ListCopiesRequest, context: Any
+    ) -> pb.ListCopiesResponse:
+        copies = await asyncio.to_thread(self._uploads.describe, request.digests)
+        return pb.ListCopiesResponse(copies=copies)
+
+    async def ListUploads(
+        self, request: pb.ListUploadsRequest, context: Any
+    ) -> pb.ListUploadsResponse:
+        statuses = await find_uploads(self._store.view())
+        await self.survey.add_copies(statuses)
+        return pb.ListUploadsResponse(uploads=statuses)
+
+    async def ReadUpload(
+        self, request: pb.ReadUploadRequest, context: Any
+    ) -> AsyncIterator[pb.DownloadResponse]:
+        sources = [self._uploads.read(request.digest)]
+        if not request.local:
+            addresses = (node.manager_status.addr for node in self._peers.find())
+            sources += [self._peers.read(address, request.digest) for address in addresses]
+        for chunks in sources:
+            async with aclosing(chunks):
+                try:
+                    first = await anext(chunks, pb.DownloadResponse())
+                except InvalidArgumentError:
+                    raise
+                except SwarmError:
+                    continue
+                yield first
+                async for chunk in chunks:
+                    yield chunk
+                return
+        raise NotFoundError("upload", request.digest[: artifacts.PREFIX_CHARS])
 
     async def Download(
         self, request: pb.DownloadRequest, context: Any
@@ -69,15 +110,9 @@ class ArtifactsApi(ArtifactsServicer):
         release = artifacts.of_task(task)
         if release is None or not release.source.is_upload:
             raise InvalidArgumentError(f"task {task.id} does not use an upload")
-        digest = release.source.digest
-        try:
-            file = await asyncio.to_thread(self._uploads.path(digest).open, "rb")
-        except FileNotFoundError as error:
-            raise NotFoundError("upload", digest[: artifacts.PREFIX_CHARS]) from error
-        with file:
-            size = os.fstat(file.fileno()).st_size
-            while data := await asyncio.to_thread(file.read, limits.CHUNK_BYTES):
-                yield pb.DownloadResponse(size=size, data=data)
+        async with aclosing(self._uploads.read(release.source.digest)) as chunks:
+            async for chunk in chunks:
+                yield chunk
 
     async def Resolve(
         self, request: pb.ResolveArtifactRequest, context: Any

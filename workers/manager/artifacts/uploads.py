@@ -1,22 +1,31 @@
-"""The uploads on this manager's disk. They are not part of the store and are not replicated."""
+"""The uploads on this manager's disk. They are plain files, and not part of the store."""
 
 import asyncio
 import contextlib
+import hashlib
 import os
+import shutil
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from swarmd.api import tasks
+from swarmd.api.protos.artifacts_pb2 import DownloadResponse, UploadCopy, UploadRequest
 from swarmd.api.releases import artifact_sources, artifacts
-from swarmd.clock import Clock, iter_cooperatively
-from swarmd.errors import InvalidArgumentError
+from swarmd.artifacts import limits
+from swarmd.artifacts.incoming import PARTIAL_SUFFIX, IncomingFile
+from swarmd.artifacts.limits import ArtifactError
+from swarmd.clock import Clock, time_limit
+from swarmd.errors import AlreadyExistsError, InvalidArgumentError, NotFoundError, UnavailableError
 from swarmd.logs import fields, get_logger
+from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.store import Store
-from workers.manager.artifacts.retention import retained_names
+from workers.manager.artifacts.retention import find_uploads
 
 log = get_logger(__name__)
 POLL_SECONDS: Final = 600.0
 MIN_AGE_SECONDS: Final = 3600.0  # a client uploads before it creates the service
+COPY_RESERVED_BYTES: Final = 256 << 20
+"""The space that copies leave free. They reach all managers at once, and etcd needs 160 MiB."""
 
 
 class Uploads:
@@ -26,6 +35,8 @@ class Uploads:
         self.directory = directory
         self._store = store
         self._clock = clock
+        self._arriving: set[str] = set()
+        self._failures: dict[str, str] = {}  # why the last copy was not stored, by digest
 
     def path(self, digest: str) -> Path:
         """Return the file of an upload, which may not exist."""
@@ -41,6 +52,106 @@ class Uploads:
             return False
         return True
 
+    def delete_partial(self) -> None:
+        """Delete the incomplete files of a killed manager. Call this before serving. Blocks."""
+        with contextlib.suppress(OSError):
+            for path in self.directory.glob(f"*{PARTIAL_SUFFIX}"):
+                path.unlink()
+
+    def list_stored(self) -> set[str]:
+        """Return the names of all files. Blocks."""
+        return {path.name for path in self.directory.glob("*")}
+
+    def describe(self, digests: Iterable[str]) -> list[UploadCopy]:
+        """Return the state of each upload. Blocks."""
+        return list(map(self._describe, digests))
+
+    def _describe(self, digest: str) -> UploadCopy:
+        is_arriving = digest in self._arriving  # read first, because the copy may finish meanwhile
+        with contextlib.suppress(OSError):
+            return UploadCopy(state=UploadCopy.STORED, size=self.path(digest).stat().st_size)
+        if is_arriving:
+            return UploadCopy(state=UploadCopy.COPYING)
+        return UploadCopy(state=UploadCopy.MISSING, problem=self._failures.get(digest, ""))
+
+    async def receive(self, first: UploadRequest, rest: AsyncIterator[UploadRequest]) -> None:
+        """Verify and store an upload or a copy, or raise SwarmError."""
+        if not first.is_copy:
+            await self._write(first, rest)
+            return
+        if first.digest in self._arriving:
+            raise AlreadyExistsError("another manager is already sending this upload")
+        self._arriving.add(first.digest)
+        self._failures.pop(first.digest, None)
+        try:
+            await self._write(first, rest)
+        except ArtifactError as error:
+            self._failures[first.digest] = str(error)
+            raise
+        except TimeoutError as error:
+            raise UnavailableError("the sender stalled") from error
+        finally:
+            self._arriving.remove(first.digest)
+
+    async def _write(self, first: UploadRequest, rest: AsyncIterator[UploadRequest]) -> None:
+        path = self.path(first.digest)
+        try:
+            await asyncio.to_thread(self.directory.mkdir, PRIVATE_DIR, parents=True, exist_ok=True)
+        except OSError as error:
+            raise limits.disk_error(error, self.directory) from error
+
+        def write(data: bytes) -> None:
+            if first.is_copy:
+                self._check_space_for_copy(first.size - file.received)
+            file.write(data, first.size)
+
+        with IncomingFile(path) as file:
+            request: UploadRequest | None = first
+            while request is not None:
+                await asyncio.to_thread(write, request.data)
+                async with time_limit(limits.STALL_SECONDS if first.is_copy else None):
+                    request = await anext(rest, None)
+            await asyncio.to_thread(file.commit)
+        log.info("stored an upload", extra=fields(digest=first.digest, bytes=file.received))
+
+    def _check_space_for_copy(self, size: int) -> None:
+        if shutil.disk_usage(self.directory).free < size + COPY_RESERVED_BYTES:
+            raise ArtifactError(
+                f"no space left on the disk of {self.directory}: a copy must leave"
+                f" {COPY_RESERVED_BYTES >> 20} MiB free"
+            )
+
+    async def read(self, digest: str) -> AsyncGenerator[DownloadResponse, None]:
+        """Yield the content of an upload, or raise NotFoundError or UnavailableError.
+
+        A damaged file is only detected at its end. It is deleted, so that it is copied again.
+        """
+        short = digest[: artifacts.PREFIX_CHARS]
+        is_arriving, chunks = digest in self._arriving, self._read_verified(self.path(digest))
+        try:
+            while (chunk := await asyncio.to_thread(next, chunks, None)) is not None:
+                yield chunk
+        except FileNotFoundError as error:
+            if is_arriving:
+                raise UnavailableError(f"upload {short} is still being copied here") from error
+            raise NotFoundError("upload", short) from error
+        except OSError as error:
+            raise UnavailableError(f"cannot read upload {short}: {error.strerror}") from error
+
+    def _read_verified(self, path: Path) -> Iterator[DownloadResponse]:
+        with path.open("rb") as file:
+            size, content_hash = os.fstat(file.fileno()).st_size, hashlib.sha256()
+            while data := file.read(limits.CHUNK_BYTES):
+                content_hash.update(data)
+                yield DownloadResponse(size=size, data=data)
+        if content_hash.hexdigest() != path.name:
+            path.unlink(missing_ok=True)
+            log.warning("deleted a damaged upload", extra=fields(file=path))
+            raise UnavailableError(
+                f"this manager's copy of upload {path.name[: artifacts.PREFIX_CHARS]} was damaged"
+                " and has been deleted: try again"
+            )
+
     async def run(self) -> None:
         """Delete unused uploads until cancelled."""
         while True:
@@ -49,16 +160,12 @@ class Uploads:
 
     async def collect(self) -> None:
         """Delete the old files that neither a retained revision nor a current task refers to."""
-        if not (paths := await asyncio.to_thread(lambda: list(self.directory.glob("*")))):
+        if not ((names := await asyncio.to_thread(self.list_stored)) or self._failures):
             return
-        tx = self._store.view()
-        needed = await retained_names(tx)
-        async for task in iter_cooperatively(tx.tasks.find()):
-            if tasks.is_wanted_job(task) and (release := artifacts.of_task(task)):
-                needed.add(release.source.digest)
-        for path in paths:
-            if path.name not in needed:
-                await asyncio.to_thread(self._delete_if_old, path)
+        needed = {upload.digest for upload in await find_uploads(self._store.view())}
+        self._failures = {key: text for key, text in self._failures.items() if key in needed}
+        for name in names - needed:
+            await asyncio.to_thread(self._delete_if_old, self.directory / name)
 
     def _delete_if_old(self, path: Path) -> None:
         try:

@@ -1,13 +1,14 @@
 """The Condition service, which reports the leader's view of cluster health."""
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, times
 from swarmd.api.lifecycle import node_loss
+from swarmd.api.protos.artifacts_pb2 import UploadStatus
 from swarmd.api.protos.condition_pb2 import (
     GetConditionRequest,
     GetConditionResponse,
@@ -33,11 +34,13 @@ class ConditionApi(ConditionServicer):
         clock: Clock,
         vitals: Callable[[], Mapping[str, Vitals]],
         lags: Callable[[], Mapping[str, Lag]],
+        uploads_at_risk: Callable[[], Sequence[UploadStatus]] = tuple,
     ) -> None:
         self._store = store
         self._clock = clock
         self._vitals = vitals
         self._lags = lags
+        self._uploads_at_risk = uploads_at_risk
 
     async def GetCondition(
         self, request: GetConditionRequest, context: Any
@@ -54,6 +57,7 @@ class ConditionApi(ConditionServicer):
             created=times.seconds(cluster.meta.created_at),
             last_backup=times.seconds(backup.taken_at) if backup is not None else None,
             root=root,
+            uploads_at_risk=self._uploads_at_risk(),
             faults=list(self._store.faults.current()),
             pause=next((node_loss.describe_pause(pause, now) for pause in view.pauses.find()), ""),
             lags={names[node_id]: lag.seconds for node_id, lag in lags.items() if node_id in names},

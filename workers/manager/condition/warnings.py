@@ -9,7 +9,9 @@ from typing import Final
 
 from swarmd.api.display.words import counted
 from swarmd.api.lifecycle.node_loss import RESUME_COMMAND
+from swarmd.api.protos.artifacts_pb2 import UploadStatus
 from swarmd.api.protos.condition_pb2 import Warning as WarningMessage
+from swarmd.api.releases import upload_copies
 from swarmd.store.faults import Fault
 
 LAG_SECONDS: Final = 5.0
@@ -46,6 +48,7 @@ class ClusterState:
     pause: str = ""
     """The description of the rescheduling pause, if there is one."""
     faults: Sequence[Fault] = ()
+    uploads_at_risk: Sequence[UploadStatus] = ()
 
 
 def build_warnings(state: ClusterState, now: float) -> Sequence[WarningMessage]:
@@ -74,6 +77,7 @@ def _iter_warnings(state: ClusterState, now: float) -> Iterator[tuple[str, str]]
         if seconds >= LAG_SECONDS:
             message = f"manager {name} is {seconds:.0f} s behind the leader; check on that host"
             yield message, "swarmd status"
+    yield from _upload_warnings(state.uploads_at_risk)
     if state.root is not None and now < state.root.not_before:
         yield "the root CA certificate is not valid yet: check the leader's clock", "swarmd doctor"
     if state.root is not None and state.root.not_after - now < ROOT_SECONDS:
@@ -100,6 +104,19 @@ def _fault_warnings(faults: Sequence[Fault]) -> Iterator[tuple[str, str]]:
     if len(distinct) > _MAX_LISTED:
         more = counted(len(distinct) - _MAX_LISTED, "more object")
         yield f"{more} cannot be processed", "swarmd logs"
+
+
+def _upload_warnings(uploads: Sequence[UploadStatus]) -> Iterator[tuple[str, str]]:
+    """Yield one warning, for the upload with the fewest copies. Most share the same cause."""
+    if not uploads:
+        return
+    worst = min(uploads, key=lambda upload: len(upload_copies.holders(upload)))
+    copies = f"{len(upload_copies.holders(worst))} of {counted(len(worst.copies), 'manager')}"
+    problems = upload_copies.describe_problems(worst)
+    message = f"{upload_copies.title(worst)} is on {copies} ({problems})"
+    if len(uploads) > 1:
+        message += f", and copies of {counted(len(uploads) - 1, 'other upload')} are missing"
+    yield "".join(char if char.isprintable() else " " for char in message), "swarmctl upload ls"
 
 
 def _certificate_warning(name: str, remaining: float) -> tuple[str, str]:

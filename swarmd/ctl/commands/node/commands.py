@@ -47,7 +47,7 @@ from swarmd.ctl.output.rows import (
 )
 from swarmd.ctl.output.task_table import ps_options, show_ps
 from swarmd.ctl.values import PairStrings, flatten, parse_options
-from swarmd.errors import SwarmError
+from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.rpc.updates import update_object
 from swarmd.timeouts import Timeout
@@ -265,6 +265,8 @@ async def _update(
 
     from swarmd.rpc.forward import FORCE  # noqa: PLC0415 - deferred for startup time
 
+    if before.desired_role == api.NodeRole.MANAGER != changed.spec.desired_role and not force:
+        await _check_uploads(control, changed)
     current = api.Node(id=changed.id, meta=changed.meta, spec=before)
     request = api.UpdateNodeRequest(spec=changed.spec)
 
@@ -282,6 +284,17 @@ async def _update(
             " another manager: the API is unavailable until then, but tasks keep running",
             err=True,
         )
+
+
+async def _check_uploads(control: Control, manager: api.Node) -> None:
+    from swarmd.rpc.uploads import check_demotion  # noqa: PLC0415 - deferred for startup time
+
+    try:
+        await check_demotion(control.channel, manager.id)
+    except FailedPreconditionError as error:
+        raise FailedPreconditionError(
+            f"cannot demote node {manager.id}: {error}, or run `swarmctl node demote --force`"
+        ) from error
 
 
 _nodes_argument = click.argument("names", metavar="NODE|self...", **name_arguments("node"))
@@ -349,12 +362,15 @@ async def promote(control: Control, names: tuple[str, ...]) -> None:
 
 @node.command(examples="swarmctl node demote manager2")
 @_nodes_argument
-@click.option("-f", "--force", is_flag=True, help="Demote even if the cluster could lose quorum")
+@click.option(
+    "-f", "--force", is_flag=True, help="Demote even if the cluster could lose quorum or an upload"
+)
 @with_control
 async def demote(control: Control, names: tuple[str, ...], force: bool) -> None:
     """Demote managers to workers
 
-    The command fails if the remaining managers would not have a quorum.
+    The command fails if the remaining managers would not have a quorum, or if the manager has the
+    only copy of an upload.
     """
     await _set_field(control, names, "desired_role", api.NodeRole.WORKER, "a worker", force=force)
 
