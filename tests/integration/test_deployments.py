@@ -1,0 +1,156 @@
+"""Deployments through swarmctl on a real node: the lock, exit statuses, advice and JSON output."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.cluster import ROOT, RealNode, wait
+
+pytestmark = pytest.mark.timeout(300)
+QUICK = {"monitor": "100ms"}
+
+
+@pytest.fixture(scope="module")
+def node():
+    with RealNode("--hostname=one") as node:
+        node.run()
+        yield node
+
+
+def ctl(node, command, status=0):
+    result = node.ctl(*command.split())
+    assert status == result.returncode, result.stdout + result.stderr
+    return result
+
+
+def write_release(directory, version, migration="true"):
+    """Write a stack whose web service logs its version. Return the deploy command."""
+    common = {"image": "host", "working_dir": str(directory), "environment": {"V": str(version)}}
+    services = {
+        "migrate": {
+            "command": ["sh", "-c", migration],
+            "deploy": {"mode": "replicated-job", "restart_policy": {"condition": "none"}},
+        },
+        "web": {
+            "command": ["sh", "-c", "echo $$V >> served; exec sleep 1000"],
+            "depends_on": {"migrate": {"condition": "service_completed_successfully"}},
+            "deploy": {"update_config": QUICK, "rollback_config": QUICK},
+        },
+    }
+    file = directory / f"{version}.json"
+    file.write_text(
+        json.dumps({"services": {key: common | item for key, item in services.items()}})
+    )
+    return f"stack deploy -c {file}"
+
+
+def until_released(then):
+    return f"touch started; until test -e released; do sleep 0.05; done; {then}"
+
+
+def served(directory):
+    return (directory / "served").read_text().split()
+
+
+def spawn(node, command):
+    return subprocess.Popen(
+        [sys.executable, "-m", "swarmd.ctl", *command.split()],
+        env=node.environment,
+        cwd=ROOT,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
+
+
+def test_failed_first_migration_is_reported_with_its_output(node, tmp_path):
+    deploy = write_release(tmp_path, 1, "test -e ready || { echo no database; exit 3; }")
+    stderr = ctl(node, f"{deploy} first", 1).stderr
+    assert "exited with 3\n  | no database\nThe deployment of first failed\n" in stderr
+    assert "swarmctl stack deploy -c FILE first" in stderr
+    assert "service rm" not in stderr
+    assert "stack rollback" not in stderr
+    (tmp_path / "ready").touch()
+    assert "Retrying service first_migrate" in ctl(node, f"{deploy} first").stdout
+    wait(lambda: (tmp_path / "served").exists(), "web")
+
+
+def test_advice_after_a_failed_migration_recovers(node, tmp_path):
+    ctl(node, f"{write_release(tmp_path, 1)} advice")
+    failed = ctl(node, f"{write_release(tmp_path, 2, 'false')} --format json advice", 1)
+    result = json.loads(failed.stdout)
+    assert ("failed", "advice_migrate") == (result["State"], result["Failures"][0]["Service"])
+    assert result == json.loads(
+        ctl(node, f"deployment inspect --format json {result['ID']}").stdout
+    )
+    ctl(node, result["Advice"][0].removeprefix("swarmctl "))
+    history = ctl(node, "stack history --format {{.Outcome}} advice").stdout
+    assert (["succeeded", "failed", "succeeded"], ["1"]) == (history.split(), served(tmp_path))
+    assert "nothing changed" in ctl(node, "stack rollback advice").stderr
+
+
+def test_second_deployment_waits_for_the_migration_of_the_first(node, tmp_path):
+    first = write_release(tmp_path, 1, until_released("touch finished"))
+    ctl(node, f"{first} --detach queue")
+    wait((tmp_path / "started").exists, "the migration")
+    second = write_release(tmp_path, 2, "test -e finished")
+    refusal = ctl(node, f"{second} --lock-timeout 0 queue", 1).stderr
+    assert "the deployment of queue that " in refusal
+    assert " on one started " in refusal
+    with spawn(node, f"{second} queue") as client:
+        try:
+            assert any(line.startswith("Waiting: the deployment") for line in client.stderr)
+        finally:
+            (tmp_path / "released").touch()
+        assert 0 == client.wait()
+    assert ["succeeded"] * 2 == ctl(node, "deployment ls --format {{.State}} queue").stdout.split()
+    wait(lambda: served(tmp_path)[-1] == "2", "the second release")
+
+
+def test_stack_is_rolled_back_after_the_client_is_killed(node, tmp_path):
+    ctl(node, f"{write_release(tmp_path, 1)} killed")
+    deploy = write_release(tmp_path, 2, until_released("echo bad column; exit 4"))
+    with spawn(node, f"{deploy} --rollback-on-failure killed") as client:
+        try:
+            wait((tmp_path / "started").exists, "the migration")
+        finally:
+            client.kill()
+    (tmp_path / "released").touch()
+    for _ in range(2):
+        stderr = ctl(node, "deployment attach killed", 1).stderr
+        assert "exited with 4\n  | bad column\n" in stderr
+        assert "The deployment of killed failed, and it is back at revision 1" in stderr
+    assert ["1"] == served(tmp_path)
+    ctl(node, f"{write_release(tmp_path, 3)} --lock-timeout 0 killed")
+
+
+def test_cancelled_deployment_keeps_its_migration_until_it_is_stopped(node, tmp_path):
+    ctl(node, f"{write_release(tmp_path, 1, until_released('true'))} --detach hung")
+    wait((tmp_path / "started").exists, "the migration")
+    ctl(node, "deployment cancel hung")
+    assert "cancelled by" in ctl(node, "deployment attach hung", 1).stderr
+    deploy = f"{write_release(tmp_path, 2)} --lock-timeout 0 hung"
+    assert "interrupt it with `swarmctl service stop hung_migrate`" in ctl(node, deploy, 1).stderr
+    ctl(node, "service stop hung_migrate")
+    ctl(node, deploy)
+
+
+def test_secret_update_fails_if_a_service_fails_with_the_new_version(node, tmp_path):
+    (secret := tmp_path / "secret").write_text("right")
+    (script := tmp_path / "run").write_text(
+        'grep -q right "$CREDENTIALS_DIRECTORY/pass" && exec sleep 1000; echo denied; exit 5'
+    )
+    ctl(node, f"secret create pass {secret}")
+    flags = "--secret pass --update-monitor 60s --rollback-monitor 100ms"
+    service_id = ctl(
+        node, f"service create -d --name login {flags} host sh {script}"
+    ).stdout.strip()
+    node.wait_running(service_id, 1)
+    secret.write_text("wrong")
+    result = ctl(node, f"secret update pass {secret}", 1)
+    assert "pass.2 is used by login\n" in result.stderr
+    assert "exited with 5\n  | denied\n" in result.stderr
+    assert "swarmctl service rollback login" in result.stderr
+    assert result.stdout == ctl(node, "secret inspect --format {{.ID}} pass.2").stdout

@@ -1,0 +1,106 @@
+"""The Deployments API and its runner on top of the real orchestrators."""
+
+import asyncio
+from random import Random
+
+from swarmd import api, ids
+from swarmd.api import labels
+from swarmd.api.protos import deployments_pb2 as messages
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.revisions_pb2 import StackRevision
+from swarmd.api.releases import deployments
+from tests.unit.manager.control_plane import Condition, State
+from tests.unit.manager.history.releases import Releases, client, spec, version_of
+from workers.manager.deployments.runner import DeploymentRunner
+from workers.manager.deployments.server import DeploymentsApi
+
+AFTER_MIGRATION = {labels.DEPENDS_ON: "migrate=completed"}
+
+
+def member(name, version, options=None, **fields):
+    result = spec(name, version, stack="shop", **fields)
+    result.annotations.labels.update(options or {})
+    return result
+
+
+def migration(version):
+    result = member("migrate", version)
+    result.replicated_job.total_completions = result.replicated_job.max_concurrent = 1
+    result.task.restart.condition = Condition.NONE
+    return result
+
+
+def release(version, replicas=2):
+    return migration(version), member("web", version, AFTER_MIGRATION, replicas=replicas)
+
+
+class Stacks(Releases):
+    """`broken` and `slow` hold the (service, version) pairs that fail, and that keep running."""
+
+    def __init__(self):
+        super().__init__()
+        self.deployments = DeploymentsApi(self.store, self.clock, Random(3))
+        self.broken, self.slow, self.started = set(), set(), set()
+        self.behaviour = self._behave
+        self._runner, self._ids = None, Random(4)
+
+    def _behave(self, task):
+        key = task.service_annotations.name, version_of(task.spec)
+        self.started.add(key)
+        if key in self.broken:
+            return State.FAILED
+        is_done = task.desired_state == State.COMPLETE and key not in self.slow
+        return State.COMPLETE if is_done else State.RUNNING
+
+    async def start_leader(self):
+        await super().start_leader()
+        runner = DeploymentRunner(self.store, self.clock, Random(5))
+        self._runner = asyncio.create_task(runner.run())
+
+    async def stop(self):
+        if self._runner is not None:
+            self._runner.cancel()
+            await asyncio.gather(self._runner, return_exceptions=True)
+        await super().stop()
+
+    def request(self, action=Deployment.DEPLOY, subject="shop", **fields):
+        earlier = (item for item in self.store.view().deployments.find() if item.subject == subject)
+        fields.setdefault("after", max((item.sequence for item in earlier), default=0))
+        return messages.StartDeploymentRequest(
+            id=ids.new_id(self._ids), action=action, subject=subject, **fields
+        )
+
+    async def send_request(self, request, author="alice"):
+        response = await self.deployments.StartDeployment(request, client(author))
+        await self.settle()
+        return response
+
+    async def begin(self, *specs, **fields):
+        response = await self.send_request(self.request(specs=specs, **fields))
+        assert response.HasField("deployment"), response
+        return response.deployment
+
+    async def finish(self, deployment, seconds=120):
+        for _ in range(0, seconds, 5):
+            if deployments.is_active(self.get(deployment)):
+                await self.wait(5)
+        assert [] == list(self.store.faults.current())
+        return self.get(deployment)
+
+    async def run(self, *specs, **fields):
+        return await self.finish(await self.begin(*specs, **fields))
+
+    async def cancel(self, deployment):
+        request = messages.CancelDeploymentRequest(id=deployment.id)
+        await self.deployments.CancelDeployment(request, client("bob"))
+        await self.settle()
+
+    async def outcomes(self):
+        return {
+            revision.number: StackRevision.Outcome.Name(revision.outcome).lower()
+            for revision in await self.stack_history()
+        }
+
+    async def add_secret(self, name):
+        request = api.CreateSecretRequest(spec={"annotations": {"name": name}, "data": b"one"})
+        return (await self.control.CreateSecret(request, client())).secret

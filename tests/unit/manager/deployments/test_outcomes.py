@@ -1,0 +1,243 @@
+"""How deployments end, and what they lock."""
+
+import pytest
+
+from swarmd import api
+from swarmd.api import labels, services
+from swarmd.api.lifecycle import stopping
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from tests.unit.manager.control_plane import State
+from tests.unit.manager.deployments.stacks import member, migration, release
+from tests.unit.manager.history.releases import client, version_of
+
+
+async def test_deployment_succeeds_only_after_its_dependents_are_updated(plane):
+    await plane.run(*release(1))
+    plane.slow.add(("migrate", 2))
+    deployment = await plane.finish(await plane.begin(*release(2)), 30)
+    assert (Deployment.RUNNING, [1, 1]) == (deployment.state, plane.versions())
+    assert {1: "succeeded", 2: "running"} == await plane.outcomes()
+    plane.slow.clear()
+    assert Deployment.SUCCEEDED == (await plane.finish(deployment)).state
+    assert [2, 2] == plane.versions()
+    assert {1: "succeeded", 2: "succeeded"} == await plane.outcomes()
+
+
+async def test_unchanged_stack_succeeds_without_a_monitor_period(plane):
+    specs = (*release(1), member("agent", 1, replicas=None))
+    await plane.run(*specs)
+    assert Deployment.SUCCEEDED == plane.get(await plane.begin(*specs)).state
+
+
+@pytest.mark.parametrize("rollback_on_failure", [False, True])
+async def test_failed_migration_ends_a_first_deployment(plane, rollback_on_failure):
+    plane.broken.add(("migrate", 1))
+    deployment = await plane.run(*release(1), rollback_on_failure=rollback_on_failure)
+    assert (Deployment.FAILED, 0) == (deployment.state, deployment.checkpoint.revision)
+    assert deployment.cause.startswith("migrate: service failed: migrate.a")
+    assert [] == plane.versions()
+
+
+@pytest.mark.parametrize("name", ["migrate", "web"])
+async def test_same_specs_retry_a_failed_release(plane, name):
+    await plane.run(*release(1))
+    plane.broken.add((name, 2))
+    assert Deployment.FAILED == (await plane.run(*release(2))).state
+    plane.broken.clear()
+    deployment = await plane.run(*release(2))
+    assert (Deployment.SUCCEEDED, [2, 2]) == (deployment.state, plane.versions())
+    assert [name] == [item.name for item in deployment.members if item.change == Deployment.RETRY]
+    assert {1: "succeeded", 2: "succeeded"} == await plane.outcomes()
+
+
+async def test_failure_waits_for_the_services_that_can_finish(plane):
+    await plane.run(*release(1), member("api", 1, replicas=3))
+    plane.broken.add(("migrate", 2))
+    assert Deployment.FAILED == (await plane.run(*release(2), member("api", 2, replicas=3))).state
+    assert services.update_completed(plane.service("api"))
+
+
+@pytest.mark.parametrize("phase", [Deployment.RUNNING, Deployment.ROLLING_BACK])
+async def test_new_leader_continues_a_deployment(plane, phase):
+    await plane.run(*release(1))
+    plane.slow |= {("migrate", 2), ("migrate", 1)}
+    plane.broken.add(("web", 2))
+    if phase == Deployment.ROLLING_BACK:
+        plane.slow.remove(("migrate", 2))
+    deployment = await plane.finish(await plane.begin(*release(2), rollback_on_failure=True), 20)
+    assert phase == deployment.state
+    await plane.start_leader()
+    await plane.connect("a")
+    plane.slow.clear()
+    assert Deployment.ROLLED_BACK == (await plane.finish(deployment)).state
+    assert [1, 1] == plane.versions()
+
+
+async def test_deployment_fails_if_a_task_cannot_start_for_ten_minutes(plane):
+    unplaceable = member("web", 1)
+    unplaceable.task.placement.constraints.append("node.labels.zone==mars")
+    deployment = await plane.finish(await plane.begin(unplaceable), 590)
+    assert Deployment.RUNNING == deployment.state
+    deployment = await plane.finish(deployment, 20)
+    assert deployment.cause.startswith("web: no progress for 10 minutes: no suitable node")
+
+
+async def test_long_migration_is_not_a_lack_of_progress(plane):
+    plane.slow.add(("migrate", 1))
+    assert Deployment.RUNNING == (await plane.finish(await plane.begin(*release(1)), 650)).state
+
+
+@pytest.mark.parametrize("action", ["DEPLOY", "ROLLBACK", "STOP", "START"])
+async def test_second_deployment_is_refused_with_the_first(plane, action):
+    plane.slow.add(("migrate", 1))
+    first = await plane.begin(*release(1))
+    request = plane.request(Deployment.Action.Value(action), specs=release(2))
+    other = (await plane.send_request(request, "bob")).other
+    assert (first.id, "alice on a") == (other.id, other.origin.author)
+    assert [1] == plane.versions("migrate")
+
+
+async def test_specs_that_predate_another_deployment_are_refused(plane):
+    stale = plane.request(specs=release(1))
+    other = await plane.run(*release(2))
+    assert other.id == (await plane.send_request(stale)).other.id
+
+
+async def test_repeated_request_starts_one_deployment(plane):
+    request = plane.request(specs=release(1))
+    responses = [await plane.send_request(request) for _ in range(2)]
+    assert [request.id] * 2 == [response.deployment.id for response in responses]
+
+
+async def test_cancelling_pauses_updates_and_leaves_the_migration_running(plane):
+    await plane.run(*release(1))
+    plane.slow.add(("migrate", 2))
+    deployment = await plane.begin(*release(2))
+    await plane.cancel(deployment)
+    assert "cancelled by bob on a" == plane.get(deployment).cause
+    for request in (
+        plane.request(specs=release(3)),
+        plane.request(specs=release(3)[1:], prune=True),
+        plane.request(Deployment.ROLLBACK),
+    ):
+        assert "migrate" == (await plane.send_request(request)).migration
+    assert [2] == plane.versions("migrate")
+    plane.slow.clear()
+    await plane.wait(30)
+    assert ([1, 1], "interrupted") == (plane.versions(), (await plane.outcomes())[2])
+    with pytest.raises(FailedPreconditionError, match="has already ended: cancelled"):
+        await plane.cancel(deployment)
+    assert Deployment.SUCCEEDED == (await plane.run(*release(2))).state
+    assert [2, 2] == plane.versions()
+
+
+async def test_rollback_after_a_timeout_lets_the_migration_finish(plane):
+    await plane.run(*release(1))
+    plane.slow.add(("migrate", 2))
+    deployment = await plane.begin(*release(2), rollback_on_failure=True, timeout_seconds=60)
+    (task,) = plane.running(plane.service("migrate"))
+    deployment = await plane.finish(deployment, 80)
+    assert (Deployment.ROLLING_BACK, State.RUNNING) == (
+        deployment.state,
+        plane.get(task).status.state,
+    )
+    plane.slow.clear()
+    deployment = await plane.finish(deployment)
+    assert Deployment.ROLLED_BACK == deployment.state
+    assert deployment.cause.startswith("migrate: not converged after 60 s")
+    assert ("web", 2) not in plane.started
+    assert 1 == version_of(plane.service("migrate").spec.task)
+    assert {1: "succeeded", 2: "failed", 3: "succeeded"} == await plane.outcomes()
+
+
+async def test_change_by_another_client_ends_the_deployment_without_a_rollback(plane):
+    await plane.run(*release(1))
+    plane.slow.add(("migrate", 2))
+    deployment = await plane.begin(*release(2), rollback_on_failure=True)
+    await plane.apply(release(2, replicas=3)[1], client("bob"))
+    assert Deployment.RUNNING == (await plane.finish(deployment, 10)).state
+    await plane.apply(release(3)[1], client("bob"))
+    deployment = await plane.finish(deployment)
+    assert (Deployment.FAILED, "bob on a changed web") == (deployment.state, deployment.cause)
+    assert 3 == version_of(plane.service().spec.task)
+    assert {1: "succeeded", 2: "interrupted", 3: "unknown"} == await plane.outcomes()
+
+
+async def test_rejected_spec_changes_nothing(plane):
+    await plane.run(*release(1))
+    version, invalid = plane.store.version, member("web", 2, {labels.DEPENDS_ON: "web"})
+    with pytest.raises(InvalidArgumentError, match="failed to update service web"):
+        await plane.begin(migration(2), invalid)
+    assert version == plane.store.version
+
+
+async def test_large_deployment_is_rolled_back_if_a_late_spec_is_rejected(plane):
+    await plane.run(member("web", 1))
+    specs = [member(f"new{number}", 1, replicas=0) for number in range(60)]
+    deployment = await plane.run(*specs, member("-", 1), rollback_on_failure=True)
+    assert Deployment.ROLLED_BACK == deployment.state
+    assert deployment.cause.startswith("failed to create service -: ")
+    assert 1 == len(plane.store.view().services)
+
+
+async def test_stack_stops_and_starts_in_dependency_order(plane):
+    await plane.run(member("db", 1), member("web", 1, {labels.DEPENDS_ON: "db"}), migration(1))
+    plane.ignores_stop.add(plane.running(plane.service())[0].id)
+    deployment = await plane.finish(await plane.begin(action=Deployment.STOP), 10)
+    assert (Deployment.RUNNING, [1]) == (deployment.state, plane.versions("db"))
+    await plane.start_leader()
+    await plane.connect("a")
+    plane.ignores_stop.clear()
+    assert Deployment.SUCCEEDED == (await plane.finish(deployment)).state
+    assert not stopping.is_stopped(plane.service("migrate").spec)  # it has finished
+    plane.broken.add(("db", 1))
+    assert Deployment.FAILED == (await plane.run(action=Deployment.START)).state
+    assert stopping.is_stopped(plane.service().spec)
+
+
+def with_secret(spec, secret):
+    spec.task.container.secrets.add(
+        secret_id=secret.id, secret_name="key", file={"name": "key", "uid": "0", "gid": "0"}
+    )
+    return spec
+
+
+ROTATION = {"action": Deployment.UPDATE_SECRET, "subject": "key", "data": b"two"}
+
+
+async def test_secret_update_locks_its_stacks_and_reports_a_failure(plane):
+    await plane.run(with_secret(member("web", 1, replicas=2), await plane.add_secret("key")))
+    plane.behaviour = lambda task: (
+        State.RUNNING if task.spec.container.secrets[0].secret_name == "key" else State.FAILED
+    )
+    plane.ignores_stop = {task.id for task in plane.running(plane.service())}
+    deployment = await plane.begin(**ROTATION)
+    assert ["secret key", "stack shop"] == deployment.locks
+    assert deployment.id == (await plane.send_request(plane.request(Deployment.STOP))).other.id
+    plane.ignores_stop.clear()
+    assert Deployment.FAILED == (await plane.finish(deployment)).state
+    assert Deployment.SUCCEEDED == (await plane.run(action=Deployment.ROLLBACK)).state
+    assert [1, 1] == plane.versions()
+
+
+async def test_secret_update_changes_nothing_if_a_service_has_a_canary(plane):
+    secret = await plane.add_secret("key")
+    await plane.run(*(with_secret(member(name, 1, replicas=2), secret) for name in ("api", "web")))
+    await plane.canary(with_secret(member("web", 2, replicas=2), secret))
+    version = plane.store.version
+    with pytest.raises(FailedPreconditionError, match="web has a canary update"):
+        await plane.begin(**ROTATION)
+    assert version == plane.store.version
+
+
+async def test_only_the_latest_deployments_are_kept(plane):
+    started = [(await plane.run(member("web", 1))).id for _ in range(12)]
+    assert set(started[2:]) == {item.id for item in plane.store.view().deployments.find()}
+
+
+async def test_older_manager_prevents_a_stored_deployment(plane):
+    await plane.change(plane.node("a"), lambda node: setattr(node, "role", api.NodeRole.MANAGER))
+    await plane.create(api.Node(id="old", role=api.NodeRole.MANAGER))
+    with pytest.raises(FailedPreconditionError, match=r"needs swarmd 0\.4\.0 .* upgrade old"):
+        await plane.begin(member("web", 1))

@@ -1,0 +1,178 @@
+"""The release and the state that a rollback restores."""
+
+from random import Random
+
+import pytest
+
+from swarmd.api.lifecycle import stopping
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.errors import FailedPreconditionError
+from tests.unit.manager.deployments.stacks import member, release
+from tests.unit.manager.history.releases import client, spec
+
+ROLLBACK = {"action": Deployment.ROLLBACK}
+PINNED = {"swarmd.pin": "true"}
+
+
+@pytest.mark.parametrize("name", ["migrate", "web"])
+@pytest.mark.parametrize("automatic", [False, True])
+async def test_plain_rollback_never_restores_a_failed_release(plane, name, automatic):
+    await plane.run(*release(1))
+    await plane.run(*release(2))
+    plane.broken |= {(name, 3), (name, 4)}
+    await plane.run(*release(3))
+    await plane.run(*release(4), rollback_on_failure=automatic)
+    for _ in range(3):
+        deployment = await plane.run(**ROLLBACK)
+        assert (Deployment.SUCCEEDED, [2, 2]) == (deployment.state, plane.versions())
+    deployment = await plane.run(**ROLLBACK, revision=3)
+    assert ["the deployment of revision 3 failed"] == deployment.warnings
+    assert Deployment.FAILED == deployment.state
+
+
+async def test_second_rollback_undoes_the_first_if_both_releases_worked(plane):
+    await plane.run(*release(1))
+    await plane.run(*release(2))
+    for version in (1, 2, 1):
+        await plane.run(**ROLLBACK)
+        assert [version] * 2 == plane.versions()
+
+
+async def test_rollback_after_a_failure_without_a_revision_keeps_the_release(plane):
+    await plane.run(member("web", 1))
+    await plane.run(member("web", 2))
+    plane.broken.add(("web", 2))
+    assert Deployment.FAILED == (await plane.run(member("web", 2, replicas=2))).state
+    assert 2 == (await plane.run(**ROLLBACK)).restored
+
+
+async def test_rollback_skips_the_paused_release_of_a_docker_client(plane):
+    plane.broken |= {("web", 2), ("web", 3)}
+    for version in (1, 2, 3):
+        await plane.apply(member("web", version, replicas=3), client(token=str(version)))
+        await plane.wait(20)
+    assert {1: "unknown", 2: "failed", 3: "failed"} == await plane.outcomes()
+    await plane.run(**ROLLBACK)
+    assert [1, 1, 1] == plane.versions()
+
+
+async def test_release_that_recovers_becomes_the_target_again(plane):
+    await plane.run(*release(1))
+    plane.slow.add(("migrate", 2))
+    assert Deployment.FAILED == (await plane.run(*release(2), timeout_seconds=5)).state
+    plane.slow.clear()
+    await plane.wait(30)
+    plane.broken.add(("web", 3))
+    assert 2 == (await plane.run(*release(3), rollback_on_failure=True)).restored
+
+
+async def test_last_working_release_outlasts_any_number_of_failures(plane):
+    await plane.run(member("web", 1))
+    for version in range(2, 15):
+        plane.broken.add(("web", version))
+        await plane.run(member("web", version))
+    assert [1, *range(6, 15)] == list(await plane.outcomes())
+    await plane.run(**ROLLBACK)
+    assert [1] == plane.versions()
+
+
+@pytest.mark.parametrize("replicas", [1, 3])
+@pytest.mark.parametrize("by_number", [False, True])
+async def test_service_returns_to_the_last_working_revision(plane, replicas, by_number):
+    for version in range(1, 14):
+        await plane.apply(spec("web", version, replicas=replicas))
+        await plane.wait(10)
+        plane.broken.add(("web", version + 1))
+    history = (await plane.history()).revisions
+    assert [(1, False), *((number, True) for number in range(4, 14))] == [
+        (revision.number, revision.failed) for revision in history
+    ]
+    await (plane.restore(1) if by_number else plane.roll_back())
+    await plane.wait(20)
+    assert [1] * replicas == plane.versions()
+
+
+@pytest.mark.parametrize("automatic", [False, True])
+@pytest.mark.parametrize("name", ["migrate", "web"])
+async def test_stopped_stack_is_stopped_again_and_can_start(plane, automatic, name):
+    await plane.run(*release(1, replicas=3), member("agent", 1, replicas=None))
+    await plane.run(action=Deployment.STOP)
+    plane.broken.add((name, 2))
+    specs = (*release(2, replicas=3), member("agent", 2, replicas=None))
+    deployment = await plane.run(*specs, rollback_on_failure=automatic)
+    if not automatic:
+        deployment = await plane.run(**ROLLBACK)
+    assert deployment.state == (Deployment.ROLLED_BACK if automatic else Deployment.SUCCEEDED)
+    assert all(stopping.is_stopped(item.spec) for item in plane.store.view().services.find())
+    assert [] == plane.versions() + plane.versions("agent")
+    assert Deployment.SUCCEEDED == (await plane.run(action=Deployment.START)).state
+    assert ([1, 1, 1], [1]) == (plane.versions(), plane.versions("agent"))
+
+
+async def test_rollback_of_a_successful_deployment_stops_nothing(plane):
+    await plane.run(member("web", 1))
+    await plane.run(action=Deployment.STOP)
+    await plane.run(member("web", 2))
+    await plane.run(**ROLLBACK)
+    assert [1] == plane.versions()
+
+
+async def prune_pinned_service(plane):
+    """Remove a service that is pinned to node a, which is then busier than node b."""
+    await plane.run(member("db", 1, PINNED), member("web", 1, replicas=3))
+    await plane.apply(member("db", 1, PINNED, replicas=2))
+    await plane.connect("b")
+    await plane.run(member("web", 1, replicas=3), prune=True)
+
+
+async def test_removed_service_returns_with_its_pins_and_replica_count(plane):
+    await prune_pinned_service(plane)
+    await plane.run(**ROLLBACK)
+    assert ["a", "a"] == plane.nodes_of(plane.service("db"))
+
+
+async def test_rollback_is_refused_if_a_pinned_node_was_removed(plane):
+    await prune_pinned_service(plane)
+    await plane.disconnect("a")
+    await plane.delete(plane.node("a"))
+    with pytest.raises(FailedPreconditionError, match="db: replica 1 was pinned to node a"):
+        await plane.begin(**ROLLBACK)
+
+
+async def test_rollback_is_refused_if_no_node_can_run_the_release(plane):
+    await plane.change(plane.node("a"), lambda node: node.spec.annotations.labels.update(ssd="1"))
+    constrained = member("web", 1)
+    constrained.task.placement.constraints.append("node.labels.ssd==1")
+    await plane.run(constrained)
+    await plane.run(member("web", 2))
+    await plane.change(plane.node("a"), lambda node: node.spec.annotations.labels.clear())
+    with pytest.raises(FailedPreconditionError, match="no node meets the constraints of web"):
+        await plane.begin(**ROLLBACK)
+
+
+async def test_refused_automatic_rollback_ends_the_deployment(plane):
+    await plane.change(plane.node("a"), lambda node: node.spec.annotations.labels.update(ssd="1"))
+    constrained = member("web", 1)
+    constrained.task.placement.constraints.append("node.labels.ssd==1")
+    await plane.run(constrained)
+    await plane.change(plane.node("a"), lambda node: node.spec.annotations.labels.clear())
+    plane.broken.add(("web", 2))
+    deployment = await plane.run(member("web", 2), rollback_on_failure=True)
+    assert Deployment.FAILED == deployment.state
+    assert "; the rollback failed: cannot restore revision 1" in deployment.cause
+
+
+@pytest.mark.parametrize("seed", range(4))
+async def test_rollback_after_any_history_runs_a_release_that_worked(plane, seed):
+    rng, working = Random(seed), 1
+    await plane.run(*release(1))
+    for version in range(2, 14):
+        failing = rng.choice(["", "migrate", "web", "web"])
+        plane.broken.add((failing, version))
+        deployment = await plane.run(*release(version), rollback_on_failure=rng.random() < 0.4)
+        assert (not failing) == (deployment.state == Deployment.SUCCEEDED)
+        if not failing:
+            working = version
+        elif deployment.state == Deployment.ROLLED_BACK or rng.random() < 0.4:
+            assert Deployment.SUCCEEDED == (await plane.run(**ROLLBACK)).state
+            assert [working] * 2 == plane.versions()
