@@ -74,7 +74,7 @@ def test_failed_first_migration_is_reported_with_its_output(node, tmp_path):
     assert "stack rollback" not in stderr
     (tmp_path / "ready").touch()
     assert "Retrying service first_migrate" in ctl(node, f"{deploy} first").stdout
-    wait(lambda: (tmp_path / "served").exists(), "web")
+    wait((tmp_path / "served").exists, "web")
 
 
 def test_advice_after_a_failed_migration_recovers(node, tmp_path):

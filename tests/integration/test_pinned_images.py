@@ -96,17 +96,21 @@ def test_stack_deploy_updates_only_if_digest_changed(
     (tmp_path / "c.yml").write_text(f"services: {{web: {{image: '{registry.app}'}}}}")
     deploy = ("stack", "deploy", "--detach", "-c", str(tmp_path / "c.yml"))
 
+    def redeploy(*flags):
+        return ctl(node, *deploy, "--timeout=100ms", "--lock-timeout=60", *flags)
+
     old = registry.push(OLD)
     ctl(node, *deploy, "st")
     assert old == service_image(node, "st_web")
-    assert ctl(node, *deploy, "st").stdout.startswith("Unchanged service st_web ")
+    # No node runs containers, so the first deployment is blocked and yields to this one.
+    assert redeploy("st").stdout.startswith("Unchanged service st_web ")
     new = registry.push(NEW)
     for mode in ("changed", "never"):
-        assert "Unchanged" in ctl(node, *deploy, "--resolve-image", mode, "st").stdout
-    assert "Updating" in ctl(node, *deploy, "st").stdout
+        assert "Unchanged" in redeploy("--resolve-image", mode, "st").stdout
+    assert "Updating" in redeploy("st").stdout
     assert new == service_image(node, "st_web")
     registry.handler.hangs = True  # the existing digest must be kept
-    result = ctl(node, *deploy, "st")
+    result = redeploy("st")
     assert "Unchanged" in result.stdout
     assert (
         f"{registry.domain} did not respond: keeping the current digest of {registry.app}"

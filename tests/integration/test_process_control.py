@@ -211,7 +211,9 @@ def test_crash_after_a_reload_rolls_back(node: RealNode):
     flags = "--reload-signal HUP --update-failure-action rollback --rollback-monitor 1ms"
     service_id, output = create_server(node, "fragile", f"{flags} --update-delay 10m")
     before = node.running(service_id)
-    ctl(node, "config update fragile", write(node, "bad"))
+    result = node.ctl("config", "update", "fragile", write(node, "bad"))
+    assert (1, True) == (result.returncode, "update failed and was rolled back" in result.stderr)
+    assert "service rollback" not in result.stderr
     rolled_back = api.UpdateStatus.UpdateState.ROLLBACK_COMPLETED
     wait(lambda: update_state(node, service_id) == rolled_back, "the rollback", SECONDS)
     wait(lambda: lines(output) == ["one"] * 3, "the replacement", SECONDS)

@@ -148,9 +148,12 @@ class Deployment(_message.Message):
         MESSAGE_FIELD_NUMBER: _builtins.int
         TASK_ID_FIELD_NUMBER: _builtins.int
         OUTPUT_FIELD_NUMBER: _builtins.int
+        ROLLED_BACK_FIELD_NUMBER: _builtins.int
         service: _builtins.str
         message: _builtins.str
         task_id: _builtins.str
+        rolled_back: _builtins.bool
+        """Set if the service has returned to its previous spec by itself."""
         @_builtins.property
         def output(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
             """The last lines of the task's log, which a rollback may delete."""
@@ -162,10 +165,11 @@ class Deployment(_message.Message):
             message: _builtins.str = ...,
             task_id: _builtins.str = ...,
             output: _abc.Iterable[_builtins.str] | None = ...,
+            rolled_back: _builtins.bool = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["message", b"message", "output", b"output", "service", b"service", "task_id", b"task_id"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["message", b"message", "output", b"output", "rolled_back", b"rolled_back", "service", b"service", "task_id", b"task_id"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -241,6 +245,7 @@ class Deployment(_message.Message):
     CREATED_ID_FIELD_NUMBER: _builtins.int
     CREATED_NAME_FIELD_NUMBER: _builtins.int
     INTERRUPTED_FIELD_NUMBER: _builtins.int
+    DETACHED_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     sequence: _builtins.int
     """Orders deployments, even if the clock is set back."""
@@ -262,6 +267,8 @@ class Deployment(_message.Message):
     created_name: _builtins.str
     interrupted: _builtins.bool
     """Set if it failed because another client changed one of its services."""
+    detached: _builtins.bool
+    """Set if its client does not wait for the outcome."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property
@@ -311,10 +318,11 @@ class Deployment(_message.Message):
         created_id: _builtins.str = ...,
         created_name: _builtins.str = ...,
         interrupted: _builtins.bool = ...,
+        detached: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["checkpoint", b"checkpoint", "meta", b"meta", "origin", b"origin", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cause", b"cause", "checkpoint", b"checkpoint", "created_id", b"created_id", "created_name", b"created_name", "failures", b"failures", "id", b"id", "interrupted", b"interrupted", "locks", b"locks", "members", b"members", "meta", b"meta", "origin", b"origin", "restored", b"restored", "revision", b"revision", "rollback_members", b"rollback_members", "rollback_on_failure", b"rollback_on_failure", "sequence", b"sequence", "since", b"since", "state", b"state", "subject", b"subject", "timeout_seconds", b"timeout_seconds", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cause", b"cause", "checkpoint", b"checkpoint", "created_id", b"created_id", "created_name", b"created_name", "detached", b"detached", "failures", b"failures", "id", b"id", "interrupted", b"interrupted", "locks", b"locks", "members", b"members", "meta", b"meta", "origin", b"origin", "restored", b"restored", "revision", b"revision", "rollback_members", b"rollback_members", "rollback_on_failure", b"rollback_on_failure", "sequence", b"sequence", "since", b"since", "state", b"state", "subject", b"subject", "timeout_seconds", b"timeout_seconds", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -328,6 +336,7 @@ class StartDeploymentRequest(_message.Message):
     ACTION_FIELD_NUMBER: _builtins.int
     SUBJECT_FIELD_NUMBER: _builtins.int
     TIMEOUT_SECONDS_FIELD_NUMBER: _builtins.int
+    DETACHED_FIELD_NUMBER: _builtins.int
     SPECS_FIELD_NUMBER: _builtins.int
     PRUNE_FIELD_NUMBER: _builtins.int
     ROLLBACK_ON_FAILURE_FIELD_NUMBER: _builtins.int
@@ -339,6 +348,7 @@ class StartDeploymentRequest(_message.Message):
     action: Global___Deployment.Action.ValueType
     subject: _builtins.str
     timeout_seconds: _builtins.float
+    detached: _builtins.bool
     prune: _builtins.bool
     rollback_on_failure: _builtins.bool
     after: _builtins.int
@@ -358,6 +368,7 @@ class StartDeploymentRequest(_message.Message):
         action: Global___Deployment.Action.ValueType = ...,
         subject: _builtins.str = ...,
         timeout_seconds: _builtins.float = ...,
+        detached: _builtins.bool = ...,
         specs: _abc.Iterable[_specs_pb2.ServiceSpec] | None = ...,
         prune: _builtins.bool = ...,
         rollback_on_failure: _builtins.bool = ...,
@@ -367,7 +378,7 @@ class StartDeploymentRequest(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "after", b"after", "data", b"data", "id", b"id", "prune", b"prune", "revision", b"revision", "rollback_on_failure", b"rollback_on_failure", "specs", b"specs", "subject", b"subject", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "after", b"after", "data", b"data", "detached", b"detached", "id", b"id", "prune", b"prune", "revision", b"revision", "rollback_on_failure", b"rollback_on_failure", "specs", b"specs", "subject", b"subject", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -567,15 +578,21 @@ class CancelDeploymentRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     ID_FIELD_NUMBER: _builtins.int
+    ONLY_IF_BLOCKED_FIELD_NUMBER: _builtins.int
     id: _builtins.str
+    only_if_blocked: _builtins.bool
+    """Sent by a client that waits for the lock. The deployment then fails if it is detached, has no
+    automatic rollback and only waits for tasks that cannot start. Otherwise it continues.
+    """
     def __init__(
         self,
         *,
         id: _builtins.str = ...,
+        only_if_blocked: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "only_if_blocked", b"only_if_blocked"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -138,6 +138,11 @@ class Starter:
             f" {format_age(other.meta.created_at)} is still running"
         )
         while deployments.is_active(other):
+            if other.detached:
+                probe = messages.CancelDeploymentRequest(id=other.id, only_if_blocked=True)
+                other = (await call(self._control, "CancelDeployment", probe)).deployment
+                if not deployments.is_active(other):
+                    return
             self._announce(obstacle, f"cancel it with `swarmctl deployment cancel {other.id}`")
             request = messages.GetDeploymentRequest(
                 id=other.id, known_version=other.meta.version.index

@@ -144,8 +144,9 @@ def recovery_commands(deployment: Deployment) -> dict[str, str]:
 def _recoveries(deployment: Deployment) -> Iterator[tuple[str, str]]:
     subject, retry = deployment.subject, "try again once the cause is fixed"
     if deployment.created_id:
+        undone = {item.service for item in deployment.failures if item.rolled_back}
         for kind, _, name in (lock.partition(" ") for lock in deployment.locks):
-            if kind in ("stack", "service"):
+            if kind == "stack" or (kind == "service" and name not in undone):
                 yield f"swarmctl {kind} rollback {name}", "use the previous version again"
     elif deployment.restored:
         yield f"swarmctl stack rollback --to {deployment.restored} {subject}", retry

@@ -108,6 +108,7 @@ async def run_deployment(
     prepare: Callable[[StartDeploymentRequest], Awaitable[None]] | None = None,
 ) -> int:
     """Start and follow a deployment, or run `fallback` if the managers cannot store it."""
+    request.detached = options.detach
     request.timeout_seconds = min(options.timeout_seconds or 0, _NO_LIMIT_SECONDS)
     try:
         deployment = await Starter(control, options.lock_timeout).start(request, prepare)

@@ -64,6 +64,7 @@ class Plan:
             origin=api.Service.Origin(author=origin.author, client=request.id, deploys_stack=True),
             since=times.timestamp(self.now),
             timeout_seconds=request.timeout_seconds,
+            detached=request.detached,
         )
         if kind := _PAYLOAD_KINDS.get(request.action):
             self._plan_rotation(kind)

@@ -127,7 +127,16 @@ class DeploymentsApi(DeploymentsServicer):
             outcomes.cancel(tx, deployment, author, self._clock.now())
             return tx.deployments.update(deployment)
 
-        return messages.CancelDeploymentResponse(deployment=await self._store.update(cancel))
+        def fail_if_blocked(tx: WriteTx) -> Deployment:
+            deployment, now = tx.deployments.copy(request.id), self._clock.now()
+            is_active = deployments.is_active(deployment)
+            if not (failure := is_active and tracking.find_detached_block(tx, deployment, now)):
+                return deployment
+            outcomes.fail(tx, deployment, failure, now, self._rng)
+            return tx.deployments.update(deployment)
+
+        change = fail_if_blocked if request.only_if_blocked else cancel
+        return messages.CancelDeploymentResponse(deployment=await self._store.update(change))
 
 
 def _has_unstored_specs(deployment: Deployment) -> bool:

@@ -27,6 +27,9 @@ BLOCKED_SECONDS: Final = 600.0
 """A deployment fails if a task reports for this long why it cannot start."""
 _UNSTORED_SECONDS: Final = 60.0
 _ORCHESTRATOR_SECONDS: Final = 2.0  # the time allowed for creating a global service's tasks
+_DETACHED_BLOCKED_SECONDS: Final = 10.0
+_Update = api.UpdateStatus.UpdateState
+_ROLLED_BACK: Final = (_Update.ROLLBACK_COMPLETED, _Update.ROLLBACK_PAUSED)
 _MAX_FAILURES: Final = 10
 _MAX_MESSAGE_CHARS: Final = 1_000
 
@@ -180,6 +183,27 @@ def _find_change(tx: ReadTx, member: Member) -> Fail | None:
     return None
 
 
+def find_detached_block(tx: ReadTx, deployment: Deployment, now: float) -> Fail | None:
+    """Return a failure if nobody waits for the deployment, and its tasks cannot start.
+
+    Such a deployment must not hold up the next one, which usually corrects the cause.
+    """
+    is_recent = abs(now - times.seconds(deployment.since)) < _DETACHED_BLOCKED_SECONDS
+    if not deployment.detached or deployment.rollback_on_failure or is_recent:
+        return None
+    waiting = {
+        member.name: status
+        for member in deployment.members
+        if (status := get_status(tx, deployment, member)) is not None
+        and status.progress.verdict is Verdict.WAITING
+    }
+    if not waiting or not _are_stuck(waiting, ()):
+        return None
+    delay = "no progress while another deployment waited"
+    blocked = (status for status in waiting.values() if status.progress.reasons)
+    return _failure([_describe_wait(tx, status, delay) for status in blocked])
+
+
 @dataclass(slots=True)
 class Tracker:
     """The waiting periods of one deployment, for as long as it stays in one state."""
@@ -322,9 +346,10 @@ def _describe_failure(tx: ReadTx, status: Status) -> Deployment.Failure:
     task, name = status.progress.failed_task, status.service.spec.annotations.name
     hostname = "" if task is None else _hostname(tx, task.node_id)
     text = reports.describe_failure(status.service, status.progress, hostname)
-    return _new_failure(
-        name, text, task.id if task is not None and reports.has_output(task) else ""
-    )
+    task_id = task.id if task is not None and reports.has_output(task) else ""
+    failure = _new_failure(name, text, task_id)
+    failure.rolled_back = status.service.update_status.state in _ROLLED_BACK
+    return failure
 
 
 def _describe_wait(tx: ReadTx, status: Status, delay: str) -> Deployment.Failure:

@@ -90,8 +90,8 @@ class Stacks(Releases):
     async def run(self, *specs, **fields):
         return await self.finish(await self.begin(*specs, **fields))
 
-    async def cancel(self, deployment):
-        request = messages.CancelDeploymentRequest(id=deployment.id)
+    async def cancel(self, deployment, **fields):
+        request = messages.CancelDeploymentRequest(id=deployment.id, **fields)
         await self.deployments.CancelDeployment(request, client("bob"))
         await self.settle()
 

@@ -83,6 +83,25 @@ async def test_deployment_fails_if_a_task_cannot_start_for_ten_minutes(plane):
     assert deployment.cause.startswith("web: no progress for 10 minutes: no suitable node")
 
 
+@pytest.mark.parametrize(
+    ("fields", "others", "state"),
+    [
+        ({"detached": True}, (), Deployment.FAILED),
+        ({"detached": True}, (migration(1),), Deployment.RUNNING),
+        ({"detached": True, "rollback_on_failure": True}, (), Deployment.RUNNING),
+        ({}, (), Deployment.RUNNING),
+    ],
+)
+async def test_blocked_deployment_yields_only_if_nobody_waits_for_it(plane, fields, others, state):
+    plane.slow.add(("migrate", 1))
+    unplaceable = member("web", 1)
+    unplaceable.task.placement.constraints.append("node.labels.zone==mars")
+    deployment = await plane.finish(await plane.begin(unplaceable, *others, **fields), 15)
+    assert Deployment.RUNNING == deployment.state
+    await plane.cancel(deployment, only_if_blocked=True)
+    assert state == plane.get(deployment).state
+
+
 async def test_long_migration_is_not_a_lack_of_progress(plane):
     plane.slow.add(("migrate", 1))
     assert Deployment.RUNNING == (await plane.finish(await plane.begin(*release(1)), 650)).state
