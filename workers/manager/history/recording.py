@@ -1,6 +1,5 @@
 """Record changes of services in the transaction that makes them."""
 
-from collections.abc import Iterable
 from typing import Final
 
 from swarmd import api
@@ -48,7 +47,7 @@ def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: Revisio
         return
     names = {stack_history.stack_of(old.spec), stack_history.stack_of(new.spec)} - {""}
     stacks = [stack_history.read(tx, name) for name in sorted(names)]
-    history = _store_current(tx, old, note, stacks)
+    history = _store_current(tx, old, note)
     revision = service_history.following(history[-1], new, note)
     if note.cause in _ROLLBACKS and not (note.cause == RevisionNote.ROLLBACK and note.restored):
         same = (item.number for item in reversed(history) if revisions.is_same(item.spec, new.spec))
@@ -61,7 +60,7 @@ def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: Revisio
             stack_history.add_change(stack, new.spec.annotations.name, member, summary, note)
         else:
             stack_history.add_change(stack, new.spec.annotations.name, None, "removed", note)
-        store_stack(tx, stack)
+        _store_after_change(tx, stack, history[-1])
     retention.prune(tx, new.id)
 
 
@@ -73,18 +72,16 @@ def record_removal(tx: WriteTx, service: api.Service, note: RevisionNote) -> Non
         retention.delete_stack(tx, stack_history.history_id(name))
     elif name and not outdated_managers(tx):
         stack = stack_history.read(tx, name)
-        _store_current(tx, service, note, [stack])
+        replaced = _store_current(tx, service, note)[-1]
         _remember_state(tx, stack, service)
     tx.services.delete(service.id)
     if stack is not None:
         stack_history.add_change(stack, service.spec.annotations.name, None, "removed", note)
-        store_stack(tx, stack)
+        _store_after_change(tx, stack, replaced)
     retention.prune(tx, service.id)
 
 
-def _store_current(
-    tx: WriteTx, service: api.Service, note: RevisionNote, stacks: Iterable[StackHistory]
-) -> list[Revision]:
+def _store_current(tx: WriteTx, service: api.Service, note: RevisionNote) -> list[Revision]:
     """Store the revision that a change replaces with its outcome, and return all revisions."""
     history = service_history.read(tx, service)
     current = history[-1]
@@ -93,12 +90,17 @@ def _store_current(
     if note.cause == RevisionNote.AUTOMATIC_ROLLBACK or service_history.has_failed(
         tx, service, times.seconds(note.time)
     ):
-        failed = tx.revisions.copy(current.id)
-        failed.failed = True
-        tx.revisions.update(failed)
-        for stack in stacks:
-            stack_history.mark_failed(stack, service.id, current.number)
+        history[-1] = tx.revisions.copy(current.id)
+        history[-1].failed = True
+        tx.revisions.update(history[-1])
     return history
+
+
+def _store_after_change(tx: WriteTx, stack: StackHistory, replaced: Revision) -> None:
+    # Until the change was added, the revision that it continues included the failed service too.
+    if replaced.failed:
+        stack_history.mark_failed(stack, replaced.service_id, replaced.number)
+    store_stack(tx, stack)
 
 
 def _remember_state(tx: ReadTx, stack: StackHistory, service: api.Service) -> None:

@@ -56,6 +56,21 @@ async def test_rollback_skips_the_paused_release_of_a_docker_client(plane):
     assert [1, 1, 1] == plane.versions()
 
 
+@pytest.mark.parametrize("repair", ["rollback", "client"])
+async def test_revision_that_replaces_a_failed_service_last_has_not_failed(plane, repair):
+    await plane.run(*release(1))
+    plane.broken.add(("web", 2))
+    await plane.run(*release(2))
+    if repair == "rollback":
+        await plane.run(**ROLLBACK)
+    else:
+        for item in release(3):
+            await plane.apply(item, client(token="3"))
+    await plane.wait(20)
+    outcome = "succeeded" if repair == "rollback" else "unknown"
+    assert {1: "succeeded", 2: "failed", 3: outcome} == await plane.outcomes()
+
+
 async def test_release_that_recovers_becomes_the_target_again(plane):
     await plane.run(*release(1))
     plane.slow.add(("migrate", 2))
