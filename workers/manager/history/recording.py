@@ -67,7 +67,7 @@ def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: Revisio
 def record_removal(tx: WriteTx, service: api.Service, note: RevisionNote) -> None:
     """Delete a service, keeping the revisions that its stack can return to."""
     name = stack_history.stack_of(service.spec)
-    stack = None
+    stack, replaced = None, Revision()
     if name and not note.origin.deploys_stack and len(stack_history.list_services(tx, name)) == 1:
         retention.delete_stack(tx, stack_history.history_id(name))
     elif name and not outdated_managers(tx):
