@@ -345,6 +345,12 @@ def _failure_verdict(service: api.Service, action: Action.ValueType, task_id: st
     return Verdict(verdict.state, message)
 
 
+def without_rollback(verdict: Verdict, reason: str) -> Verdict:
+    """Turn the verdict that starts a rollback into one that pauses the update."""
+    cause = verdict.message.removeprefix(_MESSAGES[UpdateState.ROLLBACK_STARTED])
+    return Verdict(UpdateState.PAUSED, f"{_MESSAGES[UpdateState.PAUSED]}{cause}: {reason}")
+
+
 def _verdict(service: api.Service, event: Event) -> Verdict:
     state = TRANSITIONS[service.update_status.state][event]
     return Verdict(state, _MESSAGES[state])

@@ -27,7 +27,7 @@ from workers.manager.orchestrators import new_task, reloads, start_order, update
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.restarts import build_replacement, shut_down
 from workers.manager.orchestrators.update_plan import Rollout, Step, UpdateState, Verdict
-from workers.manager.placement import affinity, fit
+from workers.manager.placement import affinity, fit, unfinished_updates
 from workers.manager.slots import Key, Slot
 
 log = get_logger(__name__)
@@ -171,6 +171,10 @@ def set_update_status(
     if not _is_unchanged(tx, service):
         return None
     updated = tx.services.copy(service.id)
+    if verdict.rolls_back and not unfinished_updates.has_references(tx, updated.previous_spec.task):
+        verdict = update_plan.without_rollback(
+            verdict, "the previous spec uses a secret, config or network that was removed"
+        )
     stays_canary = canaries.is_active(updated) and not verdict.rolls_back
     status = updated.canary.status if stays_canary else updated.update_status
     is_transition = status.state != verdict.state

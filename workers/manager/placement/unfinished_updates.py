@@ -75,7 +75,7 @@ def version_for_new_replica(tx: ReadTx, service: api.Service, task: api.Task) ->
         spec, version = stopping.started(service.previous_spec), service.previous_spec_version
     else:
         return service
-    if not _has_references(tx, spec.task) or (node and not fit.satisfies(spec.task, node)):
+    if not has_references(tx, spec.task) or (node and not fit.satisfies(spec.task, node)):
         return service
     return api.Service(id=service.id, spec=spec, spec_version=version)
 
@@ -125,7 +125,7 @@ def _has_working_previous_spec(service: api.Service) -> bool:
     return is_update and service.HasField("previous_spec")
 
 
-def _has_references(tx: ReadTx, spec: api.TaskSpec) -> bool:
+def has_references(tx: ReadTx, spec: api.TaskSpec) -> bool:
     """Return whether the secrets, configs and networks of an earlier version still exist."""
     return (
         all(tx.secrets.get(secret.secret_id) for secret in spec.container.secrets)

@@ -34,6 +34,13 @@ def release(version, replicas=2):
     return migration(version), member("web", version, AFTER_MIGRATION, replicas=replicas)
 
 
+def with_secret(spec, secret):
+    spec.task.container.secrets.add(
+        secret_id=secret.id, secret_name="key", file={"name": "key", "uid": "0", "gid": "0"}
+    )
+    return spec
+
+
 class Stacks(Releases):
     """`broken` and `slow` hold the (service, version) pairs that fail, and that keep running."""
 

@@ -8,7 +8,7 @@ from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from tests.unit.manager.control_plane import State
-from tests.unit.manager.deployments.stacks import member, migration, release
+from tests.unit.manager.deployments.stacks import member, migration, release, with_secret
 from tests.unit.manager.history.releases import client, version_of
 
 
@@ -213,13 +213,6 @@ async def test_stack_stops_and_starts_in_dependency_order(plane):
     plane.broken.add(("db", 1))
     assert Deployment.FAILED == (await plane.run(action=Deployment.START)).state
     assert stopping.is_stopped(plane.service().spec)
-
-
-def with_secret(spec, secret):
-    spec.task.container.secrets.add(
-        secret_id=secret.id, secret_name="key", file={"name": "key", "uid": "0", "gid": "0"}
-    )
-    return spec
 
 
 ROTATION = {"action": Deployment.UPDATE_SECRET, "subject": "key", "data": b"two"}

@@ -7,7 +7,7 @@ import pytest
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.errors import FailedPreconditionError
-from tests.unit.manager.deployments.stacks import member, release
+from tests.unit.manager.deployments.stacks import member, release, with_secret
 from tests.unit.manager.history.releases import client, spec
 
 ROLLBACK = {"action": Deployment.ROLLBACK}
@@ -105,6 +105,26 @@ async def test_service_returns_to_the_last_working_revision(plane, replicas, by_
     await (plane.restore(1) if by_number else plane.roll_back())
     await plane.wait(20)
     assert [1] * replicas == plane.versions()
+
+
+async def test_revision_is_kept_while_a_task_runs_it(plane):
+    slowly = {"parallelism": 1, "delay": {"seconds": 3600}}
+    for version in range(1, 14):
+        await plane.apply(spec("web", version, replicas=3, update=slowly))
+    assert 1 in plane.versions()
+    assert set(plane.versions()) <= {item.number for item in (await plane.history()).revisions}
+
+
+async def test_update_pauses_instead_of_rolling_back_to_a_removed_secret(plane):
+    secret, update = await plane.add_secret("key"), {"failure_action": "ROLLBACK", "parallelism": 1}
+    await plane.apply(with_secret(spec("web", 1, replicas=2, update=update), secret))
+    await plane.delete(secret)
+    plane.broken.add(("web", 2))
+    await plane.apply(spec("web", 2, replicas=2, update=update))
+    await plane.wait(10)
+    message = plane.service().update_status.message
+    assert message.startswith("update paused due to failure")
+    assert message.endswith("uses a secret, config or network that was removed")
 
 
 @pytest.mark.parametrize("automatic", [False, True])
