@@ -14,12 +14,16 @@ from swarmd.api import tasks
 from swarmd.api.conditions import StartReason, TaskLabel
 from swarmd.api.jobs import calendars, runs
 from swarmd.api.lifecycle import breakers, node_loss
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.releases import deployments, revisions
 from swarmd.store import WriteTx
 from workers.agent.tasks.local_restarts import LocalRestarts
 from workers.agent.tasks.task_manager import TaskManager
-from workers.manager.control import service_writes
+from workers.manager.control import restore, service_writes
+from workers.manager.deployments import changes, plans, tracking
 from workers.manager.dispatcher import assignments, status_updates
 from workers.manager.gc import reaper
+from workers.manager.history import stack_history
 from workers.manager.ipam import address_pool, subnets
 from workers.manager.maintenance import forecast, rebalance
 from workers.manager.orchestrators import (
@@ -371,6 +375,55 @@ def orchestrator_that_ignores_the_delay(patch):
 def orchestrator_that_ignores_the_pause(patch):
     use_policy(patch, {})
     patch.setattr(loss_policy, "_reason_to_wait", lambda *_: "")
+
+
+# --- deployments
+
+
+def deployment_error(invariant, seed):
+    return caught_by(invariant, "deployments", seed=seed, seconds=15, services=1)
+
+
+@deployment_error("lock", seed=0)
+def deployment_that_ignores_locks(patch):
+    patch.setattr(plans.Plan, "_lock", lambda self, locks: self.deployment.locks.extend(locks))
+
+
+@deployment_error("migration", seed=0)
+def deployment_that_ignores_migrations(patch):
+    patch.setattr(changes, "running_migrations", lambda tx, stack: set())
+
+
+@deployment_error("succeeded", seed=0)
+def deployment_that_does_not_wait(patch):
+    patch.setattr(tracking, "get_status", lambda *_: None)
+
+
+@deployment_error("rolled-back", seed=19)
+def rollback_that_keeps_the_new_replica_counts(patch):
+    patch.setattr(restore, "_with_state", lambda spec, target: spec)
+
+
+@deployment_error("good-target", seed=1)
+def rollback_that_ignores_outcomes(patch):
+    patch.setattr(stack_history, "has_failed", lambda revision: False)
+
+
+@deployment_error("retained", seed=0)
+def history_that_keeps_only_the_latest_revisions(patch):
+    patch.setattr(revisions, "RETAINED", 2)
+    patch.setattr(stack_history, "drop_oldest", lambda history: history.revisions.pop(0))
+
+
+@deployment_error("final", seed=1)
+def runner_that_continues_a_cancelled_deployment(patch):
+    ended = (Deployment.SUCCEEDED, Deployment.FAILED, Deployment.ROLLED_BACK)
+    patch.setattr(deployments, "is_active", lambda deployment: deployment.state not in ended)
+
+
+@deployment_error("converged", seed=0)
+def deployment_that_never_ends(patch):
+    patch.setattr(tracking.Tracker, "decide", lambda *_: None)
 
 
 def test_every_invariant_has_a_deliberate_error():

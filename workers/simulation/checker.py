@@ -11,10 +11,11 @@ from swarmd.api import defaults, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers
+from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.store import Committed, Created, Deleted, Event, Select, Store, Updated
-from workers.simulation import coverage, invariants, maintenance, release_checks
+from workers.simulation import coverage, deployment_checks, invariants, maintenance, release_checks
 from workers.simulation.disk import Disk
 from workers.simulation.engine import Process
 from workers.simulation.invariants import Violations, describe_task
@@ -26,7 +27,7 @@ _EXIT_STATES: Final = frozenset(
 )
 _UNASSIGNED_STATES: Final = frozenset({api.TaskState.NEW, api.TaskState.PENDING})
 _WRITE_RETRY_SECONDS: Final = 10.0  # the longest delay before a failed write is repeated
-_KINDS: Final = (api.Task, api.Service, api.Node, api.Network, Breaker, Pin)
+_KINDS: Final = (api.Task, api.Service, api.Node, api.Network, Breaker, Pin, Deployment)
 Transition = tuple[str, int, int]
 
 
@@ -146,15 +147,15 @@ class Checker:
             self._apply_service(event, obj, actor)
         elif isinstance(obj, Breaker):
             self._apply_breaker(event, obj, actor)
+        elif isinstance(obj, Deployment):
+            text = obj.cause if after else "is deleted"
+            self._trace(f"{actor}: {deployment_checks.describe(obj)} {text}".rstrip())
         elif isinstance(obj, Pin):
             self.cluster.pins[obj.id] = obj
             if after is None:
                 del self.cluster.pins[obj.id]
         elif isinstance(obj, api.Network):
-            self.cluster.networks.pop(obj.id, None)
-            if after is not None:
-                self._report_all(invariants.check_network(self.cluster, obj))
-                self.cluster.networks[obj.id] = obj
+            self._apply_network(event, obj)
         elif isinstance(event, Deleted):
             self._trace(f"{actor}: node {obj.id[:6]} is removed")
             self.cluster.nodes.pop(obj.id, None)
@@ -169,12 +170,18 @@ class Checker:
         self._report_all(self.cluster.runs.observe(service, getattr(event, "old", None), self.now))
         if isinstance(event, Updated):
             self._report_all(invariants.check_service_change(actor, service, event.old))
-            if actor == "user":
+            if actor in invariants.CLIENTS:
                 self._report_all(release_checks.check_user_change(self.cluster, service, event.old))
             if event.old.update_status != service.update_status:
                 message = service.update_status.message or "no update"
                 self._trace(f"{actor}: {service.spec.annotations.name}: {message}")
         self.cluster.put_service(service)
+
+    def _apply_network(self, event: Any, network: api.Network) -> None:
+        self.cluster.networks.pop(network.id, None)
+        if not isinstance(event, Deleted):
+            self._report_all(invariants.check_network(self.cluster, network))
+            self.cluster.networks[network.id] = network
 
     def _apply_breaker(self, event: Any, breaker: Breaker, actor: str) -> None:
         if isinstance(event, Deleted):

@@ -296,8 +296,9 @@ class TaskController:
 def _find_missing(container: api.ContainerSpec, dependencies: Dependencies) -> Iterator[str]:
     """Yield each secret or config that is missing or has the wrong data."""
     for secret in container.secrets:
+        base_name = secret.secret_name.partition(".")[0]  # all versions have the same data
         stored_secret = dependencies.secrets.get(secret.secret_id)
-        if stored_secret is None or stored_secret.spec.data != secret.secret_name.encode():
+        if stored_secret is None or stored_secret.spec.data != base_name.encode():
             yield f"secret {secret.secret_name}"
     for config in container.configs:
         stored_config = dependencies.configs.get(config.config_id)

@@ -11,6 +11,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services
+from workers.simulation.deployer import Deployer
 from workers.simulation.disk import Disk
 from workers.simulation.engine import BAD_RELEASE, Workload
 from workers.simulation.host import Host
@@ -250,6 +251,12 @@ async def releases(faults: Faults) -> None:
         await asyncio.sleep(rng.uniform(*_SHORT))
 
 
+async def deployments(faults: Faults) -> None:
+    deployer = Deployer(faults.manager, faults.user, faults.rng, faults.trace)
+    for _ in range(faults.rng.randint(4, 10)):
+        await deployer.act()
+
+
 async def removal(faults: Faults) -> None:
     """Remove a node and power off its host, keeping at least two nodes."""
     if len(faults.hosts) < 3:  # noqa: PLR2004
@@ -298,4 +305,5 @@ KINDS: Final[Mapping[str, Fault]] = {
     "removal": removal,
     "full-disk": full_disk,
     "slow-disk": slow_disk,
+    "deployments": deployments,
 }

@@ -19,6 +19,8 @@ from workers.simulation.model import ClusterModel
 
 STOP_TIMEOUT_SECONDS: Final = 60.0
 MAX_TASKS_PER_SLOT: Final = 40
+CLIENTS: Final = ("user", "DeploymentRunner")
+"""The actors that change specs on behalf of a user."""
 _VXLAN_IDS: Final = "com.docker.network.driver.overlay.vxlanid_list"
 
 DESCRIPTIONS: Final[Mapping[str, str]] = {
@@ -62,9 +64,16 @@ DESCRIPTIONS: Final[Mapping[str, str]] = {
     "plan": "a plan lists every task of a drained or lost node, and uses only available nodes",
     "job": "a job completes each slot once, never loses a completion, and never has more"
     " active tasks than max_concurrent",
+    "lock": "no two active deployments share a lock, and each has that of the stack it changes",
+    "migration": "no deployment other than a stop replaces or removes a running migration",
+    "succeeded": "a deployment succeeds only after its specs have replaced the old ones and run",
+    "rolled-back": "an automatic rollback restores the specs, replica counts and stopped state",
+    "good-target": "a plain or automatic rollback never restores a revision that failed",
+    "retained": "a stack's last working revision is retained with its specs and secrets",
+    "final": "a deployment never changes after its end",
     "history": "a slot's task history is bounded",
     "alive": "no manager or agent component crashes, busy-loops or deadlocks",
-    "converged": "once faults stop, the cluster converges to its specs",
+    "converged": "once faults stop, the cluster converges to its specs and every deployment ends",
 }
 
 _State = api.UpdateStatus.UpdateState
@@ -124,7 +133,7 @@ def check_version(new: Any, old: Any) -> Violations:
 def check_service_change(actor: str, new: api.Service, old: api.Service) -> Violations:
     """Check a change to a service's update status."""
     before, after = _update_state(canaries.as_update(old)), _update_state(canaries.as_update(new))
-    exemptions = {"changed by a user": actor == "user", "hidden by a crash": actor == "unknown"}
+    exemptions = {"changed by a user": actor in CLIENTS, "hidden by a crash": actor == "unknown"}
     if before == after or not coverage.applies("update", exemptions):
         return
     allowed = _RUN_TRANSITIONS if runs.has_schedule(new) else _UPDATE_TRANSITIONS

@@ -13,9 +13,11 @@ from swarmd.store import Store, WriteTx
 from swarmd.store.faults import Faults
 from workers.manager.components import leader_components
 from workers.manager.control.server import ControlServicer
+from workers.manager.deployments.runner import DeploymentRunner
 from workers.manager.dispatcher.server import Dispatcher
 from workers.manager.leadership import Component, Leadership
 from workers.simulation.clock import SimulatedClock
+from workers.simulation.deployment_checks import DeploymentChecker
 from workers.simulation.disk import Disk, SimulatedBackend
 from workers.simulation.network import Network, Server
 from workers.simulation.node_loss import ChangeChecker
@@ -55,6 +57,7 @@ class ObservedStore(Store):
     """A store that reports each change and its actor to an observer."""
 
     observer: Observer
+    deployment_checker: DeploymentChecker
 
     @cached_property
     def _loss_checker(self) -> ChangeChecker:
@@ -72,8 +75,12 @@ class ObservedStore(Store):
     def _apply_and_report(self, change: Callable[[WriteTx], T], actor: str, tx: WriteTx) -> T:
         before = len(tx.events)
         result = change(tx)
-        self.observer.on_change(actor, tx.events[before:])
-        for violation in self._loss_checker.check(tx, tx.events[before:]):
+        events = tx.events[before:]
+        self.observer.on_change(actor, events)
+        for violation in (
+            *self._loss_checker.check(tx, events),
+            *self.deployment_checker.check(tx, events, actor),
+        ):
             self.observer.report_violation(*violation)
         return result
 
@@ -126,6 +133,7 @@ class SimulatedManager:
         self.store: Store | None = None
         self.starts = 0
         self.components: ComponentFactory = leader_components
+        self.deployment_checker = DeploymentChecker()
         self._network = network
         self._observer = observer
         self._rng = rng
@@ -171,6 +179,7 @@ class SimulatedManager:
         store = ObservedStore(backend, self.clock)
         store.faults = faults = ObservedFaults(store.view(), self.clock)
         store.observer = faults.observer = self._observer
+        store.deployment_checker = self.deployment_checker
         async with store:
             self._observer.on_load(store)
             self.store = store
@@ -184,4 +193,5 @@ class SimulatedManager:
 
     def _components(self, store: Store, dispatcher: Dispatcher) -> Sequence[Component]:
         parts = self.components(store, self.clock, self._rng, dispatcher)
-        return [NamedComponent(part) for part in parts]
+        runner = DeploymentRunner(store, self.clock, self._rng)
+        return [NamedComponent(part) for part in (*parts, runner)]

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.store import Row
-from workers.simulation import convergence, coverage, node_loss, specs
+from workers.simulation import convergence, coverage, deployment_checks, node_loss, specs
 from workers.simulation.checker import Checker, Transition, Violation
 from workers.simulation.clock import START, START_TIMES
 from workers.simulation.disk import Disk
@@ -229,6 +229,7 @@ class Scenario:
             differences = [
                 *convergence.find_differences(checker.cluster, running),
                 *(node_loss.find_differences(store.view()) if store is not None else ()),
+                *(deployment_checks.find_unfinished(store.view()) if store is not None else ()),
                 *convergence.check_scheduled_jobs(
                     checker.cluster, clock.now(), since, self._loop.time()
                 ),

@@ -13,6 +13,7 @@ from swarmd.api.lifecycle import stopping
 from swarmd.errors import SwarmError
 from workers.manager.control.server import ControlServicer
 from workers.simulation import coverage, specs
+from workers.simulation.deployment_checks import is_in_stack
 from workers.simulation.disk import Disk
 
 _Availability = api.NodeSpec.Availability
@@ -43,11 +44,12 @@ class User:
         self._inventory = specs.Inventory()
 
     async def act(self, max_services: int) -> None:
-        """Perform one random action on the services."""
+        """Perform one random action on the services outside the stack."""
         control = self._control()
         if control is None:
             return
-        services = (await control.ListServices(api.ListServicesRequest(), None)).services
+        listed = (await control.ListServices(api.ListServicesRequest(), None)).services
+        services = [service for service in listed if not is_in_stack(service)]
         actions: list[Any] = [
             self._update,
             self._update,
@@ -86,6 +88,15 @@ class User:
 
         if (control := self._control()) is not None:
             await self._try(update, control, None)
+
+    async def remove(self, service: api.Service) -> None:
+        if (control := self._control()) is not None:
+            await self._try(self._remove, control, service)
+
+    async def create_secret(self, name: str) -> None:
+        if (control := self._control()) is not None:
+            spec = api.SecretSpec(annotations=api.Annotations(name=name), data=name.encode())
+            await control.CreateSecret(api.CreateSecretRequest(spec=spec), None)
 
     def amend(self, spec: api.ServiceSpec) -> None:
         """Make a random change that replaces no task."""

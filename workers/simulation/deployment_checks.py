@@ -1,0 +1,241 @@
+"""The invariants of deployments, which are checked in the transaction that could violate them.
+
+The simulation has one stack. A release is the container spec of each of its services.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import product
+from typing import Any, Final
+
+from swarmd import api
+from swarmd.api import labels, services
+from swarmd.api.lifecycle import stopping
+from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
+from swarmd.api.protos.revisions_pb2 import Revision, StackHistory, StackRevision
+from swarmd.store import Created, Deleted, ReadTx, by
+from workers.simulation import coverage, model
+from workers.simulation.invariants import Violations, describe_task
+
+STACK: Final = "shop"
+Services = Mapping[str, api.Service]
+Release = Mapping[str, api.ContainerSpec]
+_ACTIVE: Final = (Deployment.RUNNING, Deployment.ROLLING_BACK)
+_KINDS: Final = (Deployment, StackHistory, Revision, api.Service, api.Secret)
+
+
+def is_in_stack(service: api.Service) -> bool:
+    return service.spec.annotations.labels.get(labels.STACK) == STACK
+
+
+def stack_services(tx: ReadTx) -> dict[str, api.Service]:
+    return {item.spec.annotations.name: item for item in tx.services.find() if is_in_stack(item)}
+
+
+def find_unfinished(tx: ReadTx) -> Iterator[str]:
+    for deployment in tx.deployments.find():
+        if deployment.state in _ACTIVE:
+            yield f"{describe(deployment)} has not ended"
+
+
+def describe(deployment: Deployment) -> str:
+    action = Deployment.Action.Name(deployment.action)
+    return f"{action} {deployment.id[:6]} ({Deployment.State.Name(deployment.state)})"
+
+
+class DeploymentChecker:
+    """The checks that need to remember earlier transactions, including those of earlier leaders."""
+
+    def __init__(self) -> None:
+        self.requests: dict[str, StartDeploymentRequest] = {}
+        self._releases: dict[int, Release] = {}  # by stack revision
+        self._before: dict[str, dict[str, api.Service]] = {}  # by deployment
+        self._has_run: set[tuple[str, str]] = set()
+
+    def check(self, tx: ReadTx, events: Sequence[Any], actor: str) -> Violations:
+        """Check the events of one change, which `tx` already includes."""
+        if not self.requests:
+            return
+        for task in (event.object for event in events if isinstance(event.object, api.Task)):
+            if task.status.state in (model.RUNNING, model.COMPLETE):
+                self._has_run.add((task.service_id, str(task.spec.container)))
+        if any(isinstance(event.object, _KINDS) for event in events):
+            yield from self._check_stack(tx, events, actor)
+
+    def _check_stack(self, tx: ReadTx, events: Sequence[Any], actor: str) -> Violations:
+        current = stack_services(tx)
+        before = _undo(events, api.Service, list(current.values()))
+        previous = {item.spec.annotations.name: item for item in before if is_in_stack(item)}
+        history = next(iter(_undo(events, StackHistory, tx.stack_histories.find())), StackHistory())
+        if history.revisions:
+            self._releases[history.revisions[-1].number] = _release(previous)
+        yield from self._check_retained(tx, history)
+        changed = [item for name, item in previous.items() if _spec(current, name) != item.spec]
+        writes = [e for e in events if isinstance(e.object, Deployment) and type(e) is not Deleted]
+        if not writes and actor == "user":  # a rollback need not undo another client's change
+            for known, service in product(self._before.values(), changed):
+                known.pop(service.spec.annotations.name, None)
+        for event in writes:
+            new, old = event.object, getattr(event, "old", Deployment())
+            if isinstance(event, Created):
+                self._before[new.id] = dict(previous)
+            yield from _check_lock(tx, new, old, changed)
+            yield from _check_migrations(tx, new, changed)
+            if new.restored != old.restored and not self.requests[new.id].revision:
+                yield from _check_target(tx, new, history)
+            if new.state == Deployment.SUCCEEDED:
+                yield from self._check_success(tx, new, current)
+            elif new.state == Deployment.ROLLED_BACK:
+                yield from self._check_rollback(tx, new, current)
+
+    def _check_success(self, tx: ReadTx, deployment: Deployment, current: Services) -> Violations:
+        coverage.evaluate("succeeded")
+        request, release = self.requests[deployment.id], _release(current)
+        expected = {spec.annotations.name: spec.task.container for spec in request.specs}
+        if deployment.action == Deployment.ROLLBACK:
+            expected = dict(self._releases[deployment.restored])
+        problems = [
+            f"{name} has another spec" for name in expected if release.get(name) != expected[name]
+        ]
+        if request.prune or deployment.action == Deployment.ROLLBACK:
+            problems += [f"{name} was not removed" for name in sorted(release.keys() - expected)]
+        for member in deployment.members:
+            if member.name in current and (member.change or member.name in expected):
+                problems += self._find_unconverged(tx, deployment, current[member.name])
+        for problem in problems:
+            yield "succeeded", f"{describe(deployment)}: {problem}"
+
+    def _check_rollback(self, tx: ReadTx, deployment: Deployment, current: Services) -> Violations:
+        coverage.evaluate("rolled-back")
+        problems, before = [], self._before[deployment.id]
+        expected, release = self._releases[deployment.checkpoint.revision], _release(current)
+        if release.keys() != expected.keys():
+            problems.append(f"the stack has {sorted(release)} instead of {sorted(expected)}")
+        for name in sorted(release.keys() & expected.keys() & before.keys()):
+            old, new = before[name].spec, current[name].spec
+            if release[name] != expected[name]:
+                problems.append(f"{name} has another spec than the checkpoint")
+            if stopping.started(old).replicated != stopping.started(new).replicated:
+                problems.append(f"{name} has another replica count than before")
+            # The finished job of a stopped stack is stopped too, or it would run again.
+            is_held = new.HasField("replicated_job") and stopping.is_stopped(new)
+            if stopping.is_stopped(old) != stopping.is_stopped(new) and not is_held:
+                problems.append(f"{name} has another stopped state than before")
+        for member in deployment.rollback_members:
+            if member.name in current and member.name in before:
+                problems += self._find_unconverged(tx, deployment, current[member.name])
+        for problem in problems:
+            yield "rolled-back", f"{describe(deployment)}: {problem}"
+
+    def _find_unconverged(
+        self, tx: ReadTx, deployment: Deployment, service: api.Service
+    ) -> Iterator[str]:
+        spec, tasks = service.spec, tx.tasks.find(by.service(service.id))
+        # Starting a service neither resumes its paused update nor promotes its canary.
+        is_held = service.HasField("canary") or (
+            deployment.action == Deployment.START and services.update_paused(service)
+        )
+        if not stopping.is_stopped(spec) and not coverage.applies(
+            "succeeded", {"canary or paused update": is_held}
+        ):
+            return
+        for task in tasks:
+            is_outdated = model.is_desired(task) and task.spec.container != spec.task.container
+            node = tx.nodes.get(task.node_id)
+            # A paused node keeps the task of a global service.
+            is_due = is_outdated and node is not None and model.takes_tasks(node)
+            if (is_due or stopping.is_stopped(spec)) and _is_live(tx, task):
+                yield f"{describe_task(task)} still runs"
+        needs_task = spec.replicated.replicas or (
+            spec.replicated_job.max_concurrent and spec.replicated_job.total_completions
+        )
+        if needs_task and (service.id, str(spec.task.container)) not in self._has_run:
+            yield f"no task of {spec.annotations.name} has run its spec"
+
+    def _check_retained(self, tx: ReadTx, old: StackHistory) -> Violations:
+        working, histories = _last_working(old), tx.stack_histories.find()
+        if working is None or not coverage.applies("retained", {"stack is removed": not histories}):
+            return
+        kept = _last_working(histories[0])
+        if kept is None or kept.number < working.number:
+            yield "retained", f"revision {working.number} worked last, but is gone"
+            return
+        for name, member in sorted(kept.members.items()):
+            # A service's first revision is only stored when it changes.
+            source = tx.revisions.get(f"{member.service_id}-{member.revision}") or tx.services.get(
+                member.service_id
+            )
+            container = None if source is None else source.spec.task.container
+            if container is None or (
+                kept.number == working.number and container != self._releases[kept.number].get(name)
+            ):
+                yield "retained", f"revision {kept.number} has lost the spec of {name}"
+            elif not all(tx.secrets.get(secret.secret_id) for secret in container.secrets):
+                yield "retained", f"revision {kept.number} has lost a secret of {name}"
+
+
+def _check_lock(
+    tx: ReadTx, new: Deployment, old: Deployment, changed: Sequence[api.Service]
+) -> Violations:
+    coverage.evaluate("lock", "final")
+    if old.state not in _ACTIVE:
+        yield "final", f"{describe(old)} is changed after its end"
+    if changed and f"stack {STACK}" not in new.locks:
+        yield "lock", f"{describe(new)} changes the stack without its lock"
+    for other in tx.deployments.find():
+        if other.id != new.id and other.state in _ACTIVE and set(other.locks) & set(new.locks):
+            yield "lock", f"{describe(new)} shares a lock with {describe(other)}"
+
+
+def _check_migrations(
+    tx: ReadTx, deployment: Deployment, changed: Sequence[api.Service]
+) -> Violations:
+    """Check that no changed job was running, because any change of a job replaces its tasks."""
+    for job in (service for service in changed if service.spec.HasField("replicated_job")):
+        if coverage.applies("migration", {"stack stop": deployment.action == Deployment.STOP}):
+            for task in tx.tasks.find(by.service(job.id)):
+                is_current = task.job_iteration == job.job_status.job_iteration
+                if is_current and model.is_desired(task) and _is_live(tx, task):
+                    yield "migration", f"{describe(deployment)} replaces {describe_task(task)}"
+
+
+def _check_target(tx: ReadTx, deployment: Deployment, old: StackHistory) -> Violations:
+    """Check the revision that a rollback has chosen, as it is marked after that choice."""
+    coverage.evaluate("good-target")
+    known = (*old.revisions, *(item for new in tx.stack_histories.find() for item in new.revisions))
+    target = {revision.number: revision for revision in known}[deployment.restored]
+    author = tx.deployments.get(target.note.origin.client)
+    is_bad = target.outcome != StackRevision.UNKNOWN or (
+        author is not None and author.state != Deployment.SUCCEEDED
+    )
+    if is_bad and target.outcome != StackRevision.SUCCEEDED:
+        yield "good-target", f"{describe(deployment)} restores failed revision {target.number}"
+
+
+def _undo(events: Sequence[Any], kind: type, objects: Sequence[Any]) -> list[Any]:
+    """Return the objects of a kind as they were before the events."""
+    result = {item.id: item for item in objects}
+    for event in reversed([event for event in events if isinstance(event.object, kind)]):
+        if isinstance(event, Created):
+            result.pop(event.object.id, None)
+        else:
+            result[event.object.id] = getattr(event, "old", event.object)
+    return list(result.values())
+
+
+def _is_live(tx: ReadTx, task: api.Task) -> bool:
+    node = tx.nodes.get(task.node_id)
+    is_reachable = node is not None and node.status.state != api.NodeStatus.State.DOWN
+    return is_reachable and model.may_run(task)
+
+
+def _spec(stack: Services, name: str) -> api.ServiceSpec | None:
+    return stack[name].spec if name in stack else None
+
+
+def _release(stack: Services) -> Release:
+    return {name: service.spec.task.container for name, service in stack.items()}
+
+
+def _last_working(history: StackHistory) -> StackRevision | None:
+    working = [item for item in history.revisions if item.outcome == StackRevision.SUCCEEDED]
+    return working[-1] if working else None
