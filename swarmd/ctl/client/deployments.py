@@ -82,8 +82,7 @@ async def call(control: Control, method: str, request: Any) -> Any:
                 raise
             if deadline is None:
                 deadline = time.monotonic() + RECONNECT_SECONDS
-                reason = printable(str(from_rpc_error(error)))
-                click.echo(f"Waiting for a manager: {reason}", err=True)
+                click.echo(f"Waiting up to {RECONNECT_SECONDS:g} s for a manager", err=True)
             elif time.monotonic() > deadline:
                 raise UnavailableError(
                     f"{from_rpc_error(error)}; the outcome of the deployment is unknown: run"
