@@ -19,12 +19,17 @@ _OVERRIDES: Final = (
 )
 
 
+class IndependentOption(click.Option):
+    """An option that has an effect whichever other flags are passed."""
+
+
 def warn_and_reset(ctx: click.Context) -> None:
     """Warn about each overridden flag, and restore its default so that it has no partial effect."""
     passed = {
         flag: param
         for param in ctx.command.params
         if ctx.get_parameter_source(param.name) is ParameterSource.COMMANDLINE
+        and not isinstance(param, IndependentOption)
         and ctx.params.get(param.name)
         and (ctx.params[param.name] is True or ctx.params[param.name] != param.default)
         for flag in param.opts

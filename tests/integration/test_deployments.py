@@ -126,6 +126,14 @@ def test_stack_is_rolled_back_after_the_client_is_killed(node, tmp_path):
     ctl(node, f"{write_release(tmp_path, 3)} --lock-timeout 0 killed")
 
 
+def test_detached_deployment_has_a_timeout_and_json_output_can_be_quiet(node, tmp_path):
+    deploy = write_release(tmp_path, 1, "sleep 1000")
+    assert "" == ctl(node, f"{deploy} --detach --timeout 1 -q --format json late").stderr
+    result = ctl(node, "deployment attach -q --format json late", 1)
+    assert "not converged after 1 s" in json.loads(result.stdout)["Cause"]
+    assert "Creating" not in result.stderr
+
+
 def test_cancelled_deployment_keeps_its_migration_until_it_is_stopped(node, tmp_path):
     ctl(node, f"{write_release(tmp_path, 1, until_released('true'))} --detach hung")
     wait((tmp_path / "started").exists, "the migration")

@@ -11,7 +11,7 @@ from swarmd.ctl.client.deployments import list_deployments, resolve_deployment
 from swarmd.ctl.output import deployments as output
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import format_age, quiet_option, show_details, to_json
-from swarmd.ctl.rollout.following import FORMAT_OPTION, Options, follow
+from swarmd.ctl.rollout.following import FORMAT_OPTION, QUIET_OPTION, Options, follow
 
 _TITLES: Final = {
     "ID": "ID",
@@ -74,7 +74,7 @@ async def inspect(control: Control, name: str, output_format: str) -> None:
 
 @deployment.command(examples="swarmctl deployment attach shop")
 @_target
-@click.option("-q", "--quiet", is_flag=True, help="Only print errors and warnings")
+@QUIET_OPTION
 @FORMAT_OPTION
 @with_control
 async def attach(control: Control, name: str, quiet: bool, output_format: str) -> int:

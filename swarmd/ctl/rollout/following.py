@@ -20,6 +20,7 @@ from swarmd.api.releases.verdicts import Progress, Verdict
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.deployments import Starter, UnsupportedError, call
 from swarmd.ctl.client.resolve import list_labelled
+from swarmd.ctl.ignored_flags import IndependentOption
 from swarmd.ctl.output import deployments as output
 from swarmd.ctl.output.next_run import format_next_run
 from swarmd.ctl.output.table import printable
@@ -60,12 +61,16 @@ FORMAT_OPTION: Final = click.option(
     default="text",
     help="Print the result as text (the default) or as a JSON object",
 )
+QUIET_OPTION: Final = click.option(
+    "-q", "--quiet", cls=IndependentOption, is_flag=True, help="Only print errors and warnings"
+)
 _OPTIONS: Final = (
     click.option("-d", "--detach/--no-detach", help="Do not wait for the services to converge"),
-    click.option("-q", "--quiet", is_flag=True, help="Only print errors and warnings"),
+    QUIET_OPTION,
     click.option(
         "--timeout",
         "timeout_seconds",
+        cls=IndependentOption,  # the leader applies it to a detached deployment too
         type=Timeout(),
         help="Fail after this time, such as 90 (seconds) or 5m (default: no limit)",
     ),
