@@ -111,7 +111,7 @@ def test_second_deployment_waits_for_the_migration_of_the_first(node, tmp_path):
 
 def test_stack_is_rolled_back_after_the_client_is_killed(node, tmp_path):
     ctl(node, f"{write_release(tmp_path, 1)} killed")
-    deploy = write_release(tmp_path, 2, until_released("echo bad column; exit 4"))
+    deploy = write_release(tmp_path, 2, until_released("echo bad column; seq 11; exit 4"))
     with spawn(node, f"{deploy} --rollback-on-failure killed") as client:
         try:
             wait((tmp_path / "started").exists, "the migration")

@@ -25,7 +25,7 @@ _MIN_INTERVAL_SECONDS: Final = 0.1
 _MAX_INTERVAL_SECONDS: Final = 1.0
 _AGE_PER_INTERVAL: Final = 100  # a long deployment is checked less often
 _SECONDS_PER_TASK: Final = 0.001  # keeps the checks of a large one from occupying the leader
-_LOG_LINES: Final = 5
+_LOG_LINES: Final = 15  # Node.js prints its error above ten stack frames
 _MAX_LINE_CHARS: Final = 500
 _LOG_TIMEOUT_SECONDS: Final = 3.0  # logs are optional and must not delay a rollback for long
 
