@@ -85,8 +85,8 @@ async def call(control: Control, method: str, request: Any) -> Any:
                 click.echo(f"Waiting up to {RECONNECT_SECONDS:g} s for a manager", err=True)
             elif time.monotonic() > deadline:
                 raise UnavailableError(
-                    f"{from_rpc_error(error)}; the outcome of the deployment is unknown: run"
-                    f" `swarmctl deployment attach {request.id}` on a manager"
+                    f"{from_rpc_error(error)}; the outcome of deployment {request.id} is unknown:"
+                    f" run `swarmctl deployment attach {request.id}` on a manager"
                 ) from error
         await asyncio.sleep(_POLL_SECONDS)
 

@@ -6,7 +6,8 @@ The stored Deployment is also the lock on its stack, so the lock ends exactly wh
     server.py       starts and cancels deployments
     plans.py        decides which services a new deployment changes
     changes.py      makes these changes
-    tracking.py     decides from the tasks whether to wait, continue or end
+    statuses.py     evaluates the progress of each service
+    tracking.py     decides from these statuses whether to wait, continue or end
     outcomes.py     ends a deployment, or starts its rollback
     runner.py       applies these decisions on the leader
 """

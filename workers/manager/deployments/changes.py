@@ -135,7 +135,8 @@ def restore_stack(
     *,
     skipped: Collection[str] = (),
 ) -> list[Member]:
-    """Restore a revision, and return the services that changed or have yet to roll back."""
+    """Restore a revision, and return the services that changed, have failed or still roll back."""
+    now = times.seconds(note.time)
     result = restore.restore_stack(tx, history, target, note, rng, skipped=skipped)
     members = [
         Member(name=name, service_id=service_id, change=Deployment.REMOVE)
@@ -148,7 +149,7 @@ def restore_stack(
             member.change = Deployment.CREATE
         elif service.id in result.updated or member.pending:
             member.change = Deployment.RESTORE
-        elif not services.rolling_back(service) and not services.update_paused(service):
+        elif not (services.rolling_back(service) or needs_retry(tx, service, now)):
             continue
         members.append(member)
     return members

@@ -11,7 +11,7 @@ from swarmd.api.releases import canaries, deployments
 from swarmd.store import WriteTx
 from workers.manager.control import restore
 from workers.manager.deployments import changes, tracking
-from workers.manager.history import recording, stack_history
+from workers.manager.history import recording, service_history, stack_history
 from workers.manager.placement import unfinished_updates
 
 SUCCEEDED: Final = StackRevision.SUCCEEDED
@@ -29,7 +29,12 @@ def apply(
         fail(tx, deployment, decision, now, rng)
     elif isinstance(decision, tracking.Succeed):
         deployment.warnings.extend(decision.warnings[:_MAX_WARNINGS])
-        _record(tx, deployment, SUCCEEDED)
+        if deployment.members and deployment.action not in (Deployment.STOP, Deployment.START):
+            for stack in deployments.stacks(deployment):
+                members = stack_history.list_services(tx, stack)
+                # The deployment may not have covered all of them.
+                if not any(service_history.has_failed(tx, service, now) for service in members):
+                    record_success(tx, stack)
         _enter(tx, deployment, Deployment.ROLLED_BACK if is_rollback else Deployment.SUCCEEDED, now)
     elif is_rollback:
         _restore_checkpoint(tx, deployment, now, rng)
@@ -41,7 +46,7 @@ def fail(
     tx: WriteTx, deployment: Deployment, failure: tracking.Fail, now: float, rng: Random
 ) -> None:
     """End a deployment, or start its rollback. Raise SwarmError if that is refused."""
-    _record(tx, deployment, StackRevision.INTERRUPTED if failure.is_interrupted else FAILED)
+    _record_failure(tx, deployment, StackRevision.INTERRUPTED if failure.is_interrupted else FAILED)
     deployment.failures.extend(failure.failures)
     deployment.interrupted = failure.is_interrupted
     if deployment.state == Deployment.ROLLING_BACK:
@@ -63,7 +68,7 @@ def abandon(
     tx: WriteTx, deployment: Deployment, decision: tracking.Decision, error: str, now: float
 ) -> None:
     """End a deployment because the changes that a decision needs were refused."""
-    _record(tx, deployment, FAILED)
+    _record_failure(tx, deployment, FAILED)
     if isinstance(decision, tracking.Fail):
         deployment.failures.extend(decision.failures)
         deployment.cause = decision.cause
@@ -96,7 +101,7 @@ def _restore_checkpoint(tx: WriteTx, deployment: Deployment, now: float, rng: Ra
 def cancel(tx: WriteTx, deployment: Deployment, author: str, now: float) -> None:
     """End a deployment, and pause its updates. Tasks that have started keep running."""
     deployment.cause = "; ".join(filter(None, (deployment.cause, f"cancelled by {author}")))
-    _record(tx, deployment, StackRevision.INTERRUPTED)
+    _record_failure(tx, deployment, StackRevision.INTERRUPTED)
     for member in deployments.current_members(deployment):
         service = tx.services.get(member.service_id)
         if (
@@ -126,7 +131,9 @@ def _enter(
         deployment.revision = history[-1].number if history else 0
 
 
-def _record(tx: WriteTx, deployment: Deployment, outcome: StackRevision.Outcome.ValueType) -> None:
+def _record_failure(
+    tx: WriteTx, deployment: Deployment, outcome: StackRevision.Outcome.ValueType
+) -> None:
     """Set the outcome of the deployment's revisions, including its services' own rollbacks."""
     for stack in deployments.stacks(deployment):
         history = stack_history.read(tx, stack)
@@ -136,17 +143,13 @@ def _record(tx: WriteTx, deployment: Deployment, outcome: StackRevision.Outcome.
             is_own = revision.note.origin.client == deployment.id or (is_own and is_automatic)
             if is_own and not revision.outcome:
                 revision.outcome, is_changed = outcome, True
-        # This also covers a second attempt with the same specs, which makes no revision.
-        deploys = deployment.action == Deployment.DEPLOY and deployment.state == Deployment.RUNNING
-        if deploys and outcome == SUCCEEDED and history.revisions:
-            is_changed |= history.revisions[-1].outcome != SUCCEEDED
-            history.revisions[-1].outcome = SUCCEEDED
         if is_changed:
             recording.store_stack(tx, history)
 
 
 def record_success(tx: WriteTx, stack: str) -> None:
-    """Record that the stack's current revision works."""
+    """Record that the stack's current revision works, even if an earlier attempt failed."""
     history = stack_history.read(tx, stack)
-    history.revisions[-1].outcome = SUCCEEDED
-    recording.store_stack(tx, history)
+    if history.revisions and history.revisions[-1].outcome != SUCCEEDED:
+        history.revisions[-1].outcome = SUCCEEDED
+        recording.store_stack(tx, history)

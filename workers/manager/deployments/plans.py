@@ -18,7 +18,7 @@ from swarmd.api.releases import canaries, deployments, payload_versions
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.control import names, payloads, restore
-from workers.manager.deployments import changes, outcomes, tracking
+from workers.manager.deployments import changes, outcomes, statuses
 from workers.manager.history import stack_history
 from workers.manager.placement import unfinished_updates
 
@@ -181,7 +181,7 @@ class Plan:
         """
         history = stack_history.read_with_failures(self.tx, stack, self.now)
         if history.revisions[-1].outcome != outcomes.SUCCEEDED and all(
-            tracking.is_working(self.tx, service, self.now)
+            statuses.is_working(self.tx, service, self.now)
             for service in stack_history.list_services(self.tx, stack)
         ):
             outcomes.record_success(self.tx, stack)

@@ -21,6 +21,7 @@ from swarmd.store import ReadTx, Store, WriteTx, by
 from workers.manager.control import service_writes
 from workers.manager.control.handlers import Context
 from workers.manager.deployments import changes, outcomes, plans, tracking
+from workers.manager.deployments.statuses import get_status
 
 _ID: Final = re.compile(r"[0-9a-z]{25}")
 _WAIT_SECONDS: Final = 0.5
@@ -148,7 +149,7 @@ def _describe_progress(
     tx: ReadTx, deployment: Deployment
 ) -> list[messages.GetDeploymentResponse.Progress]:
     members = sorted(deployments.current_members(deployment), key=lambda item: not item.change)
-    statuses = ((member, tracking.get_status(tx, deployment, member)) for member in members)
+    statuses = ((member, get_status(tx, deployment, member)) for member in members)
     unfinished = (
         status
         for member, status in statuses

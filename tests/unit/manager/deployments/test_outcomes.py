@@ -233,6 +233,14 @@ async def test_secret_update_locks_its_stacks_and_reports_a_failure(plane):
     assert [1, 1] == plane.versions()
 
 
+async def test_secret_update_does_not_make_a_failed_release_succeed(plane):
+    web = with_secret(member("web", 1), await plane.add_secret("key"))
+    plane.broken.add(("migrate", 1))
+    await plane.run(migration(1), web)
+    assert Deployment.SUCCEEDED == (await plane.run(**ROTATION)).state
+    assert {1: "failed", 2: "failed"} == await plane.outcomes()
+
+
 async def test_secret_update_changes_nothing_if_a_service_has_a_canary(plane):
     secret = await plane.add_secret("key")
     await plane.run(*(with_secret(member(name, 1, replicas=2), secret) for name in ("api", "web")))

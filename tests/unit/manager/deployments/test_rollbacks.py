@@ -30,6 +30,27 @@ async def test_plain_rollback_never_restores_a_failed_release(plane, name, autom
     assert Deployment.FAILED == deployment.state
 
 
+async def test_failed_rollback_can_be_tried_again(plane):
+    await plane.run(*release(1))
+    await plane.run(*release(2))
+    plane.broken.add(("migrate", 1))
+    assert Deployment.FAILED == (await plane.run(**ROLLBACK)).state
+    assert Deployment.FAILED == (await plane.run(**ROLLBACK, revision=1)).state
+    plane.broken.clear()
+    assert Deployment.SUCCEEDED == (await plane.run(**ROLLBACK, revision=1)).state
+    assert "succeeded" == (await plane.outcomes())[3]
+
+
+async def test_rollback_succeeds_if_the_migration_that_it_waited_for_fails(plane):
+    await plane.run(*release(1))
+    plane.slow.add(("migrate", 2))
+    deployment = await plane.begin(*release(2), rollback_on_failure=True, timeout_seconds=30)
+    await plane.wait(40)
+    plane.broken.add(("migrate", 2))
+    assert Deployment.ROLLED_BACK == (await plane.finish(deployment)).state
+    assert {1: "succeeded", 2: "failed", 3: "succeeded"} == await plane.outcomes()
+
+
 async def test_second_rollback_undoes_the_first_if_both_releases_worked(plane):
     await plane.run(*release(1))
     await plane.run(*release(2))

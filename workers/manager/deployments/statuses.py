@@ -1,0 +1,121 @@
+"""Evaluate the progress of one service of a deployment."""
+
+import dataclasses
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from swarmd import api
+from swarmd.api import defaults, nodes, services, tasks, times
+from swarmd.api.lifecycle import breakers, stopping
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.releases import canaries, reports, verdicts
+from swarmd.api.releases.verdicts import Progress, Verdict
+from swarmd.store import ReadTx, by
+from workers.manager.orchestrators import start_order
+from workers.manager.placement import dirty, fit
+
+
+@dataclass(frozen=True, slots=True)
+class Status:
+    """The progress of one service."""
+
+    service: api.Service
+    progress: Progress
+    warning: str = ""
+
+
+def is_working(tx: ReadTx, service: api.Service, now: float) -> bool:
+    """Return whether the service has run with its current spec for the monitor period."""
+    if stopping.is_stopped(service.spec):
+        return False
+    status = _evaluate(tx, service, now, is_rollback=True)
+    return status.progress.verdict is Verdict.CONVERGED and has_stayed_up(tx, status, now)
+
+
+def has_stayed_up(tx: ReadTx, status: Status, now: float) -> bool:
+    monitor = defaults.monitor(status.service.spec.update)
+    current = filter(None, map(tx.tasks.get, status.progress.task_ids))
+    return status.progress.is_final or all(now - tasks.since(task) >= monitor for task in current)
+
+
+def get_status(tx: ReadTx, deployment: Deployment, member: Deployment.Member) -> Status | None:
+    """Return the progress of a service, or None if the deployment does not wait for it."""
+    service = tx.services.get(member.service_id)
+    if service is None or member.pending or member.change == Deployment.REMOVE:
+        return None
+    if deployment.action == Deployment.START and not member.change:
+        return None
+    if member.stopped or deployment.action == Deployment.STOP:
+        return _evaluate_stop(tx, service)
+    is_update = deployment.state == Deployment.RUNNING and member.change in (
+        Deployment.UPDATE,
+        Deployment.RETRY,
+    )
+    return _evaluate(
+        tx,
+        service,
+        times.seconds(deployment.since),
+        is_rollback=not is_update,
+        ignores_pause=member.change == Deployment.START_SERVICE,
+    )
+
+
+def _evaluate(
+    tx: ReadTx, stored: api.Service, since: float, *, is_rollback: bool, ignores_pause: bool = False
+) -> Status:
+    service, current = canaries.as_update(stored), tx.tasks.find(by.service(stored.id))
+    warning = ""
+    if ignores_pause and services.update_paused(service):
+        # A stopped service has no replicas that its paused update has reached.
+        view, current = verdicts.without_slots(service, current, ())
+        service, warning = view, reports.describe_pause(service, view)
+    breaker = tx.breakers.get(service.id)
+    members = tx.nodes.find() if services.is_per_node(service) else []
+    progress = verdicts.evaluate(
+        service,
+        current,
+        {node.id for node in members if nodes.can_keep_tasks(node)},
+        is_rollback=is_rollback,
+        breaker_reasons=(
+            [breakers.cause(breaker)] if breaker and breakers.suspends(breaker, service) else []
+        ),
+        already_running={
+            task.id for task in current if tasks.is_running(task) and tasks.since(task) <= since
+        },
+    )
+    if not stored.HasField("update_status") and _awaits_update(tx, stored, current):
+        progress = dataclasses.replace(progress, verdict=Verdict.WAITING, is_final=False)
+    elif services.is_per_node(service) and not progress.desired and not progress.is_final:
+        warning = f"{service.spec.annotations.name} has no tasks yet: no available node is suitable"
+    return Status(service, progress, warning)
+
+
+def _awaits_update(tx: ReadTx, service: api.Service, current: Iterable[api.Task]) -> bool:
+    """Return whether the service only seems to have converged, because its update has not begun."""
+    if services.is_job(service):
+        return False
+    for task in current:
+        node = tx.nodes.get(task.node_id)
+        is_exempt = services.is_global(service) and not fit.accepts_updates(service.spec.task, node)
+        if tasks.is_wanted(task) and not is_exempt and dirty.is_dirty(service, task, node):
+            return True
+    return False
+
+
+def _evaluate_stop(tx: ReadTx, service: api.Service) -> Status:
+    current = tx.tasks.find(by.service(service.id))
+    remaining = [task for task in current if task.status.state <= api.TaskState.RUNNING]
+    if count := sum(start_order.may_be_running(tx, task) for task in remaining):
+        return Status(service, Progress(Verdict.WAITING, 0, count, goal="stopped"))
+    warning = ""
+    if hosts := sorted(
+        {hostname_of(tx, task.node_id) for task in remaining if tasks.is_assigned(task)}
+    ):
+        name = service.spec.annotations.name
+        warning = f"{', '.join(hosts)} cannot be reached; {name} may still be running there"
+    return Status(service, Progress(Verdict.CONVERGED, 0, 0, is_final=True), warning)
+
+
+def hostname_of(tx: ReadTx, node_id: str) -> str:
+    node = tx.nodes.get(node_id)
+    return (node.description.hostname if node is not None else "") or node_id
