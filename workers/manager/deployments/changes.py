@@ -24,6 +24,8 @@ Member = Deployment.Member
 # A transaction must stay small and short. It stores each spec up to four times.
 _MAX_BATCH_SERVICES: Final = 50
 _MAX_BATCH_BYTES: Final = 200 << 10
+# Each change rewrites the stack's history, so it takes longer in a larger stack.
+_MAX_BATCH_HISTORY_ENTRIES: Final = 10_000
 _VERBS: Final = {Deployment.CREATE: "create", Deployment.REMOVE: "remove"}
 
 
@@ -43,7 +45,10 @@ def apply_pending(
     """Make as many pending changes of the next step as fit into a transaction."""
     pending = [member for member in deployment.members if member.pending]
     note, size = new_note(deployment, RevisionNote.UPDATE, now), 0
-    for member in pending[:_MAX_BATCH_SERVICES]:
+    count = min(
+        _MAX_BATCH_SERVICES, 1 + _MAX_BATCH_HISTORY_ENTRIES // (len(deployment.members) or 1)
+    )
+    for member in pending[:count]:
         service, spec = tx.services.get(member.service_id), specs.get(member.name)
         had_changes = size > 0
         size += max((item.ByteSize() for item in (service, spec) if item is not None), default=0)

@@ -125,6 +125,5 @@ def store_stack(tx: WriteTx, stack: StackHistory) -> None:
         tx.stack_histories.create(stack)
         return
     tx.stack_histories.update(stack)
-    released = retention.references(old) - retention.references(stack)
-    for service_id in sorted({service_id for service_id, _ in released}):
-        retention.prune(tx, service_id)
+    numbers = {revision.number for revision in stack.revisions}
+    retention.release(tx, [item for item in old.revisions if item.number not in numbers])

@@ -4,11 +4,11 @@ A service keeps its latest revisions, the last one that worked and those that a 
 keeps those that a revision of its stack refers to, which outlive the service.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.protos.revisions_pb2 import Revision, StackHistory
+from swarmd.api.protos.revisions_pb2 import Revision, StackRevision
 from swarmd.api.releases import revisions
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.history import service_history, stack_history
@@ -23,15 +23,6 @@ def retained_specs(tx: ReadTx) -> Iterator[api.ServiceSpec]:
             yield service.previous_spec
     for revision in tx.revisions.find():
         yield revision.spec
-
-
-def references(stack: StackHistory) -> set[tuple[str, int]]:
-    """Return the service ID and number of each service revision in a stack's history."""
-    return {
-        (member.service_id, member.revision)
-        for revision in stack.revisions
-        for member in revision.members.values()
-    }
 
 
 def select(tx: ReadTx, history: Sequence[Revision]) -> list[Revision]:
@@ -56,13 +47,23 @@ def prune(tx: WriteTx, service_id: str) -> None:
     if tx.services.get(service_id) is not None:
         own = {revision.number for revision in select(tx, candidates)}
         candidates = [revision for revision in candidates if revision.number not in own]
-    kept: set[tuple[str, int]] = set()
-    for name in {stack_history.stack_of(revision.spec) for revision in candidates} - {""}:
-        if (stack := tx.stack_histories.get(stack_history.history_id(name))) is not None:
-            kept |= references(stack)
     for revision in candidates:
-        if (service_id, revision.number) not in kept:
+        if not _is_in_stack_history(tx, revision):
             tx.revisions.delete(revision.id)
+
+
+def _is_in_stack_history(tx: ReadTx, revision: Revision) -> bool:
+    stack = tx.stack_histories.get(stack_history.history_id(stack_history.stack_of(revision.spec)))
+    member = StackRevision.Member(service_id=revision.service_id, revision=revision.number)
+    name = revision.spec.annotations.name
+    return stack is not None and any(item.members.get(name) == member for item in stack.revisions)
+
+
+def release(tx: WriteTx, deleted: Iterable[StackRevision]) -> None:
+    """Delete the service revisions that only these revisions of a stack retained."""
+    members = (member for revision in deleted for member in revision.members.values())
+    for service_id in sorted({member.service_id for member in members}):
+        prune(tx, service_id)
 
 
 def delete_stack(tx: WriteTx, history_id: str) -> None:
@@ -70,8 +71,7 @@ def delete_stack(tx: WriteTx, history_id: str) -> None:
     stack = tx.stack_histories.get(history_id)
     if stack is not None:
         tx.stack_histories.delete(history_id)
-        for service_id in sorted({service_id for service_id, _ in references(stack)}):
-            prune(tx, service_id)
+        release(tx, stack.revisions)
 
 
 def delete_orphans(tx: WriteTx, before: float) -> None:
