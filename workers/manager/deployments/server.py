@@ -75,14 +75,16 @@ class DeploymentsApi(DeploymentsServicer):
         self, deployment_id: str, specs: dict[str, api.ServiceSpec], tx: WriteTx
     ) -> Deployment:
         deployment = tx.deployments.copy(deployment_id)
-        if _has_unstored_specs(deployment):
-            changes.apply_pending(tx, deployment, specs, self._clock.now(), self._rng)
+        if not _has_unstored_specs(deployment):
+            return deployment
+        changes.apply_pending(tx, deployment, specs, self._clock.now(), self._rng)
         return tx.deployments.update(deployment)
 
     def _fail(self, deployment_id: str, cause: str, tx: WriteTx) -> Deployment:
         deployment = tx.deployments.copy(deployment_id)
-        if _has_unstored_specs(deployment):
-            deployment.cause = cause  # the runner ends it, or rolls it back
+        if not _has_unstored_specs(deployment):
+            return deployment
+        deployment.cause = cause  # the runner ends it, or rolls it back
         return tx.deployments.update(deployment)
 
     async def GetDeployment(
