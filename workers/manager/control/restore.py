@@ -16,7 +16,7 @@ from swarmd.api.protos.revisions_pb2 import (
 )
 from swarmd.api.releases import revisions
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmError
-from swarmd.store import ReadTx, WriteTx
+from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.control import service_writes
 from workers.manager.control.handlers import MissingError
 from workers.manager.history import record_removal, retention, service_history, stack_history
@@ -131,6 +131,17 @@ def restore_stack(
         except SwarmError as error:
             raise FailedPreconditionError(f"cannot restore service {key}: {error}") from error
     return response
+
+
+def changes_service(
+    tx: ReadTx, history: StackHistory, target: Deployment.Checkpoint, name: str
+) -> bool:
+    """Return whether `restore_stack` would change or remove an existing service."""
+    (service,) = tx.services.find(by.name(name))
+    member = choose_revision(history, target.revision).members.get(name)
+    revision = member and service_history.find(tx, member.service_id, member.revision)
+    is_same = revision is not None and revisions.is_same(revision.spec, service.spec)
+    return not is_same or _with_state(service.spec, target) != service.spec
 
 
 def _find_placement_problem(tx: ReadTx, service: api.Service, revision: Revision) -> str:

@@ -83,13 +83,19 @@ def _restore_checkpoint(tx: WriteTx, deployment: Deployment, now: float, rng: Ra
     """Restore the services, except for running migrations, which a second call restores."""
     earlier = Deployment(rollback_members=deployment.rollback_members).rollback_members
     changed = {member.name for member in deployment.members if member.change and not earlier}
+    history = restore.read_stack(tx, deployment.subject, now)
+    skipped = {
+        name
+        for name in changes.running_migrations(tx, deployment.subject)
+        if name in changed or restore.changes_service(tx, history, deployment.checkpoint, name)
+    }
     restored = changes.restore_stack(
         tx,
-        restore.read_stack(tx, deployment.subject, now),
+        history,
         deployment.checkpoint,
         changes.new_note(deployment, RevisionNote.STACK_ROLLBACK, now),
         rng,
-        skipped=changes.running_migrations(tx, deployment.subject) & changed,
+        skipped=skipped,
     )
     members = {member.name: member for member in earlier if not member.pending}
     members |= {item.name: item for item in restored if item.change or item.name not in members}
