@@ -1,12 +1,12 @@
 """Evaluate the progress of one service of a deployment."""
 
 import dataclasses
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
 from swarmd import api
 from swarmd.api import defaults, nodes, services, tasks, times
-from swarmd.api.lifecycle import breakers, stopping
+from swarmd.api.lifecycle import breakers, dependencies, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import canaries, reports, verdicts
 from swarmd.api.releases.verdicts import Progress, Verdict
@@ -58,6 +58,24 @@ def get_status(tx: ReadTx, deployment: Deployment, member: Deployment.Member) ->
         is_rollback=not is_update,
         ignores_pause=member.change == Deployment.START_SERVICE,
     )
+
+
+def cannot_progress(tx: ReadTx, status: Status, ignored: Collection[str], now: float) -> bool:
+    """Return whether a service reports an error, or waits for a dependency that cannot finish."""
+    if status.progress.reasons:
+        return True
+    names = [name for name in dependencies.read(status.service.spec) if name not in ignored]
+    unmet = start_order.unmet_dependencies(tx, status.service) if names else {}
+    for name in names:
+        for other in tx.services.find(by.name(name)):
+            if name in unmet or services.update_in_progress(other):
+                state = _evaluate(tx, other, now, is_rollback=True)
+                has_ended = (
+                    stopping.is_stopped(other.spec) or state.progress.verdict is Verdict.FAILED
+                )
+                if has_ended or cannot_progress(tx, state, [*ignored, name], now):
+                    return True
+    return False
 
 
 def _evaluate(

@@ -17,7 +17,13 @@ from swarmd.api.releases import deployments, reports
 from swarmd.api.releases.verdicts import Verdict
 from swarmd.store import ReadTx
 from workers.manager.deployments import changes
-from workers.manager.deployments.statuses import Status, get_status, has_stayed_up, hostname_of
+from workers.manager.deployments.statuses import (
+    Status,
+    cannot_progress,
+    get_status,
+    has_stayed_up,
+    hostname_of,
+)
 from workers.manager.history import service_history
 from workers.manager.orchestrators import start_order
 
@@ -124,15 +130,17 @@ class Tracker:
             return _failure([_describe_failure(tx, status) for status in failed.values()])
         if waiting or (pending and not _has_steps(deployment)):
             return (
-                _time_out(tx, deployment, waiting) if is_late else self._find_blocked(tx, waiting)
+                _time_out(tx, deployment, waiting)
+                if is_late
+                else self._find_blocked(tx, waiting, now)
             )
         if pending:
             return Continue()
         return Succeed([status.warning for status in statuses.values() if status.warning])
 
-    def _find_blocked(self, tx: ReadTx, waiting: dict[str, Status]) -> Fail | None:
+    def _find_blocked(self, tx: ReadTx, waiting: dict[str, Status], now: float) -> Fail | None:
         for name, status in waiting.items():
-            is_blocked = bool(status.progress.reasons)
+            is_blocked = cannot_progress(tx, status, waiting, now)
             if self._age(name, "blocked", is_blocked) >= BLOCKED_SECONDS and is_blocked:
                 delay = f"no progress for {BLOCKED_SECONDS / 60:g} minutes"
                 return _failure([_describe_wait(tx, status, delay)])

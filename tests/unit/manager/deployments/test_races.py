@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import CancelDeploymentRequest, Deployment
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import (
@@ -47,3 +48,16 @@ async def test_rollback_lets_the_migration_of_an_earlier_deployment_finish(plane
     plane.slow.clear()
     assert Deployment.ROLLED_BACK == (await plane.finish(deployment)).state
     assert migration(1) == plane.service("migrate").spec
+
+
+@pytest.mark.parametrize("cause", ["failed", "stopped", "slow"])
+async def test_rotation_does_not_wait_for_a_migration_that_cannot_finish(plane, cause):
+    web = with_secret(member("web", 1, AFTER_MIGRATION), await plane.add_secret("key"))
+    await plane.run(migration(1), web)
+    (plane.broken if cause == "failed" else plane.slow).add(("migrate", 2))
+    await plane.apply(stopping.stopped(migration(2)) if cause == "stopped" else migration(2))
+    deployment = await plane.begin(action=Deployment.UPDATE_SECRET, subject="key", data=b"two")
+    deployment = await plane.finish(deployment, 620)
+    failure = "web: no progress for 10 minutes: waits until migrate has completed"
+    expected = (Deployment.RUNNING, "") if cause == "slow" else (Deployment.FAILED, failure)
+    assert expected == (deployment.state, deployment.cause)
