@@ -12,7 +12,7 @@ from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory
 from swarmd.api.releases import canaries
-from swarmd.errors import SwarmError
+from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc.errors import from_status
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.control import restore, service_writes
@@ -41,8 +41,13 @@ def apply_pending(
     specs: Mapping[str, api.ServiceSpec],
     now: float,
     rng: Random,
+    *,
+    migrations: Collection[str] = (),
 ) -> None:
-    """Make as many pending changes of the next step as fit into a transaction."""
+    """Make as many pending changes of the next step as fit into a transaction.
+
+    Raise FailedPreconditionError instead of changing one of the running `migrations`.
+    """
     pending = [member for member in deployment.members if member.pending]
     note, size = new_note(deployment, RevisionNote.UPDATE, now), 0
     count = min(
@@ -55,6 +60,8 @@ def apply_pending(
         if member.step != pending[0].step or (had_changes and size > _MAX_BATCH_BYTES):
             return
         with _naming_errors(member):
+            if member.name in migrations:
+                raise FailedPreconditionError("it is running: try again when it has finished")
             _apply(tx, member, spec, note, rng)
 
 

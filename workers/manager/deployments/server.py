@@ -77,7 +77,11 @@ class DeploymentsApi(DeploymentsServicer):
         deployment = tx.deployments.copy(deployment_id)
         if not _has_unstored_specs(deployment):
             return deployment
-        changes.apply_pending(tx, deployment, specs, self._clock.now(), self._rng)
+        stacks = deployments.stacks(deployment)
+        running = {name for stack in stacks for name in changes.running_migrations(tx, stack)}
+        changes.apply_pending(
+            tx, deployment, specs, self._clock.now(), self._rng, migrations=running
+        )
         return tx.deployments.update(deployment)
 
     def _fail(self, deployment_id: str, cause: str, tx: WriteTx) -> Deployment:

@@ -61,3 +61,22 @@ async def test_rotation_does_not_wait_for_a_migration_that_cannot_finish(plane, 
     failure = "web: no progress for 10 minutes: waits until migrate has completed"
     expected = (Deployment.RUNNING, "") if cause == "slow" else (Deployment.FAILED, failure)
     assert expected == (deployment.state, deployment.cause)
+
+
+@pytest.mark.usefixtures("small_batches")
+async def test_migration_that_starts_between_batches_is_not_replaced(plane, monkeypatch):
+    await plane.run(member("db", 1), migration(1))
+    plane.slow.add(("migrate", 1))
+    update, job = plane.store.update, plane.service("migrate")
+
+    async def update_and_run_job(change):
+        monkeypatch.setattr(plane.store, "update", update)
+        result = await update(change)
+        await plane.apply(changes.forced(job.spec))
+        return result
+
+    monkeypatch.setattr(plane.store, "update", update_and_run_job)
+    deployment = await plane.run(member("db", 2), migration(2))
+    assert Deployment.FAILED == deployment.state
+    assert deployment.cause.startswith("failed to update service migrate: it is running")
+    assert [1] == plane.versions("migrate")
