@@ -384,7 +384,7 @@ def deployment_error(invariant, seed):
     return caught_by(invariant, "deployments", seed=seed, seconds=15, services=1)
 
 
-@deployment_error("lock", seed=0)
+@deployment_error("lock", seed=2)
 def deployment_that_ignores_locks(patch):
     patch.setattr(plans.Plan, "_lock", lambda self, locks: self.deployment.locks.extend(locks))
 
@@ -399,12 +399,12 @@ def deployment_that_does_not_wait(patch):
     patch.setattr(tracking, "get_status", lambda *_: None)
 
 
-@deployment_error("rolled-back", seed=19)
+@deployment_error("rolled-back", seed=20)
 def rollback_that_keeps_the_new_replica_counts(patch):
     patch.setattr(restore, "_with_state", lambda spec, target: spec)
 
 
-@deployment_error("good-target", seed=1)
+@deployment_error("good-target", seed=2)
 def rollback_that_ignores_outcomes(patch):
     patch.setattr(stack_history, "has_failed", lambda revision: False)
 
@@ -415,13 +415,13 @@ def history_that_keeps_only_the_latest_revisions(patch):
     patch.setattr(stack_history, "drop_oldest", lambda history: history.revisions.pop(0))
 
 
-@deployment_error("final", seed=1)
+@deployment_error("final", seed=2)
 def runner_that_continues_a_cancelled_deployment(patch):
     ended = (Deployment.SUCCEEDED, Deployment.FAILED, Deployment.ROLLED_BACK)
     patch.setattr(deployments, "is_active", lambda deployment: deployment.state not in ended)
 
 
-@deployment_error("converged", seed=0)
+@deployment_error("converged", seed=2)
 def deployment_that_never_ends(patch):
     patch.setattr(tracking.Tracker, "decide", lambda *_: None)
 

@@ -18,7 +18,7 @@ from swarmd.store import ReadTx, Store
 from workers.manager.deployments.server import DeploymentsApi
 from workers.simulation import deployment_checks
 from workers.simulation.deployment_checks import STACK
-from workers.simulation.engine import BAD_RELEASE
+from workers.simulation.engine import BAD_RELEASE, SLOW_JOB
 from workers.simulation.leader import SimulatedManager
 from workers.simulation.user import User
 
@@ -30,7 +30,7 @@ _ACTIONS: Final = (
     Deployment.START,
     Deployment.UPDATE_SECRET,
 )
-_TIMEOUTS: Final = (0, 0, 0, 2, 15, 40)
+_TIMEOUTS: Final = (0, 0, 0, 2, 5, 15, 40)
 _PATIENCE_SECONDS: Final = (1, 5, 30, 30, 30)
 _Update = api.UpdateConfig
 
@@ -65,7 +65,8 @@ class Deployer:
         server = DeploymentsApi(store, self._manager.clock, rng)
         members, active = list(deployment_checks.stack_services(tx).values()), _active(tx)
         if active and self._flip(0.4):
-            await server.CancelDeployment(CancelDeploymentRequest(id=active[0].id), None)
+            cancel = CancelDeploymentRequest(id=active[0].id, only_if_blocked=self._flip(0.3))
+            await server.CancelDeployment(cancel, None)
         elif members and self._flip(0.4 if active else 0.1):
             await self._interfere(rng.choice(members))
         elif not _secrets(tx):
@@ -93,6 +94,7 @@ class Deployer:
         request = StartDeploymentRequest(
             id=ids.new_id(rng), action=action, subject=STACK, timeout_seconds=rng.choice(_TIMEOUTS)
         )
+        request.detached = self._flip(0.5)
         if action == Deployment.DEPLOY:
             request.specs.extend(self._next_release(tx))
             request.prune, request.rollback_on_failure = self._flip(0.7), self._flip(0.6)
@@ -109,7 +111,7 @@ class Deployer:
         names = ("migrate", "web", "worker")[: self._rng.choice((2, 3, 3))]
         secret = max(_secrets(tx), key=payload_versions.version_number)
         for name in names:
-            if name not in self._specs or self._flip(0.7):
+            if name not in self._specs or self._flip(0.6):
                 self._specs[name] = self._new_spec(name)
             for reference in self._specs[name].task.container.secrets:
                 reference.secret_id, reference.secret_name = secret.id, secret.spec.annotations.name
@@ -122,6 +124,8 @@ class Deployer:
         container.image, container.command[:] = "host", [name, str(rng.randrange(1000))]
         if self._flip(self._failure_rate):
             container.env.append(BAD_RELEASE)
+        if self._flip(0.05):
+            spec.task.placement.constraints.append("node.labels.nobody==has")
         if self._flip(0.7):
             container.secrets.add().file.name = _SECRET
         spec.task.restart.delay.CopyFrom(times.duration(rng.choice((0.5, 2))))
@@ -130,6 +134,8 @@ class Deployer:
             spec.replicated_job.total_completions = spec.replicated_job.max_concurrent = 1
             spec.task.restart.condition = api.RestartPolicy.ON_FAILURE
             spec.task.restart.max_attempts = rng.choice((0, 1, 1))
+            if self._flip(0.3):
+                container.env.append(SLOW_JOB)
             return spec
         spec.annotations.labels[labels.DEPENDS_ON] = f"{STACK}_migrate=completed"
         if name == "worker" and self._flip(0.9):  # a change of the mode is refused

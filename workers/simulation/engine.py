@@ -27,6 +27,8 @@ from workers.simulation import coverage
 GRACE_SECONDS: Final = 10.0
 BAD_RELEASE: Final = "RELEASE=bad"
 """The environment entry of a release whose tasks fail until the faults are repaired."""
+SLOW_JOB: Final = "JOB=slow"
+"""The environment entry of a job that takes ten times as long."""
 _JOB_SECONDS: Final = (0.2, 4.0)
 _FAILING_SECONDS: Final = (0.0, 20.0)
 _BROKEN_EXIT_CODE: Final = 3
@@ -96,6 +98,8 @@ class Workload:
     def choose_behaviour(self, task: api.Task) -> Behaviour:
         rng = self._rng
         duration = rng.uniform(*_JOB_SECONDS) if task.HasField("job_iteration") else None
+        if duration is not None and SLOW_JOB in task.spec.container.env:
+            duration *= 10
         if rng.random() >= self.fault_probability:
             return Behaviour(runs_for=duration)
         time_to_failure = rng.uniform(*_FAILING_SECONDS)
