@@ -237,7 +237,8 @@ def _is_unsupported(task: api.Task) -> bool:
 def _outcome(service: api.Service, last: api.Task) -> _Slot | None:
     if last.status.state == _State.COMPLETE:
         return _Slot(SlotState.COMPLETE, last)
-    if last.status.state not in _FAILED:
+    # A replicated job needs each of its slots, so it cannot finish without this one.
+    if last.status.state not in _FAILED and not services.is_replicated_job(service):
         return None  # the task was shut down deliberately
     if services.is_per_node(service) and not _is_current(service, last):
         return None  # the node is no longer eligible
@@ -294,6 +295,8 @@ def _reason(slot: _Slot) -> str:
             "the program exits with 0 shortly after each start: it either daemonizes or has"
             " nothing to do (use --restart-condition on-failure to let it exit)"
         )
+    if slot.state is SlotState.FAILED and slot.last.status.state not in _OUTCOMES:
+        return slot.last.status.err or "its node was lost, and it will not be restarted"
     return slot.last.status.err
 
 

@@ -39,6 +39,18 @@ async def test_failed_migration_ends_a_first_deployment(plane, rollback_on_failu
     assert [] == plane.versions()
 
 
+async def test_deployment_is_rolled_back_if_its_migration_loses_its_node(plane):
+    await plane.run(*release(1))
+    plane.slow.add(("migrate", 2))
+    deployment = await plane.begin(*release(2), rollback_on_failure=True)
+    await plane.wait(5)
+    await plane.connect("b")
+    await plane.disconnect("a")
+    deployment = await plane.finish(deployment)
+    assert Deployment.ROLLED_BACK == deployment.state
+    assert deployment.cause.endswith("its node was lost, and it will not be restarted")
+
+
 @pytest.mark.parametrize("name", ["migrate", "web"])
 async def test_same_specs_retry_a_failed_release(plane, name):
     await plane.run(*release(1))
