@@ -1,0 +1,76 @@
+"""A deployment outlives its client and its leader. With an older manager, the client runs it."""
+
+import json
+import signal
+
+import pytest
+
+from tests.integration.test_deployments import ctl, served, spawn, write_release
+from tests.support.cluster import RealNode, wait
+from tests.support.quorum import Managers, host_pids, signal_all, skip_reason
+from tests.support.releases import UpgradableNode, check_out, install_release
+
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
+
+# It waits for the file go-VERSION. Version 2 then fails.
+MIGRATION = (
+    "echo start-$$V >> steps; until test -e go-$$V; do sleep 0.05; done; rm go-$$V;"
+    " echo end-$$V >> steps; test $$V != 2"
+)
+
+
+def test_rollback_ends_without_its_client_and_two_leaders(managers: Managers, tmp_path):
+    def steps():
+        return (tmp_path / "steps").read_text().split()
+
+    def replace_leader():
+        leader = managers.leader
+        signal_all(host_pids(leader), signal.SIGKILL)
+        managers.wait_replaced(leader)
+        managers.wait_healthy()
+
+    node = managers.nodes[0]
+    (tmp_path / "go-1").touch()
+    ctl(node, f"{write_release(tmp_path, 1, MIGRATION)} shop")
+    try:
+        with spawn(
+            node, f"{write_release(tmp_path, 2, MIGRATION)} --rollback-on-failure shop"
+        ) as client:
+            try:
+                wait(lambda: "start-2" in steps(), "the migration")
+            finally:
+                client.kill()
+        replace_leader()
+        (tmp_path / "go-2").touch()
+        wait(lambda: steps().count("start-1") == 2, "the rollback")
+        replace_leader()
+        refused = ctl(node, "stack stop --lock-timeout 0 shop", 1)
+        assert "is still running, so no service was changed" in refused.stderr
+
+        (tmp_path / "go-1").touch()
+        result = json.loads(ctl(node, "deployment attach --format json shop", 1).stdout)
+        assert ("rolled back", 1) == (result["State"], result["RestoredRevision"])
+        assert result["Cause"].endswith("exited with 1")
+        assert ["start-1", "end-1", "start-2", "end-2", "start-1", "end-1"] == steps()
+        assert ["1"] == served(tmp_path)
+    finally:
+        managers.wait_healthy()
+        ctl(node, "stack rm --detach=false shop")
+
+
+@pytest.mark.skipif(bool(skip_reason()), reason=skip_reason())
+def test_client_deploys_and_rolls_back_while_a_manager_runs_0_3(tmp_path):
+    release = install_release(check_out("824e1bbc", tmp_path / "source"), tmp_path / "release")
+    with RealNode() as new, UpgradableNode("--hostname=old") as old:
+        old.use(release)
+        Managers([new, old]).form()
+        stderr = ctl(new, f"{write_release(tmp_path, 1)} shop").stderr
+        assert "takes no lock" in stderr
+        assert "upgrade old" in stderr
+
+        # The old manager does not have the API at all.
+        deploy = f"-s {old.socket} {write_release(tmp_path, 2, 'exit 4')}"
+        stderr = ctl(new, f"{deploy} --rollback-on-failure shop", 1).stderr
+        assert "upgrade the managers" in stderr
+        assert "The deployment of shop failed, and it is back at revision 1" in stderr
+        assert ["1"] == served(tmp_path)
