@@ -141,9 +141,17 @@ def plan(
     yield from _plan_new_tasks(tx, service, continued, now, rng)
     for slot in _surplus(service, filled):
         # Remove the history too, or an exited task that is not restarted would occupy the slot.
-        yield from (partial(remove, task_id=task.id) for task in service_slots.all[slot[0].slot])
+        history = (task for task in service_slots.all[slot[0].slot] if task not in slot)
+        yield from (partial(remove, task_id=task.id) for task in history)
+        yield partial(_remove_slot, service_id=service.id, number=slot[0].slot)
     for slot in vacant.values():
         yield from (partial(delete_when_stopped, task_id=task.id) for task in slot)
+
+
+def _remove_slot(tx: WriteTx, service_id: str, number: int) -> None:
+    """Remove a slot's tasks, including one that the updater has created since the plan."""
+    for task in tx.tasks.find(by.slot(service_id, number)):
+        remove(tx, task.id)
 
 
 def _surplus(service: api.Service, filled: Mapping[int, Slot]) -> list[Slot]:

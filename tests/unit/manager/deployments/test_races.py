@@ -1,9 +1,11 @@
 """Events that occur between a deployment's decision and its transaction, or between two of them."""
 
 import asyncio
+from random import Random
 
 import pytest
 
+from swarmd import api
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import CancelDeploymentRequest, Deployment
 from tests.unit.manager.control_plane import State
@@ -16,6 +18,7 @@ from tests.unit.manager.deployments.stacks import (
 )
 from tests.unit.manager.history.releases import client
 from workers.manager.deployments import changes
+from workers.manager.orchestrators import replicated, updater
 
 
 @pytest.fixture
@@ -80,3 +83,20 @@ async def test_migration_that_starts_between_batches_is_not_replaced(plane, monk
     assert Deployment.FAILED == deployment.state
     assert deployment.cause.startswith("failed to update service migrate: it is running")
     assert [1] == plane.versions("migrate")
+
+
+async def test_scaling_down_removes_a_task_that_was_created_since_the_plan(plane):
+    await plane.run(member("web", 1, replicas=2))
+    tx, service = plane.store.view(), plane.service()
+    smaller = api.Service(id=service.id, spec=member("web", 1, replicas=1))
+    service_slots = await replicated.classify_slots(tx.tasks.find(), smaller)
+    steps = list(replicated.plan(tx, smaller, service_slots, plane.clock.now(), Random(0)))
+
+    def replace_and_scale(tx):
+        for slot in service_slots.filled.values():
+            assert updater.replace(tx, service, slot, plane.clock.now(), Random(slot[0].slot))
+        for step in steps:
+            step(tx)
+        return {task.slot for task in tx.tasks.find() if task.desired_state <= State.RUNNING}
+
+    assert 1 == len(await plane.store.update(replace_and_scale))
