@@ -93,8 +93,12 @@ class DeploymentChecker:
         expected = {spec.annotations.name: spec.task.container for spec in request.specs}
         if deployment.action == Deployment.ROLLBACK:
             expected = dict(self._releases[deployment.restored])
+        # Another client may change the services that a rollback leaves alone.
+        covered = {*self._before[deployment.id], *(member.name for member in deployment.members)}
         problems = [
-            f"{name} has another spec" for name in expected if release.get(name) != expected[name]
+            f"{name} has another spec"
+            for name in expected
+            if name in covered and release.get(name) != expected[name]
         ]
         if request.prune or deployment.action == Deployment.ROLLBACK:
             problems += [f"{name} was not removed" for name in sorted(release.keys() - expected)]

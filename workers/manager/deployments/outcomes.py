@@ -10,7 +10,7 @@ from swarmd.api.protos.revisions_pb2 import RevisionNote, StackRevision
 from swarmd.api.releases import canaries, deployments
 from swarmd.store import WriteTx
 from workers.manager.control import restore
-from workers.manager.deployments import changes, tracking
+from workers.manager.deployments import changes, statuses, tracking
 from workers.manager.history import recording, service_history, stack_history
 from workers.manager.placement import unfinished_updates
 
@@ -31,15 +31,26 @@ def apply(
         deployment.warnings.extend(decision.warnings[:_MAX_WARNINGS])
         if deployment.members and deployment.action not in (Deployment.STOP, Deployment.START):
             for stack in deployments.stacks(deployment):
-                members = stack_history.list_services(tx, stack)
-                # The deployment may not have covered all of them.
-                if not any(service_history.has_failed(tx, service, now) for service in members):
+                if _has_confirmed(tx, deployment, stack, now):
                     record_success(tx, stack)
         _enter(tx, deployment, Deployment.ROLLED_BACK if is_rollback else Deployment.SUCCEEDED, now)
     elif is_rollback:
         _restore_checkpoint(tx, deployment, now, rng)
     else:
         changes.apply_pending(tx, deployment, {}, now, rng)
+
+
+def _has_confirmed(tx: WriteTx, deployment: Deployment, stack: str, now: float) -> bool:
+    """Return whether a success shows that the current revision works, with all its services."""
+    current = stack_history.list_services(tx, stack)
+    if any(service_history.has_failed(tx, service, now) for service in current):
+        return False
+    last = stack_history.read(tx, stack).revisions[-1:]
+    if last and last[0].note.origin.client == deployment.id:
+        return True
+    # Another client may have changed a service that the deployment did not wait for.
+    covered = {member.service_id for member in deployments.current_members(deployment)}
+    return all(item.id in covered or statuses.is_working(tx, item, now) for item in current)
 
 
 def fail(

@@ -100,3 +100,17 @@ async def test_scaling_down_removes_a_task_that_was_created_since_the_plan(plane
         return {task.slot for task in tx.tasks.find() if task.desired_state <= State.RUNNING}
 
     assert 1 == len(await plane.store.update(replace_and_scale))
+
+
+async def test_success_does_not_confirm_the_change_of_another_client(plane):
+    await plane.run(*release(1), member("worker", 1))
+    plane.slow.add(("migrate", 2))
+    deployment = await plane.begin(*release(2))
+    behave = plane.behaviour
+    plane.behaviour = lambda task: (
+        State.STARTING if task.spec.container.dir == "/v3" else behave(task)
+    )
+    await plane.apply(member("worker", 3), client("bob"))
+    plane.slow.clear()
+    assert Deployment.SUCCEEDED == (await plane.finish(deployment)).state
+    assert "unknown" == (await plane.outcomes())[3]
