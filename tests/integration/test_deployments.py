@@ -124,6 +124,7 @@ def test_stack_is_rolled_back_after_the_client_is_killed(node, tmp_path):
         assert "The deployment of killed failed, and it is back at revision 1" in stderr
     assert ["1"] == served(tmp_path)
     ctl(node, f"{write_release(tmp_path, 3)} --lock-timeout 0 killed")
+    assert "The deployment of killed succeeded" in ctl(node, "deployment attach killed").stdout
 
 
 def test_detached_deployment_has_a_timeout_and_json_output_can_be_quiet(node, tmp_path):

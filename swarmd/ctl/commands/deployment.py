@@ -5,6 +5,7 @@ from typing import Final
 import click
 
 from swarmd.api.protos.deployments_pb2 import CancelDeploymentRequest
+from swarmd.api.releases import deployments
 from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.deployments import list_deployments, resolve_deployment
@@ -83,7 +84,11 @@ async def attach(control: Control, name: str, quiet: bool, output_format: str) -
     The exit status is 0 only if the deployment succeeded, also if it ended earlier.
     """
     options = Options(quiet=quiet, is_json=output_format == "json")
-    return await follow(control, await resolve_deployment(control, name), options)
+    followed = await resolve_deployment(control, name)
+    status = await follow(control, followed, options)
+    if not status:
+        options.report(f"The {deployments.title(followed)} succeeded")
+    return status
 
 
 @deployment.command(examples="swarmctl deployment cancel shop")
