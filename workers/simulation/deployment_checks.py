@@ -4,7 +4,6 @@ The simulation has one stack. A release is the container spec of each of its ser
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import product
 from typing import Any, Final
 
 from swarmd import api
@@ -48,7 +47,8 @@ class DeploymentChecker:
     def __init__(self) -> None:
         self.requests: dict[str, StartDeploymentRequest] = {}
         self._releases: dict[int, Release] = {}  # by stack revision
-        self._before: dict[str, dict[str, api.Service]] = {}  # by deployment
+        self._before: dict[str, Services] = {}  # by deployment
+        self._foreign: dict[str, set[str]] = {}  # the services that other clients changed since
         self._has_run: set[tuple[str, str]] = set()
 
     def check(self, tx: ReadTx, events: Sequence[Any], actor: str) -> Violations:
@@ -71,13 +71,13 @@ class DeploymentChecker:
         yield from self._check_retained(tx, history)
         changed = [item for name, item in previous.items() if _spec(current, name) != item.spec]
         writes = [e for e in events if isinstance(e.object, Deployment) and type(e) is not Deleted]
-        if not writes and actor == "user":  # a rollback need not undo another client's change
-            for known, service in product(self._before.values(), changed):
-                known.pop(service.spec.annotations.name, None)
+        if not writes and actor == "user":
+            for names in self._foreign.values():
+                names.update(service.spec.annotations.name for service in changed)
         for event in writes:
             new, old = event.object, getattr(event, "old", Deployment())
             if isinstance(event, Created):
-                self._before[new.id] = dict(previous)
+                self._before[new.id], self._foreign[new.id] = previous, set()
             yield from _check_lock(tx, new, old, changed)
             yield from _check_migrations(tx, new, changed)
             if new.restored != old.restored and not self.requests[new.id].revision:
@@ -94,11 +94,11 @@ class DeploymentChecker:
         if deployment.action == Deployment.ROLLBACK:
             expected = dict(self._releases[deployment.restored])
         # Another client may change the services that a rollback leaves alone.
-        covered = {*self._before[deployment.id], *(member.name for member in deployment.members)}
+        exempt = self._foreign[deployment.id] - {member.name for member in deployment.members}
         problems = [
             f"{name} has another spec"
             for name in expected
-            if name in covered and release.get(name) != expected[name]
+            if name not in exempt and release.get(name) != expected[name]
         ]
         if request.prune or deployment.action == Deployment.ROLLBACK:
             problems += [f"{name} was not removed" for name in sorted(release.keys() - expected)]
@@ -110,12 +110,12 @@ class DeploymentChecker:
 
     def _check_rollback(self, tx: ReadTx, deployment: Deployment, current: Services) -> Violations:
         coverage.evaluate("rolled-back")
-        problems, before = [], self._before[deployment.id]
+        problems, before, exempt = [], self._before[deployment.id], self._foreign[deployment.id]
         expected, release = self._releases[deployment.checkpoint.revision], _release(current)
-        if release.keys() != expected.keys():
+        if (release.keys() ^ expected.keys()) - exempt:
             problems.append(f"the stack has {sorted(release)} instead of {sorted(expected)}")
-        for name in sorted(release.keys() & expected.keys() & before.keys()):
-            old, new = before[name].spec, current[name].spec
+        for name in sorted((release.keys() & expected.keys()) - exempt):
+            old, new = before.get(name, current[name]).spec, current[name].spec
             if release[name] != expected[name]:
                 problems.append(f"{name} has another spec than the checkpoint")
             if stopping.started(old).replicated != stopping.started(new).replicated:
@@ -125,7 +125,7 @@ class DeploymentChecker:
             if stopping.is_stopped(old) != stopping.is_stopped(new) and not is_held:
                 problems.append(f"{name} has another stopped state than before")
         for member in deployment.rollback_members:
-            if member.name in current and member.name in before:
+            if member.name in current and member.name not in exempt:
                 problems += self._find_unconverged(tx, deployment, current[member.name])
         for problem in problems:
             yield "rolled-back", f"{describe(deployment)}: {problem}"
@@ -147,7 +147,9 @@ class DeploymentChecker:
             node = tx.nodes.get(task.node_id)
             # A paused node keeps the task of a global service.
             is_due = is_outdated and node is not None and model.takes_tasks(node)
-            if (is_due or stopping.is_stopped(spec)) and _is_live(tx, task):
+            # A task that is assigned and removed in one commit never starts.
+            is_withdrawn = task.status.state == model.ASSIGNED and not model.is_desired(task)
+            if (is_due or (stopping.is_stopped(spec) and not is_withdrawn)) and _is_live(tx, task):
                 yield f"{describe_task(task)} still runs"
         needs_task = spec.replicated.replicas or (
             spec.replicated_job.max_concurrent and spec.replicated_job.total_completions
