@@ -189,7 +189,10 @@ def _restore(
 ) -> bool:
     if not revisions.is_same(revision.spec, service.spec):
         spec = _with_state(revisions.restored_spec(revision.spec, service), target)
-        service_writes.restore(tx, service.id, spec, revision.spec_version, note)
+        # Tasks are compared by version, and an earlier service of this name had its own versions.
+        is_own = revision.service_id == service.id
+        version = revision.spec_version if is_own else service.meta.version
+        service_writes.restore(tx, service.id, spec, version, note)
         return True
     spec = _with_state(service.spec, target)
     if spec == service.spec:

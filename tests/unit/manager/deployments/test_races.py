@@ -114,3 +114,11 @@ async def test_success_does_not_confirm_the_change_of_another_client(plane):
     plane.slow.clear()
     assert Deployment.SUCCEEDED == (await plane.finish(deployment)).state
     assert "unknown" == (await plane.outcomes())[3]
+
+
+async def test_rollback_replaces_the_tasks_of_a_service_that_was_created_again(plane):
+    await plane.run(member("db", 1), member("web", 1))
+    await plane.run(member("db", 1), prune=True)
+    await plane.run(member("db", 1), member("web", 2))
+    assert Deployment.SUCCEEDED == (await plane.run(action=Deployment.ROLLBACK, revision=1)).state
+    assert [1] == plane.versions()
