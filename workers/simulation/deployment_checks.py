@@ -49,6 +49,8 @@ class DeploymentChecker:
         self._releases: dict[int, Release] = {}  # by stack revision
         self._before: dict[str, Services] = {}  # by deployment
         self._foreign: dict[str, set[str]] = {}  # the services that other clients changed since
+        self._returned_at: dict[str, int] = {}  # the version at which each node was last down
+        self._started_at: dict[str, int] = {}  # the first version of each deployment
         self._has_run: set[tuple[str, str]] = set()
 
     def check(self, tx: ReadTx, events: Sequence[Any], actor: str) -> Violations:
@@ -58,6 +60,9 @@ class DeploymentChecker:
         for task in (event.object for event in events if isinstance(event.object, api.Task)):
             if task.status.state in (model.RUNNING, model.COMPLETE):
                 self._has_run.add((task.service_id, str(task.spec.container)))
+        for event in (event for event in events if isinstance(event.object, api.Node)):
+            if getattr(event, "old", event.object).status.state == api.NodeStatus.State.DOWN:
+                self._returned_at[event.object.id] = event.object.meta.version.index
         if any(isinstance(event.object, _KINDS) for event in events):
             yield from self._check_stack(tx, events, actor)
 
@@ -78,6 +83,7 @@ class DeploymentChecker:
             new, old = event.object, getattr(event, "old", Deployment())
             if isinstance(event, Created):
                 self._before[new.id], self._foreign[new.id] = previous, set()
+                self._started_at[new.id] = new.meta.version.index
             yield from _check_lock(tx, new, old, changed)
             yield from _check_migrations(tx, new, changed)
             if new.restored != old.restored and not self.requests[new.id].revision:
@@ -145,8 +151,9 @@ class DeploymentChecker:
         for task in tasks:
             is_outdated = model.is_desired(task) and task.spec.container != spec.task.container
             node = tx.nodes.get(task.node_id)
-            # A paused node keeps the task of a global service.
-            is_due = is_outdated and node is not None and model.takes_tasks(node)
+            # A paused node keeps the task of a global service. One that was down catches up later.
+            was_down = self._returned_at.get(task.node_id, 0) > self._started_at[deployment.id]
+            is_due = is_outdated and node is not None and model.takes_tasks(node) and not was_down
             # A task that is assigned and removed in one commit never starts.
             is_withdrawn = task.status.state == model.ASSIGNED and not model.is_desired(task)
             if (is_due or (stopping.is_stopped(spec) and not is_withdrawn)) and _is_live(tx, task):
