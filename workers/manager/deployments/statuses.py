@@ -51,6 +51,12 @@ def get_status(tx: ReadTx, deployment: Deployment, member: Deployment.Member) ->
         Deployment.UPDATE,
         Deployment.RETRY,
     )
+    # An unchanged service may still have to complete the update of an earlier deployment.
+    is_update |= (
+        deployment.state == Deployment.RUNNING
+        and deployment.action == Deployment.DEPLOY
+        and service.spec_version.index != member.spec_version
+    )
     return _evaluate(
         tx,
         service,

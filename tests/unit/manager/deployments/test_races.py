@@ -122,3 +122,12 @@ async def test_rollback_replaces_the_tasks_of_a_service_that_was_created_again(p
     await plane.run(member("db", 1), member("web", 2))
     assert Deployment.SUCCEEDED == (await plane.run(action=Deployment.ROLLBACK, revision=1)).state
     assert [1] == plane.versions()
+
+
+async def test_deployment_fails_if_the_update_of_an_earlier_one_rolls_back(plane):
+    await plane.run(*release(1))
+    plane.broken = {("migrate", 2), ("web", 2)}
+    web = member("web", 2, AFTER_MIGRATION, replicas=2, update={"failure_action": "ROLLBACK"})
+    assert Deployment.FAILED == (await plane.run(migration(2), web)).state
+    assert Deployment.FAILED == (await plane.run(migration(3), web)).state
+    assert [1, 1] == plane.versions()
