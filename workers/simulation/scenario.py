@@ -24,7 +24,7 @@ from workers.simulation.loop import StuckError, VirtualLoop
 from workers.simulation.network import Network, NetworkConditions
 from workers.simulation.user import User
 
-CONVERGENCE_TIMEOUT: Final = 900.0
+CONVERGENCE_TIMEOUT: Final = 1500.0  # a deployment and its rollback can each be blocked for 600 s
 _POLL_SECONDS: Final = 1.0
 _MEAN_ACTION_INTERVAL: Final = 8.0
 _MEAN_FAULT_INTERVAL: Final = 8.0
