@@ -418,11 +418,15 @@ class RealNode:
 
     def kill_all(self) -> None:
         """Kill all of the node's processes and remove its cgroups."""
-        deadline = time.monotonic() + 10
+        deadline, killed = time.monotonic() + 10, []
         while (remaining := self.processes()) and time.monotonic() < deadline:
             for pid in _freeze(remaining):
-                with contextlib.suppress(ProcessLookupError):
+                with contextlib.suppress(ProcessLookupError, psutil.NoSuchProcess):
+                    killed.append(psutil.Process(pid))
                     os.kill(pid, signal.SIGKILL)
+            time.sleep(0.02)
+        # An exiting process loses its environment, and so its marker, before it closes its files.
+        while not all(map(_has_exited, killed)) and time.monotonic() < deadline:
             time.sleep(0.02)
         for process in self._foreground:
             process.wait(10)
@@ -445,6 +449,14 @@ def _running(tasks: Sequence[api.Task]) -> dict[str, int]:
         for task in tasks
         if task.status.state == task.desired_state == api.TaskState.RUNNING
     }
+
+
+def _has_exited(process: psutil.Process) -> bool:
+    try:
+        is_zombie = process.status() == psutil.STATUS_ZOMBIE and process.num_threads() == 1
+    except psutil.NoSuchProcess:
+        return True
+    return is_zombie or not process.is_running()
 
 
 def _freeze(pids: Collection[int]) -> set[int]:
