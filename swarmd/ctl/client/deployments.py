@@ -24,7 +24,6 @@ from swarmd.errors import (
     UnimplementedError,
 )
 from swarmd.rpc.budgets import MAX_MESSAGE_BYTES
-from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.lists import get_status_name
 
 RECONNECT_SECONDS: Final = 60.0
@@ -85,8 +84,9 @@ async def call(control: Control, method: str, request: Any) -> Any:
                 click.echo(f"Waiting up to {RECONNECT_SECONDS:g} s for a manager", err=True)
             elif time.monotonic() > deadline:
                 raise UnavailableError(
-                    f"{from_rpc_error(error)}; the outcome of deployment {request.id} is unknown:"
-                    f" run `swarmctl deployment attach {request.id}` on a manager"
+                    f"no leader has responded for {RECONNECT_SECONDS:g} s, so the outcome of the"
+                    " deployment is unknown: check `swarmd status`, then run"
+                    f" `swarmctl deployment attach {request.id}` on a manager"
                 ) from error
         await asyncio.sleep(_POLL_SECONDS)
 
