@@ -12,6 +12,7 @@ import pytest
 
 from swarmd.api.protos import etcd_pb2 as etcd
 from swarmd.api.protos import raftpb_pb2 as raftpb
+from swarmd.api.protos.raftlog_pb2 import LogHardState
 from swarmd.errors import UnavailableError
 from swarmd.store.etcd import EtcdClient, wal
 from tests.support.etcd import Member, Quorum
@@ -75,11 +76,23 @@ async def write_and_kill(survivor: Member, leader: Member) -> list[bytes]:
     return keys
 
 
+def forget_last_commit(member: Member) -> None:
+    """Leave a member as if it was killed before it saved that its last entry is committed.
+
+    This is the usual result of a kill, but a member that was fast enough has saved it.
+    """
+    log = wal_recovery.read(member.wal_dir)
+    state = LogHardState(term=log.state.term, vote=log.state.vote, commit=log.last_index - 1)
+    wal.append(log.end, [(wal.STATE, state.SerializeToString())])
+    (member.wal_dir.parent / "snap" / "db").unlink()  # etcd rebuilds it from the log
+
+
 async def test_recovery_keeps_acknowledged_writes_that_etcd_would_drop(
     quorum: Quorum, tmp_path: Path
 ) -> None:
     leader, survivor = await reduce_to_two(quorum)
     keys = await write_and_kill(survivor, leader)
+    forget_last_commit(survivor)
     shutil.copytree(survivor.directory / "data", tmp_path / "data")
     survivor.start("--force-new-cluster")
     dropped = set(keys) - set(await read_keys(survivor))
