@@ -78,6 +78,11 @@ def rolling_back(service: api.Service) -> bool:
     return service.update_status.state == _State.ROLLBACK_STARTED
 
 
+def rollback_ended(service: api.Service) -> bool:
+    """Return whether the last change was a rollback that has completed or is paused."""
+    return service.update_status.state in (_State.ROLLBACK_COMPLETED, _State.ROLLBACK_PAUSED)
+
+
 def needs_allocation(service: api.Service) -> bool:
     """Return whether the service's tasks stay NEW until ports or networks are allocated."""
     ports = service.spec.endpoint.ports or service.endpoint.ports

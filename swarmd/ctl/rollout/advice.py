@@ -28,7 +28,6 @@ _LOG_TIMEOUT_SECONDS: Final = 3.0  # logs are optional and must not delay the er
 _MAX_NODES: Final = 3
 _INACTIVE: Final = ("drained", "paused")
 _Update = api.UpdateStatus.UpdateState
-_ROLLED_BACK: Final = (_Update.ROLLBACK_COMPLETED, _Update.ROLLBACK_PAUSED)
 
 
 async def check_constraints(control: Control, placement: api.Placement) -> list[str]:
@@ -135,7 +134,7 @@ async def describe_last_failure(control: Control, tasks: Iterable[api.Task]) -> 
 
 def _suggest_commands(service: api.Service) -> Mapping[str, str]:
     name = service.spec.annotations.name
-    rolled_back = service.update_status.state in _ROLLED_BACK
+    rolled_back = services.rollback_ended(service)
     can_roll_back = service.HasField("previous_spec") and not services.is_job(service)
     if service.update_status.state == _Update.ROLLBACK_PAUSED:
         can_roll_back = False  # another rollback would restore the spec that failed first

@@ -14,8 +14,6 @@ from workers.manager.deployments import changes, statuses, tracking
 from workers.manager.history import recording, service_history, stack_history
 from workers.manager.placement import unfinished_updates
 
-SUCCEEDED: Final = StackRevision.SUCCEEDED
-FAILED: Final = StackRevision.FAILED
 _MAX_WARNINGS: Final = 20
 _Update = api.UpdateStatus.UpdateState
 
@@ -57,7 +55,11 @@ def fail(
     tx: WriteTx, deployment: Deployment, failure: tracking.Fail, now: float, rng: Random
 ) -> None:
     """End a deployment, or start its rollback. Raise SwarmError if that is refused."""
-    _record_failure(tx, deployment, StackRevision.INTERRUPTED if failure.is_interrupted else FAILED)
+    _record_failure(
+        tx,
+        deployment,
+        StackRevision.INTERRUPTED if failure.is_interrupted else StackRevision.FAILED,
+    )
     deployment.failures.extend(failure.failures)
     deployment.interrupted = failure.is_interrupted
     if deployment.state == Deployment.ROLLING_BACK:
@@ -79,7 +81,7 @@ def abandon(
     tx: WriteTx, deployment: Deployment, decision: tracking.Decision, error: str, now: float
 ) -> None:
     """End a deployment because the changes that a decision needs were refused."""
-    _record_failure(tx, deployment, FAILED)
+    _record_failure(tx, deployment, StackRevision.FAILED)
     if isinstance(decision, tracking.Fail):
         deployment.failures.extend(decision.failures)
         deployment.cause = decision.cause
@@ -167,6 +169,6 @@ def _record_failure(
 def record_success(tx: WriteTx, stack: str) -> None:
     """Record that the stack's current revision works, even if an earlier attempt failed."""
     history = stack_history.read(tx, stack)
-    if history.revisions and history.revisions[-1].outcome != SUCCEEDED:
-        history.revisions[-1].outcome = SUCCEEDED
+    if history.revisions and history.revisions[-1].outcome != StackRevision.SUCCEEDED:
+        history.revisions[-1].outcome = StackRevision.SUCCEEDED
         recording.store_stack(tx, history)

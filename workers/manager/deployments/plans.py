@@ -13,7 +13,7 @@ from swarmd.api.protos.deployments_pb2 import (
     StartDeploymentRequest,
     StartDeploymentResponse,
 )
-from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory
+from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
 from swarmd.api.releases import canaries, deployments, payload_versions
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, WriteTx
@@ -180,12 +180,12 @@ class Plan:
         It may come from another client, or have recovered after its deployment failed.
         """
         history = stack_history.read_with_failures(self.tx, stack, self.now)
-        if history.revisions[-1].outcome != outcomes.SUCCEEDED and all(
+        if history.revisions[-1].outcome != StackRevision.SUCCEEDED and all(
             statuses.is_working(self.tx, service, self.now)
             for service in stack_history.list_services(self.tx, stack)
         ):
             outcomes.record_success(self.tx, stack)
-            history.revisions[-1].outcome = outcomes.SUCCEEDED
+            history.revisions[-1].outcome = StackRevision.SUCCEEDED
         return history
 
     def _last_failed(self, history: StackHistory) -> Deployment | None:
@@ -205,7 +205,7 @@ class Plan:
         number = self.request.revision if failed is None else failed.checkpoint.revision
         revision = restore.choose_revision(history, number)
         if stack_history.has_failed(revision):
-            outcome = "failed" if revision.outcome == outcomes.FAILED else "was interrupted"
+            outcome = "failed" if revision.outcome == StackRevision.FAILED else "was interrupted"
             deployment.warnings.append(f"the deployment of revision {revision.number} {outcome}")
         target = Deployment.Checkpoint(revision=revision.number)
         if failed is not None and failed.state != Deployment.ROLLED_BACK:

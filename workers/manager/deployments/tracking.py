@@ -8,8 +8,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from swarmd import api
-from swarmd.api import defaults, times
+from swarmd.api import defaults, services, times
 from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote
@@ -33,8 +32,6 @@ BLOCKED_SECONDS: Final = 600.0
 _UNSTORED_SECONDS: Final = 60.0
 _ORCHESTRATOR_SECONDS: Final = 2.0  # the time allowed for creating a global service's tasks
 _DETACHED_BLOCKED_SECONDS: Final = 10.0
-_Update = api.UpdateStatus.UpdateState
-_ROLLED_BACK: Final = (_Update.ROLLBACK_COMPLETED, _Update.ROLLBACK_PAUSED)
 _MAX_FAILURES: Final = 10
 _MAX_MESSAGE_CHARS: Final = 1_000
 
@@ -249,7 +246,7 @@ def _describe_failure(tx: ReadTx, status: Status) -> Deployment.Failure:
     text = reports.describe_failure(status.service, status.progress, hostname)
     task_id = task.id if task is not None and reports.has_output(task) else ""
     failure = _new_failure(name, text, task_id)
-    failure.rolled_back = status.service.update_status.state in _ROLLED_BACK
+    failure.rolled_back = services.rollback_ended(status.service)
     return failure
 
 
