@@ -4,11 +4,13 @@ import json
 import random
 from pathlib import Path
 
+from swarmd import api
 from swarmd.api.protos.discovery_pb2 import FollowResponse
 from swarmd.clock import Clock
 from swarmd.state import mirror
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.state_dir import StateDir
+from workers.agent.networks import cache_files
 from workers.names.forwarder import Forwarder
 from workers.names.resolver import Resolver
 from workers.names.snapshots import Snapshot
@@ -29,7 +31,16 @@ def load_snapshot(state_dir: StateDir, previous: Snapshot | None = None) -> Snap
     discovery = read_discovery(state_dir.discovery)
     if discovery is None and previous is not None:
         return previous
-    return Snapshot(discovery or FollowResponse(), _read_node_id(state_dir.node_report))
+    # The parent writes its report in the background, and the first one has no node ID. A server
+    # without the ID would find no addresses and delete the redirect rules of running tasks.
+    node_id = _read_node_id(state_dir.node_report) or _read_attached_id(state_dir.attachments)
+    return Snapshot(discovery or FollowResponse(), node_id)
+
+
+def _read_attached_id(path: Path) -> str:
+    """Return the node ID that the agent saved with its network attachments, or ""."""
+    node = cache_files.load(api.Node, path, lambda: mirror.read(path))
+    return "" if node is None else node.id
 
 
 def _read_node_id(report: Path) -> str:
