@@ -28,11 +28,12 @@ Exchange = Callable[[str, bytes, Sequence[bytes]], Awaitable[Members]]
 
 
 def engine_address(node: api.Node) -> str:
-    """Return the address of a ready Docker Engine that supports overlay networks, or "".
+    """Return the address of a Docker Engine that supports overlay networks, or "".
 
-    Loopback addresses are excluded because other engines cannot reach them.
+    An engine gossips even if it has not reconnected to this leader yet. Loopback addresses are
+    excluded because other engines cannot reach them.
     """
-    if not (nodes.is_ready(node) and networks.has_docker_overlay(node)):
+    if nodes.is_down(node) or not networks.has_docker_overlay(node):
         return ""
     address = addresses.parse(node.status.addr)
     return "" if address is None or address.is_loopback else str(address)
@@ -116,5 +117,14 @@ def _keys(view: ReadTx) -> list[bytes]:
 
 
 def _engine_changed(change: Change[api.Node]) -> bool:
-    address = engine_address(change.object)
-    return address != (engine_address(change.old) if isinstance(change, Updated) else "")
+    """Return whether an engine has come, gone or begun to accept tasks.
+
+    An engine that joins a network before it knows its peers learns their tasks up to 30 s late.
+    """
+    new, old = change.object, change.old if isinstance(change, Updated) else api.Node()
+    if (address := engine_address(new)) != engine_address(old):
+        return True
+    return bool(address) and (new.status.state, new.spec.availability) != (
+        old.status.state,
+        old.spec.availability,
+    )

@@ -129,6 +129,7 @@ async def test_unreachable_engine_is_logged_once_and_does_not_block_others(harne
     [
         ("10.0.0.1", READY, "overlay", "10.0.0.1"),
         ("::ffff:10.0.0.1", READY, "overlay", "10.0.0.1"),
+        ("10.0.0.1", api.NodeStatus.State.UNKNOWN, "overlay", "10.0.0.1"),
         ("10.0.0.1", DOWN, "overlay", ""),
         ("10.0.0.1", READY, "bridge", ""),
         ("127.0.0.1", READY, "overlay", ""),
