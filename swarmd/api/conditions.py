@@ -66,6 +66,8 @@ class TaskCondition(_Condition):
     """The node lacks a file, user or group of a host process."""
     MISSING_PAYLOAD = "err", "not assigned to this node: {}"
     """The agent has not received a secret or config of the task."""
+    SUBNET_IN_USE = "err", "{}Pool overlaps{}"
+    """Docker Engine has another network with the subnet of one of the task's networks."""
     SETUP_FAILED = "err", "artifact: the setup command {}"
     ENGINE_LOST = "err", "{} is gone, and the task with it", r"(.*)is gone, and the task with it\Z"
     LEASE_EXPIRED = "err", "lease expired: the node lost contact with the managers"
@@ -218,6 +220,8 @@ class TaskLabel:
     """Marks the task that runs a scheduled job's on-failure command."""
     PREVIOUS_NODE: Final = _text("swarmd.previous-node")
     """The node on which the replica last ran."""
+    HOST: Final = _text("swarmd.host")
+    """A node of the host that an imported or transferred replica returns to."""
     SKIPPED_NODES: Final = _Label[frozenset[str]](
         "swarmd.skipped-nodes",
         frozenset(),

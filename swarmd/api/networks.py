@@ -10,8 +10,11 @@ NODES: Final = "swarmd"
 """The name of swarmd's overlay driver, and of the plugin that advertises it."""
 OVERLAY_DRIVERS: Final = frozenset({OVERLAY, NODES})
 """The drivers of networks that span nodes."""
+PROVIDER_NAMES: Final = {NODES: "swarmd nodes", OVERLAY: "Docker Engines"}
 CARRIER: Final = "swarmd.carrier"
 """The driver option that selects swarmd's or Docker Engine's overlay implementation."""
+MOVED_AT: Final = "swarmd.moved-at"
+"""The driver state option with the version at which the network last changed drivers."""
 HOST_SUBNET: Final = "HostSubnet"
 """The plugin type that advertises the subnets of a node's host."""
 HOST_ROUTE: Final = "HostRoute"
@@ -130,6 +133,13 @@ def is_local(network: api.Network) -> bool:
 def spans_nodes(network: api.Network) -> bool:
     """Return whether this is an overlay network with addresses allocated by the manager."""
     return bool(network.ipam.configs) and driver(network) in OVERLAY_DRIVERS
+
+
+def has_moved(copy: api.Network, current: api.Network | None) -> bool:
+    """Return whether an overlay network has changed drivers since a task or node copied it."""
+    if current is None or not spans_nodes(copy):
+        return False
+    return copy.driver_state.options.get(MOVED_AT) != current.driver_state.options.get(MOVED_AT)
 
 
 def gives_virtual_addresses(network: api.Network) -> bool:

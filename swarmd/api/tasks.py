@@ -3,7 +3,7 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import conditions, times
+from swarmd.api import conditions, networks, times
 from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.runtime import images
 from swarmd.api.settings import options
@@ -127,7 +127,16 @@ def was_skipped(task: api.Task) -> bool:
 
 def is_excused(task: api.Task) -> bool:
     """Return whether the task's end counts neither as a failure nor as a restart attempt."""
-    return was_interrupted(task) or was_skipped(task)
+    return was_interrupted(task) or was_skipped(task) or _preceded_subnet(task)
+
+
+def _preceded_subnet(task: api.Task) -> bool:
+    """Return whether an engine got the task before the other driver released a moved subnet."""
+    return (
+        task.status.state == _REJECTED
+        and any(networks.MOVED_AT in item.network.driver_state.options for item in task.networks)
+        and TaskCondition.SUBNET_IN_USE.holds(task.status)
+    )
 
 
 def has_started(task: api.Task) -> bool:

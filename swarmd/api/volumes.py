@@ -39,3 +39,15 @@ def status(volume: api.Volume) -> str:
     if not count:
         return "created"
     return f"in use ({count} node{'s' if count > 1 else ''})"
+
+
+def local_data(spec: api.TaskSpec) -> list[str]:
+    """Return the named local volumes and writable bind mounts, which another host would lack."""
+    return [mount.source for mount in spec.container.mounts if _is_local_data(mount)]
+
+
+def _is_local_data(mount: api.Mount) -> bool:
+    if mount.type == api.Mount.BIND:
+        return not (mount.readonly or mount.source.endswith(".sock"))
+    is_local = mount.volume_options.driver_config.name in ("", "local")
+    return mount.type == api.Mount.VOLUME and bool(mount.source) and is_local

@@ -13,6 +13,7 @@ from typing import Any
 import click
 
 from swarmd.api.conditions import NodeCondition
+from swarmd.api.scheduling import pairs
 from swarmd.cli import preflight
 from swarmd.cli import supervisord as sv
 from swarmd.cli.containers import clean_up_containers, remove_networks
@@ -288,6 +289,8 @@ def _leave(state_dir: StateDir, member: Identity | None, deadline: float, *, for
         else:
             path.unlink()
     ArtifactDirs(state_dir).remove_artifacts()
+    if member and (relay := pairs.socket_path(member.node_id)).is_socket():
+        relay.unlink()
     state_dir.remove_volatile()
     state_dir.node_report.unlink(missing_ok=True)
 

@@ -11,6 +11,7 @@ import psutil
 from grpc import aio
 
 from swarmd import api
+from swarmd.api.scheduling import pairs
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock
 from swarmd.csi.driver import Drivers
@@ -113,6 +114,11 @@ class Runtime:
     async def configure(self, node: api.Node) -> None:
         await self._networks.configure(node)
         await self._engines.configure(node)
+        if pairs.PARTNER in node.spec.annotations.labels or pairs.socket_path(node.id).is_socket():
+            # Imported lazily, like the rest of the Docker executor.
+            from workers.agent.executors.docker import pair_socket  # noqa: PLC0415
+
+            await asyncio.to_thread(pair_socket.update, node, self._link.config)
 
     def handle(self, message: Down) -> None:
         """Apply a message from the parent, if it concerns the tasks."""

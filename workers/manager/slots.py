@@ -11,6 +11,7 @@ from itertools import count, islice
 
 from swarmd import api
 from swarmd.api import conditions, services, tasks
+from swarmd.api.scheduling import pairs
 from swarmd.store import ReadTx, by
 from workers.manager import task_order
 
@@ -28,7 +29,14 @@ def find(tx: ReadTx, service_id: str, slot_key: Key) -> Slot:
     """Return all tasks of a slot, including its history."""
     if isinstance(slot_key, int):
         return tx.tasks.find(by.slot(service_id, slot_key))
-    return [task for task in tx.tasks.find(by.node(slot_key)) if task.service_id == service_id]
+    return [task for task in on_host(tx, slot_key) if task.service_id == service_id]
+
+
+def on_host(tx: ReadTx, node_id: str) -> list[api.Task]:
+    """Return the tasks of a node and of its partner, with which it shares its global slots."""
+    partner_id = pairs.partner_id(tx.nodes.get(node_id))
+    found = tx.tasks.find(by.node(node_id))
+    return found + tx.tasks.find(by.node(partner_id)) if partner_id else found
 
 
 def of(tx: ReadTx, service: api.Service, task: api.Task) -> Slot:

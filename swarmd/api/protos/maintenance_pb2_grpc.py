@@ -49,6 +49,16 @@ class MaintenanceStub:
                 request_serializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.PlanRequest.SerializeToString,
                 response_deserializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.PlanResponse.FromString,
                 _registered_method=True)
+        self.PairNodes = channel.unary_unary(
+                '/swarmd.v1.Maintenance/PairNodes',
+                request_serializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.PairNodesRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.PairNodesResponse.FromString,
+                _registered_method=True)
+        self.Transfer = channel.unary_unary(
+                '/swarmd.v1.Maintenance/Transfer',
+                request_serializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.TransferRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.TransferResponse.FromString,
+                _registered_method=True)
 
 
 class MaintenanceServicer:
@@ -78,6 +88,21 @@ class MaintenanceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PairNodes(self, request, context):
+        """Declares that a Docker Engine and a swarmd node share a host. Returns FAILED_PRECONDITION if the
+        nodes are of the same kind, or one has another partner.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Transfer(self, request, context):
+        """Passes tasks between Docker Engines and swarmd nodes. Returns once the request is stored.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_MaintenanceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -95,6 +120,16 @@ def add_MaintenanceServicer_to_server(servicer, server):
                     servicer.Plan,
                     request_deserializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.PlanRequest.FromString,
                     response_serializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.PlanResponse.SerializeToString,
+            ),
+            'PairNodes': grpc.unary_unary_rpc_method_handler(
+                    servicer.PairNodes,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.PairNodesRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.PairNodesResponse.SerializeToString,
+            ),
+            'Transfer': grpc.unary_unary_rpc_method_handler(
+                    servicer.Transfer,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.TransferRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.TransferResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -178,6 +213,60 @@ class Maintenance:
             '/swarmd.v1.Maintenance/Plan',
             swarmd_dot_api_dot_protos_dot_maintenance__pb2.PlanRequest.SerializeToString,
             swarmd_dot_api_dot_protos_dot_maintenance__pb2.PlanResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PairNodes(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/swarmd.v1.Maintenance/PairNodes',
+            swarmd_dot_api_dot_protos_dot_maintenance__pb2.PairNodesRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_maintenance__pb2.PairNodesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Transfer(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/swarmd.v1.Maintenance/Transfer',
+            swarmd_dot_api_dot_protos_dot_maintenance__pb2.TransferRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_maintenance__pb2.TransferResponse.FromString,
             options,
             channel_credentials,
             insecure,

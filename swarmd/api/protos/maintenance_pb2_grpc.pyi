@@ -41,6 +41,12 @@ class MaintenanceStub:
     """Requests the fewest moves that spread services evenly. Returns NOT_FOUND for an unknown service."""
     Plan: _grpc.UnaryUnaryMultiCallable[_maintenance_pb2.PlanRequest, _maintenance_pb2.PlanResponse]
     """Runs the scheduler on a modified copy of the cluster. Changes nothing."""
+    PairNodes: _grpc.UnaryUnaryMultiCallable[_maintenance_pb2.PairNodesRequest, _maintenance_pb2.PairNodesResponse]
+    """Declares that a Docker Engine and a swarmd node share a host. Returns FAILED_PRECONDITION if the
+    nodes are of the same kind, or one has another partner.
+    """
+    Transfer: _grpc.UnaryUnaryMultiCallable[_maintenance_pb2.TransferRequest, _maintenance_pb2.TransferResponse]
+    """Passes tasks between Docker Engines and swarmd nodes. Returns once the request is stored."""
 
 @_typing.type_check_only
 class MaintenanceAsyncStub(MaintenanceStub):
@@ -55,6 +61,12 @@ class MaintenanceAsyncStub(MaintenanceStub):
     """Requests the fewest moves that spread services evenly. Returns NOT_FOUND for an unknown service."""
     Plan: _aio.UnaryUnaryMultiCallable[_maintenance_pb2.PlanRequest, _maintenance_pb2.PlanResponse]  # type: ignore[assignment]
     """Runs the scheduler on a modified copy of the cluster. Changes nothing."""
+    PairNodes: _aio.UnaryUnaryMultiCallable[_maintenance_pb2.PairNodesRequest, _maintenance_pb2.PairNodesResponse]  # type: ignore[assignment]
+    """Declares that a Docker Engine and a swarmd node share a host. Returns FAILED_PRECONDITION if the
+    nodes are of the same kind, or one has another partner.
+    """
+    Transfer: _aio.UnaryUnaryMultiCallable[_maintenance_pb2.TransferRequest, _maintenance_pb2.TransferResponse]  # type: ignore[assignment]
+    """Passes tasks between Docker Engines and swarmd nodes. Returns once the request is stored."""
 
 class MaintenanceServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -84,5 +96,23 @@ class MaintenanceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_maintenance_pb2.PlanResponse, _abc.Awaitable[_maintenance_pb2.PlanResponse]]:
         """Runs the scheduler on a modified copy of the cluster. Changes nothing."""
+
+    @_abc_1.abstractmethod
+    def PairNodes(
+        self,
+        request: _maintenance_pb2.PairNodesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_maintenance_pb2.PairNodesResponse, _abc.Awaitable[_maintenance_pb2.PairNodesResponse]]:
+        """Declares that a Docker Engine and a swarmd node share a host. Returns FAILED_PRECONDITION if the
+        nodes are of the same kind, or one has another partner.
+        """
+
+    @_abc_1.abstractmethod
+    def Transfer(
+        self,
+        request: _maintenance_pb2.TransferRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_maintenance_pb2.TransferResponse, _abc.Awaitable[_maintenance_pb2.TransferResponse]]:
+        """Passes tasks between Docker Engines and swarmd nodes. Returns once the request is stored."""
 
 def add_MaintenanceServicer_to_server(servicer: MaintenanceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

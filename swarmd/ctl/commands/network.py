@@ -11,7 +11,7 @@ from swarmd import api
 from swarmd.api import networks
 from swarmd.api.networking import addresses, network_addresses
 from swarmd.api.settings import service_warnings
-from swarmd.ctl.click_extensions import AliasedGroup
+from swarmd.ctl.click_extensions import AliasedGroup, LazyCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
 from swarmd.ctl.completion import name_arguments
@@ -32,7 +32,15 @@ _FILTERS = {
 }
 
 
-@click.group(cls=AliasedGroup)
+@click.group(
+    cls=AliasedGroup,
+    lazy_commands={
+        "move": LazyCommand(
+            "swarmd.ctl.commands.network_move",
+            "Move networks between Docker Engines and swarmd nodes",
+        )
+    },
+)
 def network() -> None:
     """Manage networks"""
 

@@ -14,6 +14,8 @@ from swarmd.api import defaults, nodes, tasks
 from swarmd.api.display.words import counted
 from swarmd.api.lifecycle import moves
 from swarmd.api.lifecycle.moves import Outcome, State
+from swarmd.api.protos.maintenance_pb2 import TaskChange
+from swarmd.api.scheduling import pairs
 from swarmd.clock import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
@@ -49,6 +51,16 @@ async def follow(
     lines = [f"  {move.line}" for move in follower.moves if not move.succeeded]
     if lines:
         raise SwarmError("\n".join([f"{counted(len(lines), 'task')} {problem}:", *lines]))
+
+
+async def follow_changes(
+    control: Control, changes: Sequence[TaskChange], timeout_seconds: float | None
+) -> None:
+    """Follow the tasks that the manager has reported as moving."""
+    service_ids = sorted({change.service_id for change in changes})
+    by_id = {task.id: task for task in await list_tasks(control, service_ids=service_ids)}
+    moving = [by_id[change.task_id] for change in changes if change.task_id in by_id]
+    await follow(control, moving, timeout_seconds)
 
 
 @dataclass(slots=True)
@@ -112,7 +124,10 @@ class _Follower:
         for move in self.moves:
             old = move.old
             slot = slots[old.service_id, moves.slot_of(old)]
-            self._record(move, moves.outcome(old, slot, self._nodes.get(old.node_id)))
+            source = self._nodes.get(old.node_id)
+            if not old.slot and (partner_id := pairs.partner_id(source)):
+                slot = slot + slots[old.service_id, partner_id]
+            self._record(move, moves.outcome(old, slot, source))
 
     def _record(self, move: _Move, outcome: Outcome) -> None:
         if outcome.state is not move.state:

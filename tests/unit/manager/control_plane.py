@@ -54,17 +54,15 @@ class ControlPlane(Cluster):
 
         async def run():
             async with asyncio.TaskGroup() as group:
-                for component in (
-                    self.dispatcher,
-                    Orchestrator(*args),
-                    Scheduler(*args),
-                    Reaper(*args),
-                ):
+                for component in (self.dispatcher, *self.components(*args)):
                     group.create_task(component.run())
 
         self._leader = asyncio.create_task(run())
         await wait_running(self.dispatcher)
         await self.settle()
+
+    def components(self, *args):
+        return [Orchestrator(*args), Scheduler(*args), Reaper(*args)]
 
     async def connect(self, *names):
         for name in names:

@@ -160,7 +160,7 @@ class Allocator:
         if networks_changed or any(map(event_filters.adds_network_support, changes)):
             allocated = await self._allocate_subnets()
         await self._reconcile_nodes(self._affected_nodes(changes, all_nodes=networks_changed))
-        if allocated:
+        if allocated or any(map(event_filters.is_network_move, changes)):
             changed |= {service.id for service in self._store.view().services.find()}
         if removed or released or networks_changed:
             await self._allocate(changed | set(self._waiting), None)
@@ -374,7 +374,7 @@ def _write_endpoint(
         current.endpoint.ports.extend(ports)
     for network in networks.endpoint_networks(tx, service):
         vip = existing.get(network.id)
-        if vip is None or (not vip.addr and api_networks.gives_virtual_addresses(network)):
+        if vip is None or bool(vip.addr) != api_networks.gives_virtual_addresses(network):
             vip = virtual_ips.allocate(tx, network, pool)
         current.endpoint.virtual_ips.append(vip)
     if current.spec == service.spec and not _has_endpoint(tx, current):

@@ -46,6 +46,13 @@ def is_service(event: AnyChange) -> bool:
     return isinstance(event.object, api.Service)
 
 
+def is_network_move(event: AnyChange) -> bool:
+    """Return whether a network changed drivers, so that its services need new virtual IPs."""
+    if not (isinstance(event, Updated) and isinstance(event.object, api.Network)):
+        return False
+    return networks.has_moved(event.old, event.object)
+
+
 def adds_network_support(event: AnyChange) -> bool:
     """Return whether a node gained network support, or an old manager stopped blocking it."""
     if not isinstance(event.object, api.Node):

@@ -14,9 +14,10 @@ from swarmd import api
 from swarmd.api import equality
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.nodes import is_foreign
+from swarmd.api.scheduling import pairs
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, by
-from workers.manager.dispatcher.messages import prepare_task
+from workers.manager.dispatcher.messages import prepare_task, with_cluster_socket
 from workers.manager.guard import Guard
 
 _Key = tuple[api.ResourceType.ValueType, str]
@@ -78,8 +79,11 @@ class AssignmentSet:
             if previous is not None and TaskLabel.RELOAD.is_set(task):
                 self._exchange(tx, previous, task)
             is_restart = TaskLabel.RESTART_ATTEMPT.is_set(task)
-            node = tx.nodes.get(self._node_id) if is_restart else None
-            sent = prepare_task(task, restarts_locally=node is not None and not is_foreign(node))
+            node = tx.nodes.get(self._node_id)
+            restarts_locally = is_restart and node is not None and not is_foreign(node)
+            sent = prepare_task(task, restarts_locally=restarts_locally)
+            if pairs.is_on_manager(node):
+                sent = with_cluster_socket(sent, pairs.partner_id(node))
             self._changes[_TASK, task.id] = _change(api.Assignment(task=sent), _UPDATE)
 
     def _exchange(self, tx: ReadTx, previous: api.Task, task: api.Task) -> None:

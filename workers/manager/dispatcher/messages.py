@@ -4,16 +4,20 @@ Docker Engine agents crash if certain optional fields are unset. These fields ar
 those of task and node network attachments, and the payload of a generic runtime.
 """
 
+from os.path import normpath
 from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions, networks, tasks
 from swarmd.api.conditions import TaskLabel
+from swarmd.api.scheduling import pairs
+from swarmd.api.settings import options
 from swarmd.rpc.sockets import join_host_port, split_host_port
 from swarmd.security.identity import Caller
 from swarmd.store import ReadTx, by
 from workers.manager.addresses import is_loopback
 
+_DOCKER_SOCKETS: Final = ("/var/run/docker.sock", "/run/docker.sock")
 _WEIGHT: Final = 10  # initial weight of a manager, which agents then adjust
 
 
@@ -68,6 +72,18 @@ def prepare_task(task: api.Task, *, restarts_locally: bool = False) -> api.Task:
         networks.complete(attachment)
     if is_generic:
         copy.spec.generic.payload.SetInParent()
+    return copy
+
+
+def with_cluster_socket(task: api.Task, manager_id: str) -> api.Task:
+    """Mount a manager's Engine API in place of its partner's socket, which is only a worker's."""
+    if options.of_task(task).docker_socket is not options.DockerSocket.CLUSTER:
+        return task
+    copy = api.Task()
+    copy.CopyFrom(task)
+    for mount in copy.spec.container.mounts:
+        if mount.type == api.Mount.BIND and normpath(mount.source) in _DOCKER_SOCKETS:
+            mount.source = str(pairs.socket_path(manager_id))
     return copy
 
 

@@ -126,16 +126,24 @@ class AddressPool:
         node = tx.nodes.get(node_id)
         if node is None:
             return
-        attached = {attachment.network.id for attachment in node.attachments}
-        missing = [
-            network
+
+        def is_current(network: api.Network) -> bool:
+            return not networks.has_moved(network, tx.networks.get(network.id))
+
+        attached = {item.network.id for item in node.attachments if is_current(item.network)}
+        missing = {
+            network.id: network
             for network in required
-            if networks.spans_nodes(network) and network.id not in attached
-        ]
+            if networks.spans_nodes(network) and network.id not in attached and is_current(network)
+        }
         if not missing:
             return
         changed = tx.nodes.copy(node_id)
-        for network in missing:
+        del changed.attachments[:]
+        changed.attachments.extend(
+            item for item in node.attachments if item.network.id not in missing
+        )
+        for network in missing.values():
             changed.attachments.add(network=network, addresses=[self.allocate(tx, network)])
         tx.nodes.update(changed)
 

@@ -1,7 +1,7 @@
 """Choice of overlay driver: Docker Engine's or swarmd's native one.
 
-The driver is chosen when the network gets its subnet and never changes. If both are available,
-Docker's is the default, for backward compatibility.
+The driver is chosen when the network gets its subnet and changes only with `swarmctl network move`.
+If both are available, Docker's is the default, for backward compatibility.
 
 Native networks are not allocated until every manager supports them, because an older manager would
 mistake them for local networks. The same applies to encrypted networks, whose tasks an older
@@ -24,7 +24,6 @@ from swarmd.store import ReadTx, by
 
 CHOICES: Final = {"nodes": networks.NODES, "engines": networks.OVERLAY}
 """The driver for each value of the `swarmd.carrier` option."""
-_PROVIDER_NAMES: Final = {networks.NODES: "swarmd nodes", networks.OVERLAY: "Docker Engines"}
 _NATIVE_OVERLAY: Final = "network.carrier"
 _ENCRYPTED_OVERLAY: Final = "network.encrypted"
 
@@ -77,7 +76,7 @@ def unavailable_reason(tx: ReadTx, spec: api.NetworkSpec) -> str:
             )
         return ""
     if available:
-        return f"network {name} requires {_PROVIDER_NAMES[driver]}, but none supports it"
+        return f"network {name} requires {networks.PROVIDER_NAMES[driver]}, but none supports it"
     if any(networks.NODES in networks.overlay_drivers(node) for node in tx.nodes.find()):
         return _upgrade_message(tx, _NATIVE_OVERLAY, f"network {name}", "swarmd overlay networks")
     return (
@@ -109,6 +108,8 @@ def missing_ingress(tx: ReadTx) -> Iterator[api.Network]:
         name = f"ingress-{choice}"
         if driver in available_drivers(tx) - existing and name not in used_names:
             options = api.Driver(options={networks.CARRIER: choice})
+            if any(networks.is_encrypted(network.spec) for network in ingress):
+                options.options[networks.ENCRYPTED] = ""
             spec = api.NetworkSpec(
                 annotations=api.Annotations(name=name), ingress=True, driver_config=options
             )
@@ -122,6 +123,8 @@ def choose_ingress(tx: ReadTx, service: api.Service) -> api.Network | None:
         return ingress[0] if ingress else None
     current = {vip.network_id for vip in service.endpoint.virtual_ips}
     needed = _required_drivers(tx, service.spec)
+    if not needed and current.isdisjoint(network.id for network in ingress):
+        needed = set(available_drivers(tx))  # an ingress network outlives the nodes of its driver
 
     def rank(network: api.Network) -> tuple[bool, bool, bool]:
         driver = networks.driver(network)

@@ -20,6 +20,8 @@ from workers.manager.ipam import drivers
 from workers.manager.ipam.address_pool import NoAddressError
 
 VXLAN_IDS: Final = "com.docker.network.driver.overlay.vxlanid_list"
+_MTU: Final = "com.docker.network.driver.mtu"
+_VXLAN_OVERHEAD: Final = 50
 DEFAULT_POOL: Final = "10.0.0.0/8"
 _FALLBACK_POOLS: Final = (IPv4Network("172.28.0.0/14"), IPv4Network("198.18.0.0/15"))
 """For hosts that route the entire default pool. Docker Engine allocates from 172.17.0.0 upwards."""
@@ -79,6 +81,58 @@ def allocate(
     network.ipam.CopyFrom(ipam)
 
 
+def change_driver(
+    tx: WriteTx, network_id: str, driver: str, avoid: Collection[api.Network], *, keep: bool = False
+) -> api.Network:
+    """Allocate a network again for the other driver. Raises InvalidArgumentError, NoAddressError.
+
+    It gets a VXLAN ID and, unless the user chose one, a subnet that no network in `avoid` has,
+    because both drivers use a host at once. `keep` retains any subnet that the hosts do not use.
+    """
+    network = tx.networks.copy(network_id)
+    trial = api.Network(id=network_id, spec=network.spec)
+    options, configs = trial.spec.driver_config.options, trial.spec.ipam.configs
+    options.pop(VXLAN_IDS, None)
+    options[networks.CARRIER] = next(key for key, name in drivers.CHOICES.items() if name == driver)
+    if networks.CARRIER in network.spec.driver_config.options:
+        network.spec.driver_config.options[networks.CARRIER] = options[networks.CARRIER]
+    options[networks.MOVED_AT] = str(network.meta.version.index)
+    if keep and not configs and not _find_overlap(network.ipam.configs, _host_subnets(tx)):
+        configs.extend(network.ipam.configs)
+    try:
+        if driver == networks.NODES:
+            _adapt_to_native(tx, trial.spec)
+        allocate(tx, trial, avoid)
+    except InvalidArgumentError as error:
+        raise InvalidArgumentError(
+            f"network {network.spec.annotations.name} cannot move, and must be replaced: {error}"
+        ) from error
+    network.driver_state.CopyFrom(trial.driver_state)
+    network.ipam.CopyFrom(trial.ipam)
+    return tx.networks.update(network)
+
+
+def _adapt_to_native(tx: ReadTx, spec: api.NetworkSpec) -> None:
+    """Translate the settings of an engine's network, or raise InvalidArgumentError."""
+    if spec.ipv6_enabled:
+        raise InvalidArgumentError("swarmd overlay networks do not support IPv6")
+    # Docker keeps each network in a namespace, where it can overlap the host's.
+    if subnet := _find_overlap(spec.ipam.configs, _host_ranges(tx, networks.HOST_SUBNET)):
+        if not spec.ingress:
+            raise InvalidArgumentError(f"it overlaps {subnet}, which a host uses")
+        del spec.ipam.configs[:]
+    options = spec.driver_config.options
+    if options.get(_MTU, "").isdecimal():  # Docker's value includes the VXLAN headers
+        options[_MTU] = str(max(0, int(options[_MTU]) - _VXLAN_OVERHEAD))
+
+
+def _find_overlap(
+    configs: Iterable[api.IPAMConfig], ranges: Iterable[IPv4Network]
+) -> IPv4Network | None:
+    own = list(_subnets(configs))
+    return next((other for other in ranges if any(map(other.overlaps, own))), None)
+
+
 def find_movable(tx: ReadTx) -> list[str]:
     """Return the IDs of unused networks whose automatic subnet conflicts with a node's host.
 
@@ -86,13 +140,7 @@ def find_movable(tx: ReadTx) -> list[str]:
     """
     unused = [network for network in tx.networks.find() if _can_move(tx, network)]
     taken = set(_host_subnets(tx)) if unused else set()
-    return [
-        network.id
-        for network in unused
-        if any(
-            subnet.overlaps(other) for subnet in _subnets(network.ipam.configs) for other in taken
-        )
-    ]
+    return [network.id for network in unused if _find_overlap(network.ipam.configs, taken)]
 
 
 def move(tx: WriteTx, network_id: str) -> None:

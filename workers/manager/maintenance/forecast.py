@@ -81,19 +81,15 @@ async def forecast(
     """Return what would happen to each replica that the change affects."""
     async with Store(snapshot.to_backend(), clock) as store:
         tx, now = store.view(), clock.now()
-        before = _current_tasks(tx)
-        await _apply(store, list(_edit(request)))
+        before = current_tasks(tx)
+        await apply(store, list(_edit(request)))
         for service in filter(None, map(tx.services.get, sorted(request.replicas))):
             found = await replicated.classify_slots(tx.tasks.find(by.service(service.id)), service)
-            await _apply(store, list(replicated.plan(tx, service, found, now, rng)))
+            await apply(store, list(replicated.plan(tx, service, found, now, rng)))
         node_ids = sorted({*request.drained_node_ids, *request.lost_node_ids})
         affected = [task for node_id in node_ids for task in tx.tasks.find(by.node(node_id))]
-        await _apply(store, [partial(_evict, task_id=t.id, now=now, rng=rng) for t in affected])
-        stopping = [task for task in tx.tasks.find() if not tasks.is_wanted_job(task)]
-        await _apply(store, [partial(_exit, task_id=task.id) for task in stopping])
-        addresses = AddressPool()
-        await Allocator(store, clock, rng, addresses).allocate_existing()
-        await Scheduler(store, clock, rng, addresses).schedule_existing()
+        await apply(store, [partial(_evict, task_id=t.id, now=now, rng=rng) for t in affected])
+        await settle(store, clock, rng)
         changes = sorted(
             _compare(tx, before, request),
             key=lambda change: (change.service_name, change.slot, change.from_node_id),
@@ -101,10 +97,22 @@ async def forecast(
         return PlanResponse(changes=changes, loses_quorum=_loses_quorum(tx, request))
 
 
-async def _apply(store: Store, changes: Sequence[Change]) -> None:
-    for result in await store.batch(changes):
+async def settle(store: Store, clock: Clock, rng: Random) -> None:
+    """Let the stopping tasks exit, then allocate and schedule the new ones."""
+    stopping = [task for task in store.view().tasks.find() if not tasks.is_wanted_job(task)]
+    await apply(store, [partial(_exit, task_id=task.id) for task in stopping])
+    addresses = AddressPool()
+    await Allocator(store, clock, rng, addresses).allocate_existing()
+    await Scheduler(store, clock, rng, addresses).schedule_existing()
+
+
+async def apply(store: Store, changes: Sequence[Change]) -> list[Any]:
+    """Commit the changes and return their results, or raise the first error."""
+    results = await store.batch(changes)
+    for result in results:
         if isinstance(result, Exception):
             raise result
+    return results
 
 
 def _edit(request: PlanRequest) -> Iterator[Change]:
@@ -159,7 +167,7 @@ def _is_lost(tx: ReadTx, task: api.Task) -> bool:
     return nodes.is_down(tx.nodes.get(task.node_id))
 
 
-def _current_tasks(tx: ReadTx) -> dict[_Replica, api.Task]:
+def current_tasks(tx: ReadTx) -> dict[_Replica, api.Task]:
     """Return the task of each replica, or the more advanced one if it has two."""
     live = (
         task
@@ -176,7 +184,7 @@ def _current_tasks(tx: ReadTx) -> dict[_Replica, api.Task]:
 def _compare(
     tx: ReadTx, before: Mapping[_Replica, api.Task], request: PlanRequest
 ) -> Iterator[TaskChange]:
-    after = _current_tasks(tx)
+    after = current_tasks(tx)
     for key in {**before, **after}:
         old, new = before.get(key), after.get(key)
         service = tx.services.get(key[0])

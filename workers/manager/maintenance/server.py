@@ -1,25 +1,38 @@
 """The Maintenance gRPC service."""
 
 import asyncio
+from functools import partial
 from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import services
+from swarmd.api import networks, services
 from swarmd.api.lifecycle.moves import Reason
 from swarmd.api.protos.maintenance_pb2 import (
+    PairNodesRequest,
+    PairNodesResponse,
     PlanRequest,
     PlanResponse,
     RebalanceRequest,
     RebalanceResponse,
     ReplaceTasksRequest,
     ReplaceTasksResponse,
+    TransferRequest,
+    TransferResponse,
 )
 from swarmd.api.protos.maintenance_pb2_grpc import MaintenanceServicer
+from swarmd.api.scheduling import pairs
+from swarmd.api.settings import kinds
 from swarmd.clock import Clock
-from swarmd.errors import InvalidArgumentError, NotFoundError
-from swarmd.store import Store, WriteTx
-from workers.manager.maintenance import forecast, rebalance
+from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError
+from swarmd.store import Store, WriteTx, by
+from workers.manager.maintenance import (
+    forecast,
+    network_moves,
+    pairing,
+    rebalance,
+    transfer_forecast,
+)
 from workers.manager.orchestrators import exited_slots, moves
 
 MAX_REPLACED_TASKS: Final = 100  # per request, which is one transaction
@@ -60,6 +73,35 @@ class MaintenanceApi(MaintenanceServicer):
             snapshot = forecast.Snapshot.capture(self._store)
             return await asyncio.to_thread(
                 lambda: asyncio.run(forecast.forecast(snapshot, request, self._clock, self._rng))
+            )
+
+    async def PairNodes(self, request: PairNodesRequest, context: Any) -> PairNodesResponse:
+        self._check_managers()
+        await self._store.update(lambda tx: pairing.pair(tx, request.first_id, request.second_id))
+        return PairNodesResponse()
+
+    async def Transfer(self, request: TransferRequest, context: Any) -> TransferResponse:
+        self._check_managers()
+        edit: transfer_forecast.Edit
+        if request.vacated_node_id:
+            edit = partial(pairing.vacate, node_id=request.vacated_node_id)
+        else:
+            driver = networks.OVERLAY if request.to_engines else networks.NODES
+            edit = partial(network_moves.move, network_ids=request.network_ids, driver=driver)
+        async with self._planning:
+            snapshot = forecast.Snapshot.capture(self._store)
+            predict = partial(transfer_forecast.predict, snapshot, edit, self._clock, self._rng)
+            response = await asyncio.to_thread(lambda: asyncio.run(predict()))
+            if not request.dry_run and (request.force or not response.risks):
+                await self._store.update(edit)
+            return response
+
+    def _check_managers(self) -> None:
+        managers = self._store.view().nodes.find(by.role(api.NodeRole.MANAGER))
+        if old := kinds.unaware(pairs.FEATURE, managers):
+            hosts = ", ".join(sorted(node.description.hostname or node.id for node in old))
+            raise FailedPreconditionError(
+                f"all managers must run {kinds.SINCE[pairs.FEATURE]} or later: upgrade {hosts}"
             )
 
     def _get_service(self, service_id: str) -> api.Service:

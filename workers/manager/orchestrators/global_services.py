@@ -10,6 +10,7 @@ from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle.moves import find_pair
 from swarmd.api.releases import canaries
+from swarmd.api.scheduling import pairs
 from swarmd.api.settings import options
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.store import (
@@ -34,7 +35,7 @@ from workers.manager.orchestrators import (
     updater,
 )
 from workers.manager.orchestrators.loop import Change, Loop
-from workers.manager.placement import fit
+from workers.manager.placement import fit, hosts
 from workers.manager.placement.dirty import is_dirty
 from workers.manager.slots import Slot
 
@@ -130,7 +131,7 @@ def plan_service(tx: ReadTx, service: api.Service, now: float, rng: Random) -> l
             changes += _plan_shutdown(slot)
         elif not nodes.can_keep_tasks(node):
             changes += _plan_decisions(slot, now, rng)
-        elif not slot and fit.accepts_updates(service.spec.task, node):
+        elif not slot and hosts.accepts_updates(tx, service, node):
             changes.append(_plan_task(template, node, node_tasks, rng))
     for orphans in grouped.values():
         changes += _plan_shutdown(orphans)
@@ -151,7 +152,7 @@ def plan_node(
         slot = [task for task in node_tasks if task.service_id == service.id]
         if not nodes.can_keep_tasks(node):
             changes += _plan_decisions(slot, now, rng)
-        elif fit.accepts_updates(service.spec.task, node):
+        elif hosts.accepts_updates(tx, service, node):
             clean, superseded = _partition(
                 tx, restart_policy.occupants(slot, service), service, node
             )
@@ -205,13 +206,25 @@ def _partition(
 
 def _plan_task(template: api.Task, node: api.Node, history: Slot, rng: Random) -> Change:
     """Return a change that creates a task on the node, to start after its predecessors stop."""
-    return partial(
-        new_task.create,
-        template=template,
-        task_id=ids.new_id(rng),
-        node_id=node.id,
-        after=history,
-        history=history,
+    create = partial(new_task.create, template=template, task_id=ids.new_id(rng), node_id=node.id)
+
+    def create_in_pair(tx: WriteTx) -> api.Task | None:
+        """Leave the slot to `transfers` if the partner's task occupies it."""
+        slot, service = (
+            slots.find(tx, template.service_id, node.id),
+            tx.services.get(template.service_id),
+        )
+        known = {task.id for task in history}
+        if service is None or any(
+            task.id not in known for task in restart_policy.occupants(slot, service)
+        ):
+            return None
+        return create(tx, after=slot, history=slot)
+
+    return (
+        create_in_pair
+        if pairs.partner_id(node)
+        else partial(create, after=history, history=history)
     )
 
 

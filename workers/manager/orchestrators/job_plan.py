@@ -5,7 +5,7 @@ in the same slot, so a successful job has one completed task per slot. A slot is
 restart policy allows no further attempt.
 """
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
@@ -13,10 +13,11 @@ from typing import Final
 from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.jobs import runs
-from swarmd.store import ReadTable
+from swarmd.api.scheduling import pairs
+from swarmd.store import ReadTable, ReadTx
 from workers.manager import slots
 from workers.manager.orchestrators import restart_policy
-from workers.manager.placement import fit
+from workers.manager.placement import fit, hosts
 from workers.manager.slots import Slot
 
 INTERRUPTED: Final = "interrupted by a node shutdown"
@@ -62,17 +63,16 @@ def plan_replicated(
     return plan
 
 
-def plan_global(
-    service: api.Service, job_tasks: Sequence[api.Task], all_nodes: Iterable[api.Node]
-) -> JobPlan:
-    """Plan one run on each node that can take tasks and meets the constraints."""
+def plan_global(tx: ReadTx, service: api.Service, job_tasks: Sequence[api.Task]) -> JobPlan:
+    """Plan one run on each host that can take tasks and meets the constraints."""
     current, plan = _split_iterations(service, job_tasks)
     grouped = slots.by_node(current)
     plan.restart = [task for task in current if _has_failed(task)]
-    for node in all_nodes:
+    for node in tx.nodes.find():
         if not fit.satisfies(service.spec.task, node):
             continue
-        if nodes.can_take_tasks(node) and not _is_occupied(grouped.get(node.id, [])):
+        has_run = any(_is_occupied(grouped.get(key, [])) for key in (node.id, *pairs.aliases(node)))
+        if nodes.can_take_tasks(node) and not has_run and hosts.serves(tx, service, node):
             plan.new_nodes.append(node.id)
         if not nodes.can_keep_tasks(node) and not resumes_on(node):
             _shut_down_slot(plan, grouped.get(node.id, []))
@@ -107,15 +107,12 @@ def is_stalled(
 
 
 def plan(
-    service: api.Service,
-    job_tasks: Sequence[api.Task],
-    node_table: ReadTable[api.Node],
-    kept: Collection[str] = (),
+    tx: ReadTx, service: api.Service, job_tasks: Sequence[api.Task], kept: Collection[str] = ()
 ) -> JobPlan:
     """Plan the next changes for a job. `kept` has the IDs of tasks that wait for a down node."""
     if services.is_replicated_job(service):
-        return plan_replicated(service, job_tasks, node_table, kept)
-    changes = plan_global(service, job_tasks, node_table.find())
+        return plan_replicated(service, job_tasks, tx.nodes, kept)
+    changes = plan_global(tx, service, job_tasks)
     changes.shut_down = [task for task in changes.shut_down if task.id not in kept]
     return changes
 

@@ -76,7 +76,7 @@ def plan_changes(tx: ReadTx, service: api.Service, now: float, rng: Random) -> I
     kept = dict.fromkeys(task.id for task in current if affinity.wait_message(tx, task))
     decide = partial(actions.apply, now=now, rng=rng)
     yield from (partial(decide, task_id=task_id) for task_id in kept)
-    plan = job_plan.plan(service, job_tasks, tx.nodes, kept)
+    plan = job_plan.plan(tx, service, job_tasks, kept)
     template = new_task.template(service, get_cluster(tx), now)
     yield from _plan_new_tasks(plan, template, job_tasks, rng)
     yield from map(_shut_down, plan.shut_down)

@@ -20,6 +20,7 @@ from workers.manager.orchestrators.replicated import Replicated
 from workers.manager.orchestrators.restart_governor import RestartGovernor
 from workers.manager.orchestrators.restarts import DelayedStarts
 from workers.manager.orchestrators.schedules import Schedules
+from workers.manager.orchestrators.transfers import Transfers
 from workers.manager.orchestrators.updater import Updater
 
 
@@ -38,6 +39,7 @@ class Orchestrator:
             updater,
             MemoryRestarts(store, clock, rng),
             Mover(store, clock, rng),
+            Transfers(store, clock, rng),
             Replicated(store, clock, rng, updater),
             GlobalServices(store, clock, rng, updater),
             Jobs(store, clock, rng),

@@ -17,6 +17,7 @@ from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers
 from swarmd.api.lifecycle.restarts import max_delay
 from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.api.scheduling import pairs
 from swarmd.clock import Clock
 from swarmd.store import (
     AnyChange,
@@ -32,7 +33,7 @@ from swarmd.store import (
 from workers.manager import slots
 from workers.manager.orchestrators import new_task, recovery, restart_policy, start_order
 from workers.manager.orchestrators.loop import Change, TimedLoop
-from workers.manager.placement import affinity
+from workers.manager.placement import affinity, hosts
 from workers.manager.placement.dirty import is_dirty
 
 STOP_TIMEOUT_SECONDS: Final = 60.0  # how long to wait for an old task after its grace period
@@ -120,6 +121,8 @@ def build_replacement(
     """Build the next task for the given task's slot."""
     replacement = new_task.template(service, get_cluster(tx), now)
     node_id = task.node_id if services.is_per_node(service) else ""
+    if node_id and not hosts.serves(tx, service, node := tx.nodes.get(node_id)):
+        node_id = pairs.partner_id(node)
     replacement = new_task.from_template(
         replacement, ids.new_id(rng), slot=task.slot, node_id=node_id
     )

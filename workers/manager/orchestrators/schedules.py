@@ -109,7 +109,7 @@ def _next_step(
     result = None
     if runs.is_running(service):
         job_tasks = tx.tasks.find(by.service(service.id))
-        result = job_plan.result(service, job_tasks, job_plan.plan(service, job_tasks, tx.nodes))
+        result = job_plan.result(service, job_tasks, job_plan.plan(tx, service, job_tasks))
         if job_plan.is_stalled(service, job_tasks, tx.nodes):
             ended = run_plan.fail_if_next_is_due(service, schedule, job_plan.INTERRUPTED, now)
             if ended is not None:

@@ -27,7 +27,7 @@ from workers.manager.orchestrators import new_task, reloads, start_order, update
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.restarts import build_replacement, shut_down
 from workers.manager.orchestrators.update_plan import Rollout, Step, UpdateState, Verdict
-from workers.manager.placement import affinity, fit, unfinished_updates
+from workers.manager.placement import affinity, hosts, unfinished_updates
 from workers.manager.slots import Key, Slot
 
 log = get_logger(__name__)
@@ -285,9 +285,8 @@ def _is_unchanged(tx: ReadTx, service: api.Service) -> bool:
 
 
 def _observe_slot(tx: ReadTx, rollout: Rollout, key: Key, slot: Slot, now: float) -> None:
-    spec = rollout.service.spec.task
-    if services.is_global(rollout.service) and not fit.accepts_updates(
-        spec, tx.nodes.get(str(key))
+    if services.is_global(rollout.service) and not hosts.accepts_updates(
+        tx, rollout.service, tx.nodes.get(str(key))
     ):
         slot = []  # a paused node keeps its task; the orchestrator clears other nodes
     if canaries.is_active(rollout.service) and not canaries.includes(rollout.service, key):

@@ -2,14 +2,15 @@
 
 A host process prefers the node it last ran on, and skips nodes that lack its executable, directory
 or user. Both facts are passed from task to task in labels. A replica of a service with `swarmd.pin`
-requires its node; that is stored as a Pin, which outlives the tasks.
+requires its node; that is stored as a Pin, which outlives the tasks. An imported or transferred
+replica prefers its host, and requires it if it has data there.
 """
 
 from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import nodes, services, tasks
+from swarmd.api import nodes, services, tasks, volumes
 from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.protos.pins_pb2 import Pin
@@ -17,7 +18,7 @@ from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.engines import engine_of
 from swarmd.api.settings import options
 from swarmd.store import ReadTx
-from workers.manager.placement import fit, loss_policy
+from workers.manager.placement import fit, hosts, loss_policy
 
 MAX_SKIPPED_NODES: Final = 16
 """The number of nodes that are skipped in a row before the restart policy applies."""
@@ -62,7 +63,11 @@ def resolve(tx: ReadTx, task: api.Task) -> Affinity:
         pin = tx.pins.get(pin_id(task))
         # The label covers the time until the pin is stored.
         if node_id := previous if pin is None else pin.node_id:
-            return Affinity(node_id, pinned=True)
+            return Affinity(hosts.node_for(tx, node_id, task), pinned=True)
+    if host := TaskLabel.HOST.read(task):
+        node = tx.nodes.get(hosts.node_for(tx, host, task))
+        if node is not None and not nodes.is_drained(node) and fit.satisfies(task.spec, node):
+            return Affinity(node.id, pinned=bool(volumes.local_data(task.spec)))
     skipped = TaskLabel.SKIPPED_NODES.read(task)
     leaves = previous in skipped or _has_healthier_node(tx, task, previous, skipped)
     return Affinity("" if leaves else previous, skipped=skipped)
@@ -82,6 +87,9 @@ def _has_healthier_node(tx: ReadTx, task: api.Task, node_id: str, skipped: froze
 
 def inherit(task: api.Task, previous: api.Task) -> None:
     """Label a new task with the affinity that follows from the previous task of its replica."""
+    has_arrived = tasks.is_running(previous) or tasks.was_interrupted(previous)
+    if not has_arrived and TaskLabel.HOST.is_set(previous) and volumes.local_data(task.spec):
+        TaskLabel.HOST.copy(previous, task)
     if task.node_id or not (tasks.is_host_process(task) or options.of_task(task).pin):
         return
     if node_id := last_node(previous):
@@ -157,6 +165,8 @@ def pin_message(tx: ReadTx, task: api.Task, node_id: str, reason: str = "") -> s
     elif service is not None and not has_pins(service):
         flag = f"--constraint-rm '{tasks.node_constraint(service.spec.task)}'"
     command = f"swarmctl service update {flag} {task.service_annotations.name}"
+    if TaskLabel.HOST.is_set(task) and not has_pins(service):
+        command = f"swarmctl node drain {node_id}"
     return TaskCondition.PINNED.text(
         f"{hostname} ({reason}); to let it move without its files: {command}"
     )

@@ -14,6 +14,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api.enums import enum_name
 from swarmd.api.networking import addresses
+from swarmd.api.scheduling import pairs
 from swarmd.api.scheduling.constraints import Constraint, InvalidConstraintError, parse
 from swarmd.api.scheduling.placement_keys import ENGINE_LABELS, NODE_LABELS
 
@@ -46,6 +47,8 @@ def value(key: str, node: api.Node) -> str | None:
 def _matches(constraint: Constraint, node: api.Node) -> bool:
     if constraint.key == "node.ip":
         return _matches_ip(constraint, node.status.addr)
+    if constraint.key == "node.id" and constraint.value.lower() in pairs.aliases(node):
+        return constraint.equal
     getter = _GETTERS.get(constraint.key) or _label_getter(constraint.key)
     return getter is not None and constraint.holds(getter(node))
 
@@ -53,7 +56,9 @@ def _matches(constraint: Constraint, node: api.Node) -> bool:
 _GETTERS: Final[dict[str, Callable[[api.Node], str]]] = {
     "node.id": lambda node: node.id,
     "node.hostname": lambda node: node.description.hostname,
-    "node.role": lambda node: enum_name(api.NodeRole, node.role),
+    "node.role": lambda node: enum_name(
+        api.NodeRole, api.NodeRole.MANAGER if pairs.is_on_manager(node) else node.role
+    ),
     "node.platform.os": lambda node: node.description.platform.os,
     "node.platform.arch": lambda node: node.description.platform.architecture,
 }

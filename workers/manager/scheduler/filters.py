@@ -14,6 +14,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.runtime import images, log_drivers, task_logs
+from swarmd.api.scheduling import pairs
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.settings import kinds, options
@@ -59,6 +60,7 @@ def named_filters(
     candidates = {
         "ready": _READY,
         "health": _DOCKER_RUNS if _engine(task) is _NEEDS_DOCKER else None,
+        "pair": _NOT_STANDBY if task.service_id and not pairs.task_driver(task) else None,
         "resources": _resources(demand),
         "plugin": _plugins(task),
         "engine": _engine(task),
@@ -96,7 +98,7 @@ def explain(rejected: Iterable[Rejected]) -> str:
     return "; ".join(node_filter.explain(count) for node_filter, count in ordered)
 
 
-_PROVIDER_NAMES: Final = {networks.NODES: "swarmd nodes", networks.OVERLAY: "Docker Engines"}
+_NOT_STANDBY: Final = Filter(lambda node: not pairs.is_standby(node.node), "{} on standby", "pair")
 _READY: Final = Filter(lambda node: node.ready, "{} not available for new tasks", "ready")
 _DOCKER_RUNS: Final = Filter(
     lambda node: ProblemKind.CONTAINERS not in node.problems,
@@ -154,7 +156,7 @@ def _describe_providers(task: api.Task) -> str:
     parts = [
         f"network {attachment.network.spec.annotations.name} requires {provider}"
         for attachment in task.networks
-        if (provider := _PROVIDER_NAMES.get(attachment.network.driver_state.name))
+        if (provider := networks.PROVIDER_NAMES.get(attachment.network.driver_state.name))
     ]
     return f" ({', '.join(parts)})" if parts else ""
 

@@ -61,8 +61,9 @@ def explain_placement(query: Query, candidates: Sequence[NodeInfo], limit: int) 
     by_name = filters.named_filters(
         query.task, query.demand, query.nodes.volumes, query.nodes.full_networks
     )
-    if "health" in by_name and all(map(by_name["health"].passes, candidates)):
-        del by_name["health"]  # one column less in the usual case
+    for name in ("health", "pair"):
+        if name in by_name and all(map(by_name[name].passes, candidates)):
+            del by_name[name]  # fewer columns in the usual case
     if query.pinned_to:
         by_name["pin"] = Filter(lambda node: node.id == query.pinned_to, "{} excluded by the pin")
     eligible, rejected = filters.apply_filters(candidates, by_name.values())
@@ -236,6 +237,7 @@ def _explain_encryption(_: Query, node: NodeInfo) -> str:
 _DETAILS: Final[Mapping[str, Callable[[Query, NodeInfo], str]]] = {
     "ready": lambda _, node: nodes.why_unavailable(node.node),
     "health": lambda _, node: node.problems[ProblemKind.CONTAINERS],
+    "pair": lambda _query, _node: "the host's other node is used until `swarmctl node convert`",
     "pin": lambda _query, _node: "the replica is pinned to another node",
     "resources": _explain_resources,
     "plugin": _explain_plugins,

@@ -72,7 +72,14 @@ _FILTERS: dict[str, Predicate] = {
         "check": LazyCommand(
             "swarmd.ctl.commands.node.check",
             "Test overlay network connectivity between nodes",
-        )
+        ),
+        "convert": LazyCommand(
+            "swarmd.ctl.commands.node.pairing", "Turn a paired host into a single node"
+        ),
+        "pair": LazyCommand(
+            "swarmd.ctl.commands.node.pairing",
+            "Pair the Docker Engine and the swarmd node of one host",
+        ),
     },
 )
 def node() -> None:

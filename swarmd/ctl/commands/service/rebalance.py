@@ -6,12 +6,12 @@ from swarmd.api.protos.maintenance_pb2 import RebalanceRequest, RebalanceRespons
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client import maintenance
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.resolve import NameCache, list_tasks, resolve
+from swarmd.ctl.client.resolve import NameCache, resolve
 from swarmd.ctl.completion import complete_names
 from swarmd.ctl.output import task_changes
 from swarmd.ctl.output.render import echo_untrusted, to_json
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.moves import follow
+from swarmd.ctl.rollout.moves import follow_changes
 from swarmd.timeouts import OPTIONAL_TIMEOUT
 
 
@@ -61,14 +61,5 @@ async def rebalance(
     for name, reason in skipped.items():
         click.echo(printable(f"{name} is skipped: {reason}"), err=True)
     if rows and not (dry_run or detach):
-        await _wait(control, response, timeout_seconds)
+        await follow_changes(control, response.moves, timeout_seconds)
     return 1 if names and skipped else 0
-
-
-async def _wait(
-    control: Control, response: RebalanceResponse, timeout_seconds: float | None
-) -> None:
-    service_ids = sorted({move.service_id for move in response.moves})
-    by_id = {task.id: task for task in await list_tasks(control, service_ids=service_ids)}
-    moving = [by_id[move.task_id] for move in response.moves if move.task_id in by_id]
-    await follow(control, moving, timeout_seconds)

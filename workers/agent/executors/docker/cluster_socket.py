@@ -23,7 +23,7 @@ from workers.agent.executors.docker.files import TaskFiles
 from workers.agent.executors.errors import TemporaryError
 
 log = get_logger(__name__)
-_DOCKER_SOCKET: Final = Path("/var/run/docker.sock")
+DOCKER_SOCKET: Final = Path("/var/run/docker.sock")
 _FILE_NAME: Final = "docker.sock"
 _START_TIMEOUT: Final = 30.0
 
@@ -44,7 +44,7 @@ class ClusterSockets:
         self._files = files
         self._engine_api = engine_api
         scheme, _, path = engine_address.partition("://")
-        self._engine_socket = Path(path) if scheme == "unix" else _DOCKER_SOCKET
+        self._engine_socket = Path(path) if scheme == "unix" else DOCKER_SOCKET
 
     def create(self, task: api.Task, spec: api.ContainerSpec) -> list[dict[str, Any]]:
         """Start a relay if the task needs one, and return the mounts that replace the spec's.
@@ -53,7 +53,7 @@ class ClusterSockets:
         """
         originals = {self._engine_api.resolve(): self._engine_api} if self._engine_api else {}
         if options.of_task(task).docker_socket is options.DockerSocket.CLUSTER:
-            for path in (_DOCKER_SOCKET, self._engine_socket):
+            for path in (DOCKER_SOCKET, self._engine_socket):
                 originals[path.resolve()] = self._engine_socket
         matches = [
             (mount, original)
@@ -73,7 +73,7 @@ class ClusterSockets:
             return []
         try:
             path = self._files.ensure_directory(task.id) / _FILE_NAME
-            _start_relay(path, self._engine_api, original=matches[0][1])
+            start_relay(path, self._engine_api, original=matches[0][1])
         except (OSError, subprocess.SubprocessError) as error:
             raise TemporaryError(f"cannot start the Docker socket relay: {error}") from error
         return [
@@ -100,7 +100,7 @@ async def wait_relay_exit(path: Path) -> None:
             await asyncio.sleep(1)
 
 
-def _start_relay(path: Path, upstream: Path, original: Path) -> None:
+def start_relay(path: Path, upstream: Path, original: Path) -> None:
     """Listen on `path` with the permissions of `original`, so that the same users have access."""
     path.unlink(missing_ok=True)
     with socket.socket(socket.AF_UNIX) as listener:

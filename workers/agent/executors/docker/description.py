@@ -9,7 +9,7 @@ ENGINE: Final = ("Engine", "docker")
 """The plugin entry that shows the scheduler that this node can run containers."""
 _PLUGIN_TYPES: Final = ("Volume", "Authorization", "Log")
 _CAPABILITIES: Final = {"volumedriver": "Volume", "networkdriver": "Network", "logdriver": "Log"}
-_NETWORK_DRIVERS: Final = frozenset({"bridge", "host", "null"})
+NETWORK_DRIVERS: Final = frozenset({"bridge", "host", "null"})
 """The supported drivers. Advertising others would attract tasks that are then rejected."""
 
 
@@ -44,7 +44,7 @@ def _builtin_plugins(info: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
         for name in plugins.get(kind) or ():
             yield kind, name
     for name in plugins.get("Network") or ():
-        if name in _NETWORK_DRIVERS:
+        if name in NETWORK_DRIVERS:
             yield "Network", name
 
 

@@ -117,6 +117,8 @@ class DockerExecutor:
 
     async def configure(self, node: api.Node) -> None:
         self._node = node
+        if self._networks.configure(node):
+            self._connected.set()  # starts a sweep
 
     def accepts(self, task: api.Task) -> bool:
         """Accept containers and network attachments."""

@@ -14,19 +14,22 @@ from typing import Any, Final
 from docker import APIClient
 from docker.types import IPAMConfig, IPAMPool
 
+from swarmd import api
+from swarmd.api.scheduling import pairs
 from swarmd.logs import fields, get_logger
 from swarmd.system.commands import CommandError
-from workers.agent.executors import AttachedNetwork
+from workers.agent.executors import AttachedNetwork, engine_bridges
 from workers.agent.executors.docker.container import OWNER_LABEL, network_name
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import ConflictError
-from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
+from workers.agent.executors.errors import ExecutorError, GoneError, InProgressError, TemporaryError
 from workers.agent.networks.overlay.desired import container_mac
 from workers.agent.networks.overlay.kernel import remove_unmarked
 
 log = get_logger(__name__)
 _BRIDGE: Final = "com.docker.network.bridge.name"
 _GATEWAY_MODE: Final = "com.docker.network.bridge.gateway_mode_ipv4"
+_RELEASE_POLL_SECONDS: Final = 0.3
 _MTU: Final = "com.docker.network.driver.mtu"
 
 
@@ -37,8 +40,20 @@ class BridgeNetworks:
         self._engine = engine
         self._owner = owner
         self._reserved: Counter[str] = Counter()
+        self._attached: set[str] | None = None  # known only while the node is paired
         # The engine rejects a concurrent creation as a subnet overlap, not as a name conflict.
         self._lock = asyncio.Lock()
+
+    def configure(self, node: api.Node) -> bool:
+        """Record the networks of a paired node, and return whether to prune them.
+
+        Exited containers must not keep a network that the node has left, because the engine needs
+        the subnet if the network moves back to it.
+        """
+        before, attached = self._attached, (item.network for item in node.attachments)
+        names = {engine_bridges.format_name(n.spec.annotations.name, n.id) for n in attached}
+        self._attached = names if pairs.partner_id(node) else None
+        return self._attached != before
 
     @contextlib.contextmanager
     def reserve(self, networks: Sequence[AttachedNetwork]) -> Iterator[None]:
@@ -52,8 +67,17 @@ class BridgeNetworks:
 
     async def ensure(self, network: AttachedNetwork) -> None:
         """Create the network unless a matching one exists. Raise ExecutorError on failure."""
-        async with self._lock:
-            await self._ensure(network)
+        try:
+            async with self._lock:
+                await self._ensure(network)
+        except ExecutorError as error:
+            # After a move, the engine's own overlay keeps the subnet until its tasks have stopped.
+            if not await self._engine.call(lambda client: client.networks(ids=[network.id])):
+                raise
+            await asyncio.sleep(_RELEASE_POLL_SECONDS)
+            raise InProgressError(
+                f"waiting for Docker Engine to release network {network.name}"
+            ) from error
 
     async def _ensure(self, network: AttachedNetwork) -> None:
         name = network_name(network)
@@ -131,6 +155,8 @@ class BridgeNetworks:
         users = await self._engine.call(
             lambda client: client.containers(all=True, filters={"network": [name]})
         )
+        if self._attached is not None and name not in self._attached:
+            users = [user for user in users if user["State"] not in ("created", "exited")]
         if not users and not self._reserved[name]:
             with contextlib.suppress(GoneError):
                 await self._engine.call(lambda client: remove(client, network))

@@ -70,7 +70,7 @@ class Encryption:
         async with self._check_lock:
             components = _installed_components()
             if not self._private_key and components != self._checked_components:
-                reason = await asyncio.to_thread(_check_support)
+                reason = await asyncio.to_thread(check_support)
                 self._checked_components = components
                 if not reason:
                     reason = await asyncio.to_thread(self._load_keys)
@@ -121,7 +121,7 @@ def _installed_components() -> tuple[bool, ...]:
     )
 
 
-def _check_support() -> str:
+def check_support() -> str:
     """Return the reason why the host cannot use WireGuard, or "" if it can."""
     if not _IPV6.exists():
         return "the tunnel requires IPv6, but the kernel was booted with ipv6.disable=1"
