@@ -1,7 +1,13 @@
 """`swarmd import`: take over a SwarmKit or Docker Swarm cluster."""
 
 import asyncio
+import os
+import shlex
+import socket
+import subprocess
+import sys
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from random import SystemRandom
 from typing import Final
@@ -9,11 +15,14 @@ from typing import Final
 import click
 
 from swarmd import api
+from swarmd.api.protos.import_plan_pb2 import ImportPlan, ImportPlanRequest
 from swarmd.cli.failures import report_failures
 from swarmd.cli.options import CONFIG_OPTION, Directory, Socket
 from swarmd.cli.unlock import prompt_for_key
 from swarmd.config import DEFAULT_STATE_DIR
-from swarmd.migration.adaptation import AdaptedCluster, adapt
+from swarmd.errors import FailedPreconditionError, SwarmError
+from swarmd.migration import placement
+from swarmd.migration.adaptation import adapt
 from swarmd.migration.live_manager import read_live_manager
 from swarmd.migration.new_state import create_state_dir, require_empty
 from swarmd.migration.source_cluster import SourceCluster
@@ -21,6 +30,8 @@ from swarmd.migration.stopped_manager import read_stopped_manager
 from swarmd.security import unlock_key
 from swarmd.state.state_dir import StateDir
 from swarmd.store.tables import KINDS
+from swarmd.supervision.environment import with_import_path
+from swarmd.supervision.exits import last_error
 
 _NOT_COUNTED: Final = frozenset({"clusters"})  # there is always exactly one
 
@@ -49,7 +60,12 @@ _NOT_COUNTED: Final = frozenset({"clusters"})  # there is always exactly one
     show_default=True,
     help="Destination state directory. It must be empty.",
 )
-@click.option("--dry-run", is_flag=True, help="Show what would be imported, without importing it.")
+@click.option(
+    "--dry-run", is_flag=True, help="Only show the result. The manager may still be running."
+)
+@click.option(
+    "--yes", "-y", is_flag=True, help="Import even if a service would lack a node or its data."
+)
 def import_swarm(
     *,
     config: Path | None,  # noqa: ARG001
@@ -58,6 +74,7 @@ def import_swarm(
     secrets: Path | None,
     state_dir: Path,
     dry_run: bool,
+    yes: bool,
 ) -> None:
     """Import a SwarmKit or Docker Swarm cluster, with this host as its only manager.
 
@@ -68,51 +85,90 @@ def import_swarm(
     With --from-socket, the state is read from a running manager, which does not reveal its secrets
     or its CA key. This creates a new cluster that every node must join.
 
-    The source is never modified. Anything that cannot be imported is listed.
+    The source is never modified. The command lists where each service will run, and anything that
+    cannot be imported. If a service would have no node, it asks for confirmation.
     """
     if (source is None) == (from_socket is None):
         raise click.UsageError("specify either --state-dir or --from-socket.")
     if secrets is not None and from_socket is None:
         raise click.UsageError("--secrets requires --from-socket: a state directory includes them.")
+    into = StateDir(state_dir)
     with report_failures(source):
-        asyncio.run(_import(source, from_socket, secrets, StateDir(state_dir), dry_run=dry_run))
+        if not dry_run:
+            require_empty(into)
+        if source is not None:
+            cluster = read_stopped_manager(
+                source, lambda: unlock_key.parse(prompt_for_key()), preview=dry_run
+            )
+        else:
+            assert from_socket is not None
+            cluster = asyncio.run(
+                read_live_manager(from_socket, secrets, time.time(), SystemRandom())
+            )
+        _import(cluster, into, dry_run=dry_run, confirmed=yes)
 
 
-async def _import(
-    source: Path | None, socket: Path | None, secrets: Path | None, into: StateDir, *, dry_run: bool
-) -> None:
-    if not dry_run:
-        require_empty(into)
-    if source is not None:
-        cluster = await asyncio.to_thread(
-            read_stopped_manager, source, lambda: unlock_key.parse(prompt_for_key())
-        )
-    else:
-        assert socket is not None
-        cluster = await read_live_manager(socket, secrets, time.time(), SystemRandom())
-    own_id = cluster.certificates.identity.node_id
-    adapted = adapt(cluster.store, own_id, cluster.location, time.time())
-    if not dry_run:
-        await create_state_dir(into, cluster, adapted.store)
-    _report(cluster, adapted, into, dry_run=dry_run)
-
-
-def _report(
-    cluster: SourceCluster, adapted: AdaptedCluster, into: StateDir, *, dry_run: bool
-) -> None:
-    verb = "would import" if dry_run else "imported"
-    click.echo(f"{verb} cluster {adapted.cluster.id} from {cluster.location}")
-    click.echo(f"  {_format_counts(adapted.store)}")
-    notes = [*cluster.notes, *adapted.notes]
-    if notes:
-        click.echo("changed by the import:")
-    for note in notes:
-        click.echo(f"  {note}")
+def _import(cluster: SourceCluster, into: StateDir, *, dry_run: bool, confirmed: bool) -> None:
+    node_id = cluster.certificates.identity.node_id
+    adapted = adapt(cluster.store, node_id, cluster.location, time.time())
+    plan = _plan(
+        ImportPlanRequest(store=adapted.store, node_id=node_id, has_engines=cluster.has_engines)
+    )
+    problems = list(placement.find_problems(plan))
+    if dry_run:
+        try:
+            require_empty(into)
+        except (FailedPreconditionError, PermissionError) as error:
+            problems.append(str(error))
+    is_preview = dry_run or (bool(problems) and not confirmed)
+    if not is_preview:
+        asyncio.run(create_state_dir(into, cluster, plan.store))
+    subject = f"cluster {adapted.cluster.id} from {cluster.location}"
+    _show(
+        f"{'would import' if is_preview else 'imported'} {subject}", [_format_counts(adapted.store)]
+    )
+    _show("changed by the import:", [*cluster.notes, *adapted.notes, *plan.notes])
+    _show("services:", list(placement.describe(plan, node_id)))
+    _show("problems:", problems)
     if dry_run:
         return
-    node_id = cluster.certificates.identity.node_id
-    click.echo(f"this host is manager {node_id}, the only manager; start it with")
-    click.echo(f"  {_start_command(cluster, into)}")
+    if is_preview:
+        if not (sys.stdin.isatty() and click.confirm("Import anyway?", err=True)):
+            raise FailedPreconditionError(
+                "nothing was imported, because some services would not run as before. Fix the"
+                " problems above in the source swarm, or accept them with --yes"
+            )
+        asyncio.run(create_state_dir(into, cluster, plan.store))
+        click.echo(f"imported {subject}")
+    hostname = next(node.description.hostname for node in plan.store.nodes if node.id == node_id)
+    _show(
+        f"this host is manager {node_id}, the only manager; start it with",
+        [_start_command(cluster, into, hostname)],
+    )
+    if plan.engine_id:
+        _show(
+            "the networks stay with Docker Engines, so join and pair the one on this host",
+            _pair_commands(cluster, hostname),
+        )
+
+
+def _plan(request: ImportPlanRequest) -> ImportPlan:
+    result = subprocess.run(
+        [sys.executable, "-P", "-m", "workers.import_plan"],
+        input=request.SerializeToString(),
+        env=with_import_path(os.environ),
+        capture_output=True,
+        check=False,
+    )
+    if result.returncode:
+        reason = last_error(result.stderr.decode(errors="replace"))
+        raise SwarmError(f"cannot plan the import, so nothing was changed: {reason}")
+    return ImportPlan.FromString(result.stdout)
+
+
+def _show(title: str, lines: Sequence[object]) -> None:
+    if lines:
+        click.echo("\n  ".join([title, *map(str, lines)]))
 
 
 def _format_counts(store: api.StoreSnapshot) -> str:
@@ -125,7 +181,7 @@ def _format_counts(store: api.StoreSnapshot) -> str:
     return ", ".join(parts)
 
 
-def _start_command(cluster: SourceCluster, into: StateDir) -> str:
+def _start_command(cluster: SourceCluster, into: StateDir, hostname: str) -> str:
     parts = ["swarmd start"]
     if into.root != DEFAULT_STATE_DIR:
         parts.append(f"--state-dir {into.root}")
@@ -133,4 +189,14 @@ def _start_command(cluster: SourceCluster, into: StateDir) -> str:
         port = cluster.advertise_address.rpartition(":")[2]
         parts.append(f"--listen-remote-api 0.0.0.0:{port}")
         parts.append(f"--advertise-remote-api {cluster.advertise_address}")
+    if hostname != socket.gethostname():
+        parts.append(f"--hostname {shlex.quote(hostname)}")
     return " ".join(parts)
+
+
+def _pair_commands(cluster: SourceCluster, hostname: str) -> list[str]:
+    options = '--availability pause --token "$(swarmctl cluster join-token -q worker)"'
+    return [
+        f"docker swarm join {options} {cluster.advertise_address}",
+        f"swarmctl node pair {shlex.quote(hostname)}",
+    ]

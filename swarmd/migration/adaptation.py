@@ -1,7 +1,7 @@
 """Adapt the objects of an imported swarm to a cluster with a single swarmd manager.
 
 - The local node keeps its ID and labels. Its containers stopped with Docker Engine, so its tasks
-  are orphaned and replaced.
+  are orphaned, and labelled so that their replacements return to this host.
 - Other managers are removed, because SwarmKit cannot share a store with swarmd. Their certificates
   are revoked and their tasks are replaced.
 - Workers keep their certificates and their running tasks.
@@ -12,7 +12,8 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import defaults, networks, times
+from swarmd.api import defaults, networks, nodes, tasks, times
+from swarmd.api.conditions import TaskLabel
 from swarmd.errors import CorruptStateError
 from swarmd.migration import duplicates
 from swarmd.migration.source_cluster import ImportNote
@@ -43,10 +44,10 @@ def adapt(
         raise CorruptStateError(
             f"{location} has no node {local_node_id}, which the certificate names"
         )
-    managers = [node for node in store.nodes if _is_manager(node) and node.id != local_node_id]
+    managers = [node for node in store.nodes if nodes.is_manager(node) and node.id != local_node_id]
     removed_ids = {node.id for node in managers}
     counts = _orphan_tasks(store, {local_node_id, *removed_ids}, now)
-    notes = [*_local_node_notes(counts.get(local_node_id, 0)), *_manager_notes(managers, counts)]
+    notes = list(_manager_notes(managers, counts))
     for node_id in sorted(removed_ids):
         cluster.blacklisted_certificates[node_id].Clear()
     remaining = [node for node in store.nodes if node.id not in removed_ids]
@@ -56,6 +57,9 @@ def adapt(
         if node.id != local_node_id and node.spec.desired_role == api.NodeRole.MANAGER:
             node.spec.desired_role = api.NodeRole.WORKER
             notes.append(ImportNote(_format_node(node), "was being promoted and remains a worker"))
+        if node.id != local_node_id and nodes.is_down(node):
+            fix = f"if it is gone for good, run `swarmctl node rm {node.id}`"
+            notes.append(ImportNote(_format_node(node), f"is down: {fix}"))
     notes += [*_cluster_notes(cluster), *duplicates.resolve(store)]
     notes += [*_network_notes(store), *_service_notes(store)]
     notes += _volume_notes(store)
@@ -69,10 +73,6 @@ def _find_cluster(store: api.StoreSnapshot, location: str) -> api.Cluster:
     raise CorruptStateError(f"{location} contains no cluster")
 
 
-def _is_manager(node: api.Node) -> bool:
-    return node.role == api.NodeRole.MANAGER
-
-
 def _orphan_tasks(store: api.StoreSnapshot, node_ids: set[str], now: float) -> dict[str, int]:
     """Orphan the unfinished tasks of the nodes, and return the count for each node."""
     counts: dict[str, int] = {}
@@ -80,6 +80,8 @@ def _orphan_tasks(store: api.StoreSnapshot, node_ids: set[str], now: float) -> d
         timestamp=times.timestamp(now), state=api.TaskState.ORPHANED, message=_ORPHANED_MESSAGE
     )
     for task in store.tasks:
+        if task.node_id in node_ids and tasks.is_wanted_job(task):
+            TaskLabel.HOST.write(task, task.node_id)
         if task.node_id in node_ids and task.status.state < api.TaskState.COMPLETE:
             counts[task.node_id] = counts.get(task.node_id, 0) + 1
             task.status.CopyFrom(status)
@@ -87,16 +89,8 @@ def _orphan_tasks(store: api.StoreSnapshot, node_ids: set[str], now: float) -> d
     return counts
 
 
-def _local_node_notes(tasks: int) -> Iterator[ImportNote]:
-    if tasks:
-        yield ImportNote(
-            "this host",
-            f"{_format_task_count(tasks)} stopped with Docker Engine and will be replaced",
-        )
-
-
-def _manager_notes(nodes: Iterable[api.Node], counts: dict[str, int]) -> Iterator[ImportNote]:
-    for node in nodes:
+def _manager_notes(managers: Iterable[api.Node], counts: dict[str, int]) -> Iterator[ImportNote]:
+    for node in managers:
         labels = ", ".join(f"{k}={v}" for k, v in sorted(node.spec.annotations.labels.items()))
         yield ImportNote(
             _format_node(node),
@@ -125,6 +119,7 @@ def _network_notes(store: api.StoreSnapshot) -> Iterator[ImportNote]:
             networks.is_ingress(network)
             or networks.is_predefined(network)
             or networks.spans_nodes(network)
+            or networks.is_local(network)
         ):
             continue
         driver = network.spec.driver_config.name or network.driver_state.name or "overlay"
@@ -139,7 +134,9 @@ def _service_notes(store: api.StoreSnapshot) -> Iterator[ImportNote]:
     supported = {
         network.id
         for network in store.networks
-        if networks.is_predefined(network) or networks.spans_nodes(network)
+        if networks.is_predefined(network)
+        or networks.spans_nodes(network)
+        or networks.is_local(network)
     }
     has_mesh = any(
         networks.is_ingress(network) and network.id in supported for network in store.networks

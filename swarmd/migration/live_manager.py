@@ -18,7 +18,7 @@ from swarmd.api.nodes import manager_node
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.errors import CorruptStateError
 from swarmd.ids import new_id
-from swarmd.migration.source_cluster import ImportNote, SourceCluster
+from swarmd.migration.source_cluster import ImportNote, SourceCluster, has_docker_workers
 from swarmd.rpc.channel import dial_control
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
@@ -45,6 +45,7 @@ async def read_live_manager(
         raise from_rpc_error(error) from error
     if len(store.clusters) != 1:
         raise CorruptStateError(f"the manager at {socket} returned no cluster")
+    has_engines = has_docker_workers(store)
     notes = [*_remove_nodes(store), *_fill_secrets(store, secrets), *_drop_jobs(store)]
     cluster, node = store.clusters[0], manager_node(new_id(rng))
     notes += _replace_root_ca(cluster, now, rng)
@@ -59,6 +60,7 @@ async def read_live_manager(
     return SourceCluster(
         location=f"the manager at {socket}",
         store=store,
+        has_engines=has_engines,
         certificates=issue_node_certificates(cluster.root_ca, identity, expiry, now),
         notes=notes,
     )

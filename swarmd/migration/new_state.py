@@ -6,6 +6,7 @@ is never mistaken for an initialized node.
 
 import asyncio
 import shutil
+from typing import Final
 
 from swarmd import api
 from swarmd.errors import CannotBootError, FailedPreconditionError
@@ -16,10 +17,16 @@ from swarmd.store import SqliteBackend
 from swarmd.store.recovery import install_staged
 from swarmd.store.snapshot import import_snapshot
 
+_STAGING: Final = "importing"
+
 
 def require_empty(state_dir: StateDir) -> None:
-    """Raise FailedPreconditionError unless the directory is empty or does not exist."""
-    if state_dir.root.exists() and any(state_dir.root.iterdir()):
+    """Raise FailedPreconditionError unless the directory is missing, empty or has no node.
+
+    The logs and options that `swarmd leave` keeps must not prevent a second import.
+    """
+    has_left = state_dir.lock.exists() and not state_dir.cluster_state_paths()
+    if not has_left and any(path.name != _STAGING for path in state_dir.root.glob("*")):
         raise FailedPreconditionError(
             f"{state_dir.root} is not empty: choose an empty directory with --into, or run"
             " `swarmd leave` first"
@@ -30,7 +37,8 @@ async def create_state_dir(
     state_dir: StateDir, source: SourceCluster, store: api.StoreSnapshot
 ) -> None:
     """Write the state directory. On an I/O error, clean up and raise CannotBootError."""
-    staging = StateDir(state_dir.root / "importing")
+    staging = StateDir(state_dir.root / _STAGING)
+    shutil.rmtree(staging.root, ignore_errors=True)  # left by an import that was killed
     is_new = not state_dir.root.exists()
     try:
         for path in (staging.store.parent, staging.root_ca.parent):

@@ -54,15 +54,18 @@ class RaftStore:
         )
 
 
-def read_raft_directory(raft: Path, decryptor: RecordDecryptor, key_path: Path) -> RaftStore:
+def read_raft_directory(
+    raft: Path, decryptor: RecordDecryptor, key_path: Path, *, preview: bool = False
+) -> RaftStore:
     """Read the store. `key_path` names the file with the data keys, for error messages.
 
-    Raises FailedPreconditionError if the directory is in use or has an unsupported layout,
-    CorruptStateError if it is corrupt, or OSError.
+    Raises FailedPreconditionError if the directory is in use, except for a `preview`, or has an
+    unsupported layout, CorruptStateError if it is corrupt, or OSError.
     """
     if not (raft / _WAL_DIR).is_dir():
         raise FailedPreconditionError(f"{raft / _WAL_DIR} does not exist: not a manager's store")
-    check_not_in_use(raft / _WAL_DIR)
+    if not preview:
+        check_not_in_use(raft / _WAL_DIR)
     raft_store = RaftStore()
     start = _load_snapshot(raft / _SNAPSHOT_DIR, raft_store, decryptor, key_path)
     log = read_log(raft / _WAL_DIR, start)

@@ -13,7 +13,7 @@ from swarmd.errors import CorruptStateError, FailedPreconditionError
 from swarmd.migration.encrypted_records import RecordDecryptor
 from swarmd.migration.raft_directory import read_raft_directory
 from swarmd.migration.raft_log import corrupt_source_error
-from swarmd.migration.source_cluster import SourceCluster
+from swarmd.migration.source_cluster import SourceCluster, has_docker_workers
 from swarmd.security import key_file, unlock_key
 from swarmd.security.certificates import BadCertificateError, NodeCertificates
 from swarmd.security.encryption import DecryptionError
@@ -24,10 +24,12 @@ _CURRENT_HEADER: Final = "raft-dek"
 _PENDING_HEADER: Final = "raft-dek-pending"
 
 
-def read_stopped_manager(directory: Path, prompt_unlock_key: Callable[[], bytes]) -> SourceCluster:
+def read_stopped_manager(
+    directory: Path, prompt_unlock_key: Callable[[], bytes], *, preview: bool = False
+) -> SourceCluster:
     """Read the cluster, calling `prompt_unlock_key` if the manager is locked.
 
-    Raises SwarmError or OSError.
+    For a `preview`, the manager may still be running. Raises SwarmError or OSError.
     """
     state_dir = StateDir(directory)
     raft = directory / "raft"
@@ -42,10 +44,12 @@ def read_stopped_manager(directory: Path, prompt_unlock_key: Callable[[], bytes]
     node_key = key_file.read(state_dir.node_key)
     certificates = _read_certificates(state_dir, node_key.pem)
     decryptor = RecordDecryptor(_read_data_keys(state_dir.node_key, node_key.headers, key))
-    raft_store = read_raft_directory(raft, decryptor, state_dir.node_key)
+    raft_store = read_raft_directory(raft, decryptor, state_dir.node_key, preview=preview)
+    store = raft_store.snapshot()
     return SourceCluster(
         location=f"{directory}, as of entry {raft_store.index}",
-        store=raft_store.snapshot(),
+        store=store,
+        has_engines=has_docker_workers(store),
         certificates=certificates,
         unlock_key=key,
         kek_version=node_key.headers.get(key_file.KEK_VERSION, "0"),

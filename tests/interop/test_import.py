@@ -128,7 +128,8 @@ def import_while_running(
     into = [f"--into={directory / name}" for name in ("a", "live", "none")]
     return {
         "files": run_import("--state-dir", manager.root / "data/swarm", into[0]),
-        "socket": run_import("--from-socket", socket, "--secrets", data, into[1]),
+        # The new cluster has no worker yet for the services that require one.
+        "socket": run_import("--from-socket", socket, "--secrets", data, "--yes", into[1]),
         "no secrets": run_import("--from-socket", socket, "--dry-run", into[2]),
     }
 

@@ -63,7 +63,6 @@ def test_only_tasks_on_managers_are_orphaned(swarm):
 def test_finished_tasks_are_unchanged(swarm):
     swarm.tasks[0].status.state = COMPLETE
     assert (COMPLETE, RUNNING) == get_states(swarm)["on-m1"]
-    assert "this host" not in get_notes(swarm)
 
 
 def test_worker_is_unchanged(swarm):
