@@ -88,8 +88,11 @@ class DockerHost(Dockerd):
 
 
 @contextlib.contextmanager
-def docker_host(net: Lan) -> Iterator[DockerHost]:
-    """Run a Docker Engine until the block exits. Skip the test if it cannot run."""
+def docker_host(net: Lan, setup: str = "") -> Iterator[DockerHost]:
+    """Run a Docker Engine until the block exits. Skip the test if it cannot run.
+
+    `setup` is a script that runs in the host's namespaces first, with the engine's directory as $0.
+    """
     if reason := skip_reason():
         pytest.skip(reason)
     if shutil.which("docker") is None:
@@ -97,6 +100,7 @@ def docker_host(net: Lan) -> Iterator[DockerHost]:
     root = Path(tempfile.mkdtemp(prefix="swdk"))
     engine = DockerHost(root, net)
     try:
+        engine.run_in_network("sh", "-ec", setup, str(root))
         engine.start()
         with contextlib.closing(engine.client()) as client:
             client.import_image_from_data(busybox_tar(), repository="busybox", tag="latest")

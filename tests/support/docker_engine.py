@@ -54,9 +54,9 @@ def skip_reason() -> str:
 
 
 def _create_namespaces() -> subprocess.Popen[bytes]:
-    """Start an idle process that keeps new network and mount namespaces alive."""
+    """Start an idle process that keeps new network, UTS and mount namespaces alive."""
     script = "echo here; exec sleep infinity"
-    command = ["unshare", "--net", "--mount", "--propagation", "slave", "sh", "-c", script]
+    command = ["unshare", "--net", "--uts", "--mount", "--propagation=slave", "sh", "-c", script]
     holder = subprocess.Popen(command, stdout=subprocess.PIPE)
     with holder.stdout as stdout:  # type: ignore[union-attr]
         assert b"here\n" == stdout.readline()
@@ -154,7 +154,7 @@ class Dockerd:
             return subprocess.Popen(self.nsenter_command(*command), stdout=log, stderr=log)
 
     def nsenter_command(self, *command: str) -> list[str]:
-        return ["nsenter", "-t", str(self._holder.pid), "-n", "-m", *command]
+        return ["nsenter", "-t", str(self._holder.pid), "-n", "-u", "-m", *command]
 
     def _flags(self) -> list[str]:
         return [

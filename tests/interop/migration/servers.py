@@ -1,0 +1,119 @@
+"""Docker hosts with the usual paths, on which the migration guide's commands run verbatim."""
+
+import contextlib
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+from swarmd.cli.logs import log_path
+from swarmd.state.state_dir import StateDir
+from tests.interop.docker_hosts import DockerHost, docker_host
+from tests.support.cluster import RealNode
+from tests.support.doc_page import DocPage
+from tests.support.networks import Lan
+
+_SETUP = """
+mount -t tmpfs -o mode=755 run /run
+mount -t tmpfs -o mode=755 lib /var/lib
+ln -s "$0/docker.sock" /run/docker.sock
+ln -s "$0/data" /var/lib/docker
+"""
+
+
+class Server(RealNode):
+    """A host with its own name, /run and /var/lib."""
+
+    def __init__(self, name: str, engine: DockerHost) -> None:
+        super().__init__()
+        self.name, self.engine, self.address = name, engine, engine.host.address
+        self.environment |= {
+            "PATH": f"{Path(sys.executable).parent}:{self.environment['PATH']}",
+            "SWARMD_LISTEN_CONTROL_API": str(self.socket),
+            "SWARMD_NETWORKS": "auto",
+            "SWARMD_STATE_DIR": str(self.state_dir),
+        }
+
+    def sh(self, command: str, stdin: str = "", status: int = 0) -> str:
+        """Run a shell command and return its output. `systemctl` is emulated."""
+        if match := re.fullmatch(r"systemctl (start|stop) docker.service.*", command):
+            getattr(self.engine, match[1])()
+            return ""
+        if re.fullmatch(r"systemctl (enable|disable) swarmd", command):
+            return ""
+        result = subprocess.run(
+            self.engine.nsenter_command("sh", "-ec", command),
+            env=self.environment,
+            input=stdin,
+            capture_output=True,
+            text=True,
+            timeout=240,
+            check=False,
+        )
+        output = result.stdout + result.stderr
+        assert status == result.returncode, f"{self.name}: {command}: {output}"
+        return output
+
+    @property
+    def log(self) -> str:
+        path = log_path(StateDir(self.state_dir))
+        return path.read_text(errors="replace") if path.exists() else ""
+
+
+@contextlib.contextmanager
+def server(net: Lan, name: str) -> Iterator[Server]:
+    with docker_host(net, f"{_SETUP}hostname {name}") as engine, Server(name, engine) as host:
+        yield host
+
+
+class Guide:
+    """The steps of the guide, for a manager and its workers."""
+
+    def __init__(self, manager: Server, *workers: Server) -> None:
+        self.manager, self.workers = manager, workers
+        self._sections = DocPage("migration/from-docker-swarm.md").text.split("\n## ")
+
+    def run(self, on: Server, step: int, block: int, host: Server | None = None) -> str:
+        """Run a code block of a step. The commands of its way back count as further blocks."""
+        text = self._sections[step]
+        blocks = re.findall(r"```sh\n(.*?)```", text, re.DOTALL)
+        blocks += re.findall(r"`([^`\n]+)`", text.partition("**Way back:**")[2])
+        script = blocks[block].replace("ADDRESS", self.manager.address)
+        script = script.replace("HOST", (host or on).name)
+        if "TOKEN" in script:
+            token = self.manager.ctl("cluster", "join-token", "-q", "worker").stdout.strip()
+            script = script.replace("TOKEN", token)
+        return "".join(map(on.sh, script.splitlines()))
+
+    def preview(self) -> str:
+        return self.run(self.manager, 1, 1)
+
+    def replace_manager(self) -> None:
+        self.run(self.manager, 2, 0)
+        if self.workers:
+            self.run(self.manager, 2, 1)
+
+    def restore_manager(self) -> None:
+        self.run(self.manager, 2, 2)
+
+    def pair_workers(self) -> None:
+        for worker in self.workers:
+            self.run(worker, 3, 0)
+            self.run(self.manager, 3, 1, worker)
+
+    def unpair_workers(self) -> None:
+        for worker in self.workers:
+            self.run(self.manager, 3, 2, worker)
+            self.run(worker, 3, 3)
+
+    def move_networks(self) -> None:
+        self.run(self.manager, 4, 0)
+
+    def move_networks_back(self) -> None:
+        self.run(self.manager, 4, 1)
+
+    def convert_hosts(self) -> None:
+        for host in (*self.workers, self.manager):
+            self.run(self.manager, 5, 0, host)
+            self.run(host, 5, 1)
