@@ -20,7 +20,7 @@ _IDENTITIES: Final[dict[str, Callable[[dict[str, Any]], Any]]] = {
 def merge(base: Any, override: Any, key: str = "") -> Any:
     """Merge two canonical values recursively. `key` is the key under which both appear."""
     if isinstance(base, dict) and isinstance(override, dict):
-        if key == "logging" and base.get("driver") != override.get("driver", base.get("driver")):
+        if key == "logging" and _changes_driver(base, override):
             return override
         merged = {
             name: merge(base[name], override[name], name) for name in base if name in override
@@ -32,3 +32,9 @@ def merge(base: Any, override: Any, key: str = "") -> Any:
     if identity is None:
         return base + [entry for entry in override if entry not in base]
     return list({identity(entry): entry for entry in (*base, *override)}.values())
+
+
+def _changes_driver(base: dict[str, Any], override: dict[str, Any]) -> bool:
+    """Return whether the files name different log drivers, whose options are incompatible."""
+    old, new = base.get("driver"), override.get("driver")
+    return bool(old and new and old != new)
