@@ -72,6 +72,16 @@ class _Requirements(Object):
 
 
 _PIDS: Final[Table] = (Field("Pids", "pidsLimit", INTEGER),)
+
+
+class _RestartPolicy(Object):
+    """A restart policy. An omitted condition means "any", whereas protobuf's default is "none"."""
+
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        getattr(message, name).condition = api.RestartPolicy.ANY
+        super().decode(message, name, data, location)
+
+
 _RESTART: Final[Table] = (
     Field("Condition", "condition", EnumName(CONDITIONS)),
     Field("Delay", "delay", DURATION, always=True),
@@ -93,7 +103,7 @@ _PLACEMENT: Final[Table] = (
 TEMPLATE: Final[Table] = (
     Field("ContainerSpec", "container", Object(CONTAINER)),
     Field("Resources", "resources", _Requirements(_REQUIREMENTS, expand=True)),
-    Field("RestartPolicy", "restart", Object(_RESTART)),
+    Field("RestartPolicy", "restart", _RestartPolicy(_RESTART)),
     Field("Placement", "placement", Object(_PLACEMENT, expand=True)),
     Field("Networks", "networks", Objects(ATTACHMENT)),
     Field("LogDriver", "log_driver", Object(DRIVER)),
