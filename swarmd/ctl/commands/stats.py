@@ -7,6 +7,7 @@ import click
 
 from swarmd import api
 from swarmd.api import tasks as task_helpers
+from swarmd.api.nodes import is_down, is_foreign
 from swarmd.api.protos.stats_pb2 import StatsRequest, TaskStats
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
@@ -58,7 +59,8 @@ _MAX_WARNINGS: Final = 10
 async def stats(control: Control, names: tuple[str, ...], **flags: Any) -> int:
     """Show the CPU use, memory use, uptime and restarts of running tasks
 
-    100% CPU is one core. The exit status is 1 if a node could not report its tasks.
+    100% CPU is one core. The exit status is 1 if a node could not report its tasks. Docker
+    Engine nodes never can, so they count only if you name a service, task or node.
     """
     from swarmd.rpc.task_stats import read_nodes  # noqa: PLC0415 - deferred for startup time
 
@@ -73,14 +75,16 @@ async def stats(control: Control, names: tuple[str, ...], **flags: Any) -> int:
         tasks = [task for task in listed if _is_selected(task, targets)]
         reading = read_nodes(control.channel, {task.node_id for task in tasks}, request)
         result = await (_paced(reading) if flags["watch"] else reading)
-        hostnames = {node.id: display_name(node) for node in await list_all(control, "node")}
+        members = await list_all(control, "node")
+        hostnames = {node.id: display_name(node) for node in members}
         if flags["watch"] and is_terminal():
             click.clear()
         _show(tasks, result.tasks, {} if control.settings.no_resolve else hostnames, flags)
         for error in sorted(set(map(str, result.errors.values())))[:_MAX_WARNINGS]:
             click.echo(f"Warning: {printable_text(error)}", err=True)
         if not flags["watch"]:
-            return int(bool(result.errors))
+            engines = (node.id for node in members if is_foreign(node) and not is_down(node))
+            return int(bool(result.errors.keys() - set(() if targets or node_ids else engines)))
 
 
 async def _paced(reading: Any) -> Any:

@@ -7,7 +7,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import times
+from swarmd.api import networks, nodes, times
 from swarmd.api.lifecycle import one_off
 from swarmd.api.protos.exec_pb2 import RunOneOffRequest, RunOneOffResponse
 from swarmd.api.protos.exec_pb2_grpc import OneOffTasksServicer
@@ -17,7 +17,7 @@ from swarmd.errors import FailedPreconditionError, NotFoundError, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Select, Store, WriteTx
 from workers.manager.exec import access
-from workers.manager.placement import affinity
+from workers.manager.placement import affinity, fit
 
 log = get_logger(__name__)
 
@@ -84,11 +84,40 @@ class OneOffTasks(OneOffTasksServicer):
         if task.node_id and tx.nodes.get(task.node_id) is None:
             raise NotFoundError("node", task.node_id)
         if not task.node_id:
-            unsupported = (node for node in tx.nodes.find() if not kinds.reads(node, "node.call"))
-            task.spec.placement.constraints.extend(f"node.id!={node.id}" for node in unsupported)
+            _exclude_unsupported_nodes(tx, task)
         now = times.timestamp(self._clock.now())
         task.status.CopyFrom(api.TaskStatus(state=api.TaskState.NEW, timestamp=now))
         tx.tasks.create(task)
+
+
+def _exclude_unsupported_nodes(tx: WriteTx, task: api.Task) -> None:
+    """Keep the task off nodes that cannot run commands. Raise if it could run only on those."""
+    members = tx.nodes.find()
+    unsupported = {
+        node.id
+        for node in members
+        if node.HasField("description") and not kinds.reads(node, "node.call")
+    }
+    attached = (tx.networks.get(attachment.target) for attachment in task.spec.networks)
+    overlays = [network for network in attached if network and networks.spans_nodes(network)]
+    eligible = [
+        node
+        for node in members
+        if fit.satisfies(task.spec, node)
+        and all(networks.can_attach(node, network) for network in overlays)
+    ]
+    if eligible and unsupported.issuperset(node.id for node in eligible):
+        node = eligible[0]
+        reason = (
+            "Docker Engine: use `docker run` on that node"
+            if nodes.is_foreign(node)
+            else "an older release of swarmd: upgrade it"
+        )
+        raise FailedPreconditionError(
+            "none of the service's nodes supports one-off tasks;"
+            f" node {node.description.hostname or node.id} runs {reason}"
+        )
+    task.spec.placement.constraints.extend(f"node.id!={node_id}" for node_id in sorted(unsupported))
 
 
 def _pinned_node(tx: WriteTx, service: api.Service) -> str:
