@@ -89,8 +89,17 @@ def _minor(version: str) -> tuple[int, ...]:
 
 
 def is_foreign(node: api.Node) -> bool:
-    """Return whether the node runs SwarmKit or Docker Engine, which advertise no Engine plugin."""
-    return not any(plugin.type == "Engine" for plugin in node.description.engine.plugins)
+    """Return whether the node runs SwarmKit or Docker Engine.
+
+    A swarmd node advertises its store's kinds even if none of its engines has responded yet.
+    """
+    return not any(plugin.type in ("Engine", "Store") for plugin in node.description.engine.plugins)
+
+
+def has_engine(node: api.Node, engine: str) -> bool:
+    """Return whether a swarmd node advertises this kind of engine."""
+    plugins = node.description.engine.plugins
+    return any(plugin.type == "Engine" and plugin.name == engine for plugin in plugins)
 
 
 def set_role(node: api.Node, role: api.NodeRole.ValueType) -> None:

@@ -11,6 +11,7 @@ from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.api.protos.logbroker_pb2_grpc import LogsStub
 from swarmd.api.protos.pages_pb2_grpc import PagesStub
 from swarmd.api.protos.watch_pb2_grpc import WatchStub
+from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.rpc import origin
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
@@ -52,6 +53,10 @@ class Cluster:
         return await read_list(
             self._pages, kind, {name: value for name, value in filters.items() if value}
         )
+
+    async def reported_nodes(self) -> Sequence[api.Node]:
+        """Return the nodes with known capabilities, after waiting for those that are starting."""
+        return await wait_for_reports(lambda: self.list("node"))
 
     async def find(self, kind: str, reference: str) -> Any:
         """Find an object by ID, name or ID prefix, in that order.

@@ -4,7 +4,9 @@ from collections.abc import Iterable, Sequence
 
 from swarmd import api
 from swarmd.api import networks
+from swarmd.api.nodes import has_engine
 from swarmd.api.runtime import images
+from swarmd.api.scheduling.engines import EngineKind
 from swarmd.api.settings import kinds
 
 
@@ -19,6 +21,20 @@ def is_available(spec: api.ServiceSpec, nodes: Sequence[api.Node]) -> bool:
     """Return whether the service's tasks can use overlay networks and ingress ports."""
     usable = drivers(nodes)
     return networks.NODES in usable if images.is_host(spec.task.container.image) else bool(usable)
+
+
+def covers_process_nodes(nodes: Iterable[api.Node]) -> bool:
+    """Return whether every node that runs host processes supports swarmd's overlay driver."""
+    process_nodes = (node for node in nodes if has_engine(node, EngineKind.SUPERVISOR))
+    return all(networks.NODES in networks.drivers(node) for node in process_nodes)
+
+
+def no_driver_warning(network_names: Iterable[str]) -> str:
+    """Return the warning for networks that are left out of a spec in a cluster without overlays."""
+    return (
+        f"there is no network driver: no task is attached to {', '.join(network_names)}; containers"
+        " use their engine's default network, and host processes use the host network"
+    )
 
 
 def fall_back(ports: Iterable[api.PortConfig]) -> list[str]:

@@ -3,11 +3,12 @@
 A current leader validates specs itself. An older one stores any label, so clients check too.
 """
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 
 from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.settings import kinds, options
+from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.api.settings.options import Option, Scope
 from swarmd.errors import FailedPreconditionError
 
@@ -28,7 +29,11 @@ async def check_managers(
     if not (needed := required(spec, old)):
         return
     filters = api.ListNodesRequest.Filters(roles=[api.NodeRole.MANAGER])
-    managers = (await list_nodes(api.ListNodesRequest(filters=filters))).nodes
+
+    async def list_managers() -> Sequence[api.Node]:
+        return (await list_nodes(api.ListNodesRequest(filters=filters))).nodes
+
+    managers = await wait_for_reports(list_managers)
     for option in needed:
         outdated = [node for node in managers if _lacks(node, option)]
         if hosts := sorted(node.description.hostname or node.id for node in outdated):

@@ -79,7 +79,7 @@ def _attachments(stack: str, service: _Value, section: _Value, context: LoadCont
         elif (
             is_process
             and context.has_overlay
-            and not accepts_host_processes(section.get(name, {}), context)
+            and not accepts_host_processes(network, section.get(name, {}), context)
         ):
             yield ("networks", name), "a host process cannot join a Docker Engine network"
 

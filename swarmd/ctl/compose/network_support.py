@@ -2,58 +2,60 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import Final
 
 from swarmd import api
 from swarmd.api.networking import routing_mesh
-from swarmd.api.networks import NODES, OVERLAY, overlay_drivers
+from swarmd.api.networks import CARRIER, NODES, OVERLAY, driver, spans_nodes
 from swarmd.api.runtime import images
-from swarmd.api.scheduling.engines import EngineKind
-from swarmd.ctl.compose.objects import LOCAL_NETWORKS
+from swarmd.api.settings import cluster_warnings
 from swarmd.ctl.compose.project import LoadContext
 from swarmd.ctl.compose.stack import Stack
 
-_REASONS: Final = {
-    OVERLAY: "only Docker Engines that joined the cluster directly support these networks",
-    NODES: "overlay networking is unavailable; run `swarmd status` on the node for details",
-}
 
-
-def with_cluster_networks(context: LoadContext, nodes: Sequence[api.Node]) -> LoadContext:
+def with_cluster_networks(
+    context: LoadContext, nodes: Sequence[api.Node], existing: Iterable[api.Network] = ()
+) -> LoadContext:
     """Return a copy of the context with the cluster's network capabilities."""
-    drivers = routing_mesh.drivers(nodes)
-    process_nodes = (node for node in nodes if EngineKind.SUPERVISOR in _node_engines(node))
-    all_have_overlay = all(NODES in overlay_drivers(node) for node in process_nodes)
-    return replace(context, network_drivers=drivers, process_nodes_have_overlay=all_have_overlay)
+    return replace(
+        context,
+        network_drivers=routing_mesh.drivers(nodes),
+        process_nodes_have_overlay=routing_mesh.covers_process_nodes(nodes),
+        existing_drivers={
+            network.spec.annotations.name: driver(network)
+            for network in existing
+            if spans_nodes(network)
+        },
+    )
 
 
-def excluded_node_warnings(stack: Stack, nodes: Sequence[api.Node]) -> Iterator[str]:
-    """Yield a warning if some nodes could run the stack's tasks but cannot join its networks."""
-    driver = NODES if routing_mesh.drivers(nodes) == {NODES} else OVERLAY
-    attached = [spec.task for spec in stack.services.values() if _overlay_networks(spec.task)]
-    engines = {_required_engine(task) for task in attached}
-    excluded = [
-        node.description.hostname or node.id
-        for node in nodes
-        if driver not in overlay_drivers(node) and engines & _node_engines(node)
-    ]
-    if excluded:
-        networks = sorted({name for task in attached for name in _overlay_networks(task)})
-        noun = "container" if engines == {EngineKind.DOCKER} else "task"
-        yield (
-            f"{noun}s attached to {', '.join(networks)} cannot run on "
-            f"{', '.join(sorted(excluded))}: {_REASONS[driver]}"
-        )
+def excluded_node_warnings(
+    stack: Stack, nodes: Sequence[api.Node], existing: Iterable[api.Network] = ()
+) -> Iterator[str]:
+    """Yield a warning for each network that excludes nodes that could run the stack's tasks."""
+    tasks = (spec.task for spec in stack.services.values())
+    is_detached = any(not (task.networks or images.is_host(task.container.image)) for task in tasks)
+    # The stack's own notices cover the networks that its files name.
+    if is_detached and not (
+        stack.networks or stack.external["network"] or routing_mesh.drivers(nodes)
+    ):
+        yield routing_mesh.no_driver_warning([f"{stack.name}_default"])
+    known = {name: _predict(spec, nodes) for name, spec in stack.networks.items()}
+    known |= {network.spec.annotations.name: network for network in existing}
+    users = {  # services share networks, and each check reads every node
+        (attachment.target, images.is_host(spec.task.container.image)): spec.task
+        for spec in stack.services.values()
+        for attachment in spec.task.networks
+        if attachment.target in known
+    }
+    for (name, _), task in users.items():
+        yield from cluster_warnings.of_attachments(task, [known[name]], nodes)
 
 
-def _overlay_networks(task: api.TaskSpec) -> set[str]:
-    return {attachment.target for attachment in task.networks} - LOCAL_NETWORKS
-
-
-def _required_engine(task: api.TaskSpec) -> str:
-    return EngineKind.SUPERVISOR if images.is_host(task.container.image) else EngineKind.DOCKER
-
-
-def _node_engines(node: api.Node) -> set[str]:
-    plugins: Iterable[api.PluginDescription] = node.description.engine.plugins
-    return {plugin.name for plugin in plugins if plugin.type == "Engine"}
+def _predict(spec: api.NetworkSpec, nodes: Sequence[api.Node]) -> api.Network:
+    """Return a new network with the driver that the manager will choose."""
+    network = api.Network(spec=spec)
+    carrier = spec.driver_config.options.get(CARRIER)
+    is_native = carrier == "nodes" if carrier else routing_mesh.drivers(nodes) == {NODES}
+    if is_native and spec.driver_config.name == OVERLAY:
+        network.driver_state.name = NODES
+    return network

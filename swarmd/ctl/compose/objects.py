@@ -147,7 +147,9 @@ def joins_overlay_by_default(service: Mapping[str, Any], context: LoadContext) -
     return context.attaches_host_processes if is_process else context.has_overlay
 
 
-def accepts_host_processes(definition: Mapping[str, Any], context: LoadContext) -> bool:
+def accepts_host_processes(name: str, definition: Mapping[str, Any], context: LoadContext) -> bool:
     """Return whether host processes can join the network, which requires swarmd's own driver."""
+    if name in context.existing_drivers:
+        return context.existing_drivers[name] == NODES and NODES in context.network_drivers
     requested = definition.get("driver_opts", {}).get(CARRIER, "")
     return requested == "nodes" if requested else context.network_drivers == {NODES}

@@ -33,6 +33,8 @@ class LoadContext:
     """The overlay network drivers that the cluster's nodes support."""
     process_nodes_have_overlay: bool = True
     """Whether every node that runs host processes supports overlay networks."""
+    existing_drivers: Mapping[str, str] = field(default_factory=dict)
+    """The drivers of the cluster's overlay networks, by network name."""
 
     @property
     def has_overlay(self) -> bool:

@@ -90,6 +90,8 @@ def service_spec(
         spec, service, key_path, mesh=joins_overlay_by_default(service, context)
     )
     spec.task.networks.extend(_build_attachments(stack, name, service, project, context))
+    if not images.is_host(image):  # as in Docker; a host process keeps its first network first
+        spec.task.networks.sort(key=lambda attachment: attachment.target)
     if "logging" in service:
         spec.task.log_driver.name = service["logging"].get("driver", "")
         spec.task.log_driver.options.update(service["logging"].get("options", {}))
@@ -109,7 +111,8 @@ def _build_attachments(
     for key, settings in service_networks(service, section, context).items():
         network = full_name(stack, key, section)
         if is_process and (
-            network in LOCAL_NETWORKS or not accepts_host_processes(section.get(key, {}), context)
+            network in LOCAL_NETWORKS
+            or not accepts_host_processes(network, section.get(key, {}), context)
         ):
             continue
         if network in LOCAL_NETWORKS:

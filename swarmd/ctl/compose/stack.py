@@ -7,6 +7,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import labels
 from swarmd.api.lifecycle import dependencies
+from swarmd.api.networking import routing_mesh
 from swarmd.api.scheduling.placement_keys import find_mistakes
 from swarmd.api.settings import options, service_warnings
 from swarmd.ctl.compose import ignored
@@ -126,7 +127,4 @@ def _network_warnings(stack: str, project: Project, context: LoadContext) -> Ite
     networks = [full_name(stack, name, section) for name in used_networks(project, context)]
     networks = [name for name in networks if name not in PREDEFINED]
     if networks and not context.has_overlay:
-        yield (
-            f"there is no network driver: no task is attached to {', '.join(networks)}; containers "
-            "use their engine's default network, and host processes use the host network"
-        )
+        yield routing_mesh.no_driver_warning(networks)

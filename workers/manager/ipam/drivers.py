@@ -43,6 +43,8 @@ def available_drivers(tx: ReadTx) -> frozenset[str]:
     """Return the overlay drivers that the cluster can use."""
     available: set[str] = set()
     for node in tx.nodes.find():
+        if node.role == api.NodeRole.MANAGER and networks.has_docker_overlay(node):
+            continue  # an imported manager has Docker's description until its agent registers
         available |= networks.overlay_drivers(node)
         if available == networks.OVERLAY_DRIVERS:
             break

@@ -187,7 +187,7 @@ async def create(call: Call) -> Response:
     name = spec.annotations.name
     if await cluster.list("network", names=[name]):
         raise HttpError(409, f"network with name {name} already exists")
-    if not any(map(overlay_drivers, await cluster.list("node"))):
+    if not any(map(overlay_drivers, await cluster.reported_nodes())):
         _drop_default_drivers(spec, call.warnings)
     reply = await cluster.call("CreateNetwork", api.CreateNetworkRequest(spec=spec))
     has_ipv6 = any(":" in pool.subnet for pool in reply.network.ipam.configs)

@@ -1,19 +1,25 @@
 """The /services endpoints."""
 
+import contextlib
 import functools
+from collections.abc import Sequence
 from random import SystemRandom
 from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import defaults
 from swarmd.api.networking import routing_mesh
+from swarmd.api.networks import spans_nodes
 from swarmd.api.releases import revisions
-from swarmd.api.settings import option_support, service_warnings
+from swarmd.api.releases.equivalence import keep_stored_form
+from swarmd.api.scheduling.constraints import InvalidConstraintError
+from swarmd.api.scheduling.placement_keys import find_mistakes
+from swarmd.api.settings import cluster_warnings, option_support, service_warnings
 from swarmd.docker_json.services import SERVICE, STATUS, read_service
 from swarmd.docker_json.tables import JsonObject, to_json
 from workers.web.cluster import Cluster
 from workers.web.engine_api import queries
-from workers.web.engine_api.adaptation import adapt
+from workers.web.engine_api.adaptation import adapt, adapt_stack_process
 from workers.web.engine_api.name_generator import generate_name
 from workers.web.engine_api.networks import find_for_service
 from workers.web.http.messages import (
@@ -113,7 +119,7 @@ async def create(call: Call) -> Response:
     body = await call.request.json()
     cluster = await call.cluster()
     spec = read_service(body, call.warnings)
-    call.warnings.extend([*await _resolve_networks(call, spec), *service_warnings.of_spec(spec)])
+    await _prepare(call, spec, api.ServiceSpec())
     spec.annotations.name = spec.annotations.name or generate_name(SystemRandom())
     if credentials := call.request.headers.get(_AUTHORIZATION, ""):
         spec.task.container.pull_options.registry_auth = credentials
@@ -135,10 +141,10 @@ async def update(call: Call) -> Response:
         raise HttpError(400, f"invalid registryAuthFrom '{source}'")
     cluster = await call.cluster()
     spec = read_service(body, call.warnings)
-    call.warnings.extend([*await _resolve_networks(call, spec), *service_warnings.of_spec(spec)])
     service = await cluster.find("service", call.params["id"])
+    await _prepare(call, spec, service.spec)
     _set_credentials(spec, service, call.request.headers.get(_AUTHORIZATION, ""), source)
-    _remove_inserted_defaults(spec, service.spec)
+    keep_stored_form(spec, service.spec)
     if 0 < max(service.spec_version.index, service.amended_version) < version:
         # The client has the current spec. Only the update status has changed since it read it.
         version = max(version, service.meta.version.index)
@@ -161,8 +167,27 @@ async def remove(call: Call) -> Response:
     return Response()
 
 
-async def _resolve_networks(call: Call, spec: api.ServiceSpec) -> list[str]:
-    """Replace network names with IDs, adapt the spec to the cluster, and return any warnings."""
+async def _prepare(call: Call, spec: api.ServiceSpec, stored: api.ServiceSpec) -> None:
+    """Adapt the spec to the cluster, and add the warnings that swarmctl would print."""
+    networks, warnings = await _resolve_networks(call, spec), call.warnings
+    nodes: Sequence[api.Node] = ()
+    if networks or spec.endpoint.ports or spec.task.placement.constraints:
+        nodes = await (await call.cluster()).reported_nodes()
+    warnings += adapt(spec, networks, has_overlay=routing_mesh.is_available(spec, nodes))
+    warnings += adapt_stack_process(spec, stored, networks, nodes)
+    warnings += service_warnings.of_spec(spec)
+    attached = [networks[attachment.target] for attachment in spec.task.networks]
+    warnings += cluster_warnings.of_attachments(spec.task, filter(spans_nodes, attached), nodes)
+    for network in attached:  # the Docker CLI does not print the warnings of a stack's networks
+        name = network.spec.annotations.name
+        warnings += (f"network {name}: {text}" for text in service_warnings.of_network(network))
+    with contextlib.suppress(InvalidConstraintError):  # the manager rejects the spec
+        warnings += (message for *_, message in find_mistakes(spec.task.placement))
+        warnings += cluster_warnings.of_service(spec, nodes)
+
+
+async def _resolve_networks(call: Call, spec: api.ServiceSpec) -> dict[str, api.Network]:
+    """Replace network names with IDs, and return the networks by ID."""
     if not spec.task.networks and spec.networks:
         spec.task.networks.extend(spec.networks)
     spec.ClearField("networks")
@@ -171,20 +196,7 @@ async def _resolve_networks(call: Call, spec: api.ServiceSpec) -> list[str]:
         network = await find_for_service(call, attachment.target)
         attachment.target = network.id
         networks[network.id] = network
-    if not (networks or spec.endpoint.ports):
-        return []
-    has_overlay = routing_mesh.is_available(spec, await (await call.cluster()).list("node"))
-    return adapt(spec, networks, has_overlay=has_overlay)
-
-
-def _remove_inserted_defaults(spec: api.ServiceSpec, stored: api.ServiceSpec) -> None:
-    """Remove the defaults that a client sends back, because storing them replaces the tasks."""
-    if not stored.HasField("endpoint") and not spec.endpoint.ByteSize():
-        spec.ClearField("endpoint")  # Added by `_to_json`.
-    if spec.task.container.image == f"{stored.task.container.image}:latest":
-        spec.task.container.image = stored.task.container.image  # The CLI adds this tag.
-    if defaults.interpolate(spec).task == defaults.interpolate(stored).task:
-        spec.task.CopyFrom(stored.task)  # The Python SDK reads the spec with insertDefaults.
+    return networks
 
 
 def _set_credentials(

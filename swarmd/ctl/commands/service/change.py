@@ -15,7 +15,8 @@ from swarmd.api.networking import routing_mesh
 from swarmd.api.releases import revisions
 from swarmd.api.runtime import images
 from swarmd.api.scheduling.placement_keys import find_mistakes
-from swarmd.api.settings import option_support, service_warnings
+from swarmd.api.settings import cluster_warnings, option_support, service_warnings
+from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.artifacts import resolve_artifact_flags
 from swarmd.ctl.client.connection import Control, with_control
@@ -95,10 +96,18 @@ async def _resolve_references(
     for kind in ("secret", "config"):
         remove_references(spec, kind, flags.get(f"{kind}_rm", ()))
         await add_references(control, spec, kind, flags[f"{kind}_add"])
-    if flags["publish_add"] and not routing_mesh.is_available(
-        spec, await list_all(control, "node")
-    ):
-        _print_warnings(fall_back_to_host_mode(spec, flags["publish_add"]))
+    if flags["publish_add"] or flags["network_add"] or flags.get("network"):
+        # The manager also needs the reports, to accept the networks of a host process.
+        members = await wait_for_reports(lambda: list_all(control, "node"))
+        if not routing_mesh.is_available(spec, members):
+            _print_warnings(fall_back_to_host_mode(spec, flags["publish_add"]))
+        targets = {attachment.target for attachment in spec.task.networks}
+        attached = [
+            item
+            for item in await list_all(control, "network")
+            if item.id in targets and networks.spans_nodes(item)
+        ]
+        _print_warnings(cluster_warnings.of_attachments(spec.task, attached, members))
     if flags["with_registry_auth"] and images.is_host(spec.task.container.image):
         _print_warnings(["--with-registry-auth is ignored: a host process has no image"])
     elif flags["with_registry_auth"]:
@@ -132,7 +141,9 @@ async def _warn_about_placement_and_ports(control: Control, spec: api.ServiceSpe
 
 
 async def _has_mesh(control: Control) -> bool:
-    """Return whether the ingress network is allocated, which requires a node that supports it."""
+    """Return whether the ingress network is allocated, or is about to be."""
+    if routing_mesh.drivers(await list_all(control, "node")):
+        return True
     all_networks = await list_all(control, "network")
     return any(
         networks.is_ingress(network) and networks.spans_nodes(network) for network in all_networks

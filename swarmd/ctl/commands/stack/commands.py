@@ -4,15 +4,19 @@ import asyncio
 import os
 import sys
 from collections import Counter
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
 import click
 
+from swarmd import api
 from swarmd.api.labels import STACK
 from swarmd.api.lifecycle.dependencies import dependents_first
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.runtime import images
+from swarmd.api.settings import cluster_warnings
+from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.ctl.click_extensions import AliasedGroup, LazyCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.image_digests import RESOLVE_IMAGE_ENV
@@ -40,7 +44,6 @@ from swarmd.ctl.output.render import quiet_option
 from swarmd.ctl.output.rows import natural_sort_key
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.output.task_table import ps_options, show_ps
-from swarmd.ctl.rollout.advice import check_constraints, check_listen_addresses
 from swarmd.ctl.rollout.following import Options, deployment_options, run_deployment
 from swarmd.ctl.rollout.stopped_tasks import wait_for_tasks_to_stop
 from swarmd.ctl.values import Strings, flatten
@@ -160,10 +163,11 @@ async def deploy_command(
     """
     if dry_run and options.is_json:
         raise click.UsageError("--dry-run has no JSON output: omit --format")
-    members = await list_all(control, "node")
-    context = with_cluster_networks(_load_context(flatten(files)), members)
+    members = await wait_for_reports(lambda: list_all(control, "node"))
+    networks = await list_all(control, "network")
+    context = with_cluster_networks(_load_context(flatten(files)), members, networks)
     desired = await asyncio.to_thread(_read_stack, name, flatten(files), context)
-    for notice in (*desired.notices, *excluded_node_warnings(desired, members)):
+    for notice in (*desired.notices, *excluded_node_warnings(desired, members, networks)):
         click.echo(f"warning: {printable(notice)}", err=True)
     credentials = await _find_credentials(desired) if with_registry_auth else {}
     settings = DeploySettings(prune, credentials, resolve_image)
@@ -172,7 +176,7 @@ async def deploy_command(
 
         for line in await describe_deployment(control, desired, settings):
             click.echo(printable(line))
-        await _print_deploy_warnings(control, desired)
+        await _print_deploy_warnings(control, desired, members)
         return 0
 
     request = StartDeploymentRequest(
@@ -183,7 +187,7 @@ async def deploy_command(
         specs = await prepare(control, desired, settings, options.report)
         request.ClearField("specs")
         request.specs.extend(specs.values())
-        await _print_deploy_warnings(control, desired)
+        await _print_deploy_warnings(control, desired, members)
 
     async def deploy_from_client() -> int:
         from swarmd.ctl.commands.stack import older_managers  # noqa: PLC0415
@@ -205,13 +209,14 @@ async def _find_credentials(desired: Stack) -> dict[str, str]:
     return credentials
 
 
-async def _print_deploy_warnings(control: Control, desired: Stack) -> None:
+async def _print_deploy_warnings(
+    control: Control, desired: Stack, members: Sequence[api.Node]
+) -> None:
     deployed = await list_stack_objects(control, "network", desired.name)
     for warning in network_warnings(desired, deployed):
         click.echo(f"warning: {printable(warning)}", err=True)
     for service_name, spec in desired.services.items():
-        missing = await check_constraints(control, spec.task.placement)
-        for warning in (*missing, *await check_listen_addresses(control, spec)):
+        for warning in cluster_warnings.of_service(spec, members):
             click.echo(f"warning: {service_name}: {warning}", err=True)
 
 

@@ -14,6 +14,7 @@ from swarmd import api
 from swarmd.api import networks
 from swarmd.api.labels import STACK, VERSION_OF
 from swarmd.api.releases import canaries
+from swarmd.api.releases.equivalence import keep_stored_form
 from swarmd.api.releases.payload_versions import base_name
 from swarmd.api.settings import service_warnings
 from swarmd.ctl.client import secret_versions
@@ -211,10 +212,12 @@ async def resolve_specs(
     await pin_artifacts(control, changes, upload=upload)
     changed = set[str]()
     for name, spec in desired.items():
-        current = existing.get(name)
-        if current is not None and stack.restarted_with[name] & changed:
+        if (current := existing.get(name)) is None:
+            continue
+        keep_stored_form(spec, current.spec)
+        if stack.restarted_with[name] & changed:
             spec.task.force_update += 1
-        if current is not None and current.spec != spec:
+        if current.spec != spec:
             changed.add(name)
             canaries.only_scales(current, spec)  # fail before any service is updated
     return desired

@@ -47,7 +47,8 @@ def test_network_settings_are_applied():
     assert {"st_front": ["www", "web"], "shared": ["web"], "host": []} == aliases_by_network(
         result, "web"
     )
-    assert {"a": "b"} == dict(result.services["st_web"].task.networks[0].driver_attachment_opts)
+    assert ["host", "shared", "st_front"] == list(aliases_by_network(result, "web"))
+    assert {"a": "b"} == dict(result.services["st_web"].task.networks[2].driver_attachment_opts)
     assert ["shared"] == result.external["network"]
 
 
@@ -128,3 +129,25 @@ def test_host_processes_join_by_default_only_if_all_nodes_support_overlay():
     (line,) = excluded_node_warnings(stack(text, "swarmd"), [capable, other])
     assert line.startswith("tasks attached to st_default cannot run on other: ")
     assert "run `swarmd status` on the node" in line
+
+
+def test_existing_network_keeps_its_host_processes_after_a_docker_engine_joins():
+    nodes = [make_node("one", PROCESSES, OVERLAY), make_node("engine", ("Network", "overlay"))]
+    network = builders.network("st_back")
+    network.driver_state.name = "swarmd"
+    network.ipam.configs.add(subnet="10.0.1.0/24")
+    text = "{services: {web: {image: host, networks: [back]}}, networks: {back: }}"
+    context = with_cluster_networks(make_context(), nodes, [network])
+    result = build_stack("st", project(text), context)
+    assert {"st_back": ["web"]} == aliases_by_network(result, "web")
+    assert not list(excluded_node_warnings(result, nodes, [network]))
+
+
+def test_containers_without_their_default_network_are_reported():
+    def warnings(image: str) -> list[str]:
+        result = build_stack("st", project(f"services: {{a: {{image: {image}}}}}"), make_context())
+        return list(excluded_node_warnings(result, [make_node("one", PROCESSES)]))
+
+    (line,) = warnings("nginx")
+    assert "no task is attached to st_default" in line
+    assert [] == warnings("host")
