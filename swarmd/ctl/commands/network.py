@@ -11,6 +11,7 @@ from swarmd import api
 from swarmd.api import networks
 from swarmd.api.networking import addresses, network_addresses
 from swarmd.api.settings import service_warnings
+from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.ctl.click_extensions import AliasedGroup, LazyCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
@@ -121,6 +122,7 @@ async def create(
         )
     for host, address in parse_pairs(flatten(flags["aux_address"]), "--aux-address").items():
         _find_subnet_config(spec, address).reserved[host] = address
+    await wait_for_reports(lambda: list_all(control, "node"))
     response = await control.api.CreateNetwork(api.CreateNetworkRequest(spec=spec))
     click.echo(response.network.id)
     for warning in service_warnings.of_network(response.network):

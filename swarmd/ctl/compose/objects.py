@@ -114,7 +114,7 @@ def used_networks(project: Project, context: LoadContext) -> list[str]:
     section = project.section("networks")
     names: dict[str, None] = {}
     for service_name, service in project.section("services").items():
-        for name in service_networks(service, section, context):
+        for name in service_networks(service_name, service, section, context):
             if name not in section and name != "default":
                 key_path = ("services", service_name, "networks")
                 raise ComposeError(
@@ -125,20 +125,20 @@ def used_networks(project: Project, context: LoadContext) -> list[str]:
 
 
 def service_networks(
-    service: Mapping[str, Any], section: Section, context: LoadContext
+    service_name: str, service: Mapping[str, Any], section: Section, context: LoadContext
 ) -> Mapping[str, Mapping[str, Any]]:
     """Return a service's networks with their attachment settings.
 
     A service that lists none uses `default`, provided that the cluster supports overlay networking
-    for it or the file defines that network.
+    for it, it is already attached to a network, or the file defines that network.
     """
     if attachments := service.get("networks"):
         return {name: settings or {} for name, settings in attachments.items()}
-    return (
-        {"default": {}}
-        if joins_overlay_by_default(service, context) or "default" in section
-        else {}
+    was_attached = context.deployed.get(service_name, api.ServiceSpec()).task.networks
+    is_attached = joins_overlay_by_default(service, context) or (
+        was_attached and NODES in context.network_drivers
     )
+    return {"default": {}} if is_attached or "default" in section else {}
 
 
 def joins_overlay_by_default(service: Mapping[str, Any], context: LoadContext) -> bool:

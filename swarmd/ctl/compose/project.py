@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path, PurePath
 from typing import Any, Final
 
+from swarmd import api
 from swarmd.api.networks import NODES
 from swarmd.ctl.compose import env_file, variables, yaml_reader
 from swarmd.ctl.compose.dotenv import add_dotenv_hint, dotenv_hint
@@ -35,6 +36,8 @@ class LoadContext:
     """Whether every node that runs host processes supports overlay networks."""
     existing_drivers: Mapping[str, str] = field(default_factory=dict)
     """The drivers of the cluster's overlay networks, by network name."""
+    deployed: Mapping[str, api.ServiceSpec] = field(default_factory=dict)
+    """The stack's current services, by Compose name. They keep using overlays that they have."""
 
     @property
     def has_overlay(self) -> bool:

@@ -11,6 +11,7 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.networking import listening, routing_mesh
+from swarmd.api.networks import NODES, has_ingress_port
 from swarmd.api.releases.artifact_sources import is_inner_directory, normalize_inner_directory
 from swarmd.api.runtime import images, security_options
 from swarmd.api.scheduling import constraints, resources
@@ -86,8 +87,11 @@ def service_spec(
     _set_update_configs(spec, deploy)
     service_options.apply(spec, service, key_path)
     artifacts.resolve(spec, _full_names("secret", stack, project), context, key_path)
+    had_mesh = NODES in context.network_drivers and has_ingress_port(
+        context.deployed.get(name, api.ServiceSpec())
+    )
     warnings = _set_endpoint(
-        spec, service, key_path, mesh=joins_overlay_by_default(service, context)
+        spec, service, key_path, mesh=had_mesh or joins_overlay_by_default(service, context)
     )
     spec.task.networks.extend(_build_attachments(stack, name, service, project, context))
     if not images.is_host(image):  # as in Docker; a host process keeps its first network first
@@ -108,7 +112,7 @@ def _build_attachments(
     """
     section = project.section("networks")
     is_process = images.is_host(service["image"])
-    for key, settings in service_networks(service, section, context).items():
+    for key, settings in service_networks(name, service, section, context).items():
         network = full_name(stack, key, section)
         if is_process and (
             network in LOCAL_NETWORKS

@@ -5,6 +5,7 @@ import os
 import sys
 from collections import Counter
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -166,6 +167,10 @@ async def deploy_command(
     members = await wait_for_reports(lambda: list_all(control, "node"))
     networks = await list_all(control, "network")
     context = with_cluster_networks(_load_context(flatten(files)), members, networks)
+    if not context.attaches_host_processes:
+        current = await list_stack_objects(control, "service", name)
+        specs = {key.removeprefix(f"{name}_"): service.spec for key, service in current.items()}
+        context = replace(context, deployed=specs)
     desired = await asyncio.to_thread(_read_stack, name, flatten(files), context)
     for notice in (*desired.notices, *excluded_node_warnings(desired, members, networks)):
         click.echo(f"warning: {printable(notice)}", err=True)

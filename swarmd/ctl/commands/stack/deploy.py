@@ -115,7 +115,10 @@ async def _create_networks(control: Control, stack: Stack, report: Reporter) -> 
 def network_warnings(stack: Stack, deployed: Mapping[str, api.Network]) -> Iterator[str]:
     """Yield a warning for each network setting in the files that the deployed networks lack."""
     for name in sorted(stack.networks.keys() & deployed.keys()):
-        old, new = _network_settings(deployed[name].spec), _network_settings(stack.networks[name])
+        spec = stack.networks[name]
+        # A Docker manager writes the gateway that it chose into the spec.
+        gateways = any(config.gateway for config in spec.ipam.configs)
+        old, new = (_network_settings(s, gateways=gateways) for s in (deployed[name].spec, spec))
         if changed := ", ".join(key for key in new if new[key] != old[key]):
             yield (
                 f"network {name}: changes to {changed} are ignored because a network cannot be"
@@ -125,13 +128,16 @@ def network_warnings(stack: Stack, deployed: Mapping[str, api.Network]) -> Itera
             yield f"network {name}: {warning}"
 
 
-def _network_settings(spec: api.NetworkSpec) -> dict[str, object]:
+def _network_settings(spec: api.NetworkSpec, *, gateways: bool) -> dict[str, object]:
     return {
         "attachable": spec.attachable,
         "driver": spec.driver_config.name or networks.OVERLAY,
         "driver_opts": dict(spec.driver_config.options),
         "internal": spec.internal,
-        "ipam": [(config.subnet, config.gateway, config.range) for config in spec.ipam.configs],
+        "ipam": [
+            (config.subnet, gateways and config.gateway, config.range)
+            for config in spec.ipam.configs
+        ],
         "labels": dict(spec.annotations.labels),
     }
 

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from swarmd import api
+from swarmd.ctl.commands.stack.deploy import network_warnings
 from swarmd.ctl.compose.network_support import excluded_node_warnings, with_cluster_networks
 from swarmd.ctl.compose.stack import Stack, build_stack
 from tests.support import builders
@@ -151,3 +152,29 @@ def test_containers_without_their_default_network_are_reported():
     (line,) = warnings("nginx")
     assert "no task is attached to st_default" in line
     assert [] == warnings("host")
+
+
+def test_deployed_host_process_keeps_its_network_after_an_engine_joins():
+    text = 'services: {old: {image: host, ports: ["80:80"]}, new: {image: host, ports: ["81:81"]}}'
+    deployed = stack(text, "swarmd").services["st_old"]
+    context = replace(
+        make_context(),
+        network_drivers={"swarmd", "overlay"},
+        existing_drivers={"st_default": "swarmd"},
+        deployed={"old": deployed},
+    )
+    result = build_stack("st", project(text), context)
+    assert deployed == result.services["st_old"]
+    assert {} == aliases_by_network(result, "new")
+
+
+def test_gateway_that_docker_added_is_not_a_change():
+    desired = stack("""
+        services: {web: {image: nginx}}
+        networks: {default: {ipam: {config: [{subnet: 10.7.0.0/24}]}}}
+    """)
+    imported = api.Network(spec=desired.networks["st_default"])
+    imported.spec.ipam.configs[0].gateway = "10.7.0.1"
+    assert [] == list(network_warnings(desired, {"st_default": imported}))
+    desired.networks["st_default"].ipam.configs[0].gateway = "10.7.0.2"
+    assert 1 == len(list(network_warnings(desired, {"st_default": imported})))
