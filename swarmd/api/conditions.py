@@ -66,7 +66,7 @@ class TaskCondition(_Condition):
     """The node lacks a file, user or group of a host process."""
     MISSING_PAYLOAD = "err", "not assigned to this node: {}"
     """The agent has not received a secret or config of the task."""
-    SUBNET_IN_USE = "err", "{}Pool overlaps{}"
+    SUBNET_IN_USE = "err", "{}Pool overlaps"
     """Docker Engine has another network with the subnet of one of the task's networks."""
     SETUP_FAILED = "err", "artifact: the setup command {}"
     ENGINE_LOST = "err", "{} is gone, and the task with it", r"(.*)is gone, and the task with it\Z"

@@ -62,7 +62,7 @@ def adapt(
             notes.append(ImportNote(_format_node(node), f"is down: {fix}"))
     notes += [*_cluster_notes(cluster), *duplicates.resolve(store)]
     notes += [*_network_notes(store), *_service_notes(store)]
-    notes += _volume_notes(store)
+    notes += [*_volume_notes(store), *_attachment_notes(source, local_node_id)]
     return AdaptedCluster(store, cluster, notes)
 
 
@@ -169,6 +169,15 @@ def _volume_notes(store: api.StoreSnapshot) -> Iterator[ImportNote]:
     for volume in store.volumes:
         name, driver = volume.spec.annotations.name, volume.spec.driver.name
         yield ImportNote(f"volume {name}", f"needs its plugin: --csi-plugin {driver}=SOCKET")
+
+
+def _attachment_notes(store: api.StoreSnapshot, node_id: str) -> Iterator[ImportNote]:
+    for task in filter(tasks.is_assigned, store.tasks):
+        if task.node_id == node_id and task.spec.HasField("attachment"):
+            yield ImportNote(
+                f"container {task.spec.attachment.container_id[:12]}",
+                "has no service and loses its overlay network: create it again afterwards",
+            )
 
 
 def _format_node(node: api.Node) -> str:

@@ -8,6 +8,7 @@ from enum import IntEnum
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.api import networks
 from swarmd.api.protos.node_loss_pb2 import Lease
 from swarmd.store.events import AnyChange, Created, Deleted, Updated
 from swarmd.store.tables import KIND_BY_NAME
@@ -52,6 +53,8 @@ def durability(change: AnyChange, tx: ReadTx) -> Durability:
 
 def _of_update(old: Any, new: Any) -> Durability:
     if isinstance(new, api.Node) and _credentials(old) != _credentials(new):
+        return Durability.REQUIRED
+    if isinstance(new, api.Network) and networks.has_moved(old, new):
         return Durability.REQUIRED
     if old.spec == new.spec:
         return Durability.OPTIONAL

@@ -65,6 +65,13 @@ def test_finished_tasks_are_unchanged(swarm):
     assert (COMPLETE, RUNNING) == get_states(swarm)["on-m1"]
 
 
+def test_standalone_containers_of_this_host_are_reported(swarm):
+    for task in swarm.tasks:
+        task.spec.attachment.container_id = task.id
+    assert "container on-m1: has no service" in get_notes(swarm)
+    assert "container on-w1" not in get_notes(swarm)
+
+
 def test_worker_is_unchanged(swarm):
     before = swarm.nodes[2]
     assert before == adapt_swarm(swarm).store.nodes[1]

@@ -158,16 +158,16 @@ def _remove(tx: WriteTx, network_id: str) -> api.Network:
             f"network {network_id} ({name}) is a swarm predefined network and cannot be removed"
         )
     if is_ingress(network):
-        _check_ingress_unused(tx)
+        _check_ingress_unused(tx, network)
     else:
         _check_unused(tx, network_id)
     tx.networks.delete(network_id)
     return network
 
 
-def _check_ingress_unused(tx: WriteTx) -> None:
+def _check_ingress_unused(tx: WriteTx, network: api.Network) -> None:
     for service in tx.services.find():
-        if needs_ingress(service.spec):
+        if needs_ingress(service.spec) and overlay_drivers.choose_ingress(tx, service) == network:
             raise FailedPreconditionError(
                 f"ingress network cannot be removed because service {service.id} depends on it"
             )

@@ -79,7 +79,7 @@ class AssignmentSet:
             if previous is not None and TaskLabel.RELOAD.is_set(task):
                 self._exchange(tx, previous, task)
             is_restart = TaskLabel.RESTART_ATTEMPT.is_set(task)
-            node = tx.nodes.get(self._node_id)
+            node = tx.nodes.get(self._node_id) if is_restart or task.spec.container.mounts else None
             restarts_locally = is_restart and node is not None and not is_foreign(node)
             sent = prepare_task(task, restarts_locally=restarts_locally)
             if pairs.is_on_manager(node):

@@ -9,8 +9,11 @@ from swarmd import api
 from swarmd.api import networks
 from swarmd.api.networking.network_addresses import virtual_ip
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.store import Updated
+from swarmd.store.durability import Durability, durability
 from tests.unit.manager.maintenance.paired_cluster import VOLUME, container
 from tests.unit.manager.orchestrators.cluster import State
+from workers.manager.control.networks import _remove
 from workers.manager.ipam.subnets import VXLAN_IDS
 
 NEVER = {"condition": api.RestartPolicy.NONE}
@@ -173,6 +176,25 @@ async def test_subnet_that_is_not_yet_released_costs_no_restart_attempt(swarm):
     assert [task.id] != [other.id for other in swarm.running(db)] != []
 
 
+async def test_move_is_refused_if_it_cannot_be_saved(swarm):
+    await swarm.pair("a")
+    before = swarm.network("front")
+    await swarm.transfer("front")
+    change = Updated(object=swarm.network("front"), old=before)
+    assert Durability.REQUIRED is durability(change, swarm.store.view())
+
+
+async def test_move_does_not_spread_a_paused_update(swarm):
+    web = await swarm.deploy(container("web", "front", replicas=3))
+    await swarm.pair("a", "b")
+    swarm.behaviour = lambda task: State.FAILED if task.spec.container.env else State.RUNNING
+    await swarm.update(web, lambda spec: spec.task.container.env.append("BROKEN=1"))
+    await swarm.wait(10)
+    before = swarm.serving(web)
+    await swarm.transfer("front")
+    assert (2, on_swarmd(before)) == (len(before), swarm.serving(web))
+
+
 async def test_older_manager_blocks_the_move(swarm):
     await swarm.pair("a", "b", role=api.NodeRole.MANAGER)
     feature = api.PluginDescription(type="Store", name="node.pair")
@@ -205,3 +227,14 @@ async def test_random_moves_run_each_replica_once_on_current_networks(swarm, see
     for task in (*swarm.desired(db), *swarm.desired(agent)):
         of_node = [item.network for item in swarm.node(task.node_id).attachments]
         assert all(swarm.get(item.network) == item.network in of_node for item in task.networks)
+
+
+async def test_only_the_unused_ingress_network_can_be_removed(swarm):
+    web = await swarm.deploy(container("web", "front", port=80))
+    await swarm.pair("a", "b")
+    await swarm.transfer("front")
+    used = swarm.get(web).endpoint.virtual_ips[0].network_id
+    with pytest.raises(FailedPreconditionError, match="depends on it"):
+        await swarm.store.update(lambda tx: _remove(tx, used))
+    await swarm.store.update(lambda tx: _remove(tx, "ingress"))
+    assert swarm.network("ingress") is None
