@@ -22,6 +22,8 @@ from swarmd.state.task_dirs import TaskDirs, write_file
 
 LOOPBACK: Final = "127.83.0.0/16"
 """The range reserved for the name server addresses of host processes."""
+DOCKER_RESOLVER: Final = "127.0.0.11"
+"""The name server address that Docker gives to containers."""
 _ADDRESS_COUNT: Final = 1 << 16
 _RECORD_FILE: Final = "asks.json"
 
@@ -33,7 +35,11 @@ class DnsClient:
     stack: str = ""
     networks: Sequence[str] = ()
     is_internal: bool = False
-    """All of the task's networks are internal, so its queries must not be forwarded."""
+    """All of the task's networks are internal, so its queries must not leave them."""
+    servers: Sequence[str] = ()
+    """The servers for external names, if they are not those of the host."""
+    names: Sequence[str] = ()
+    """A standalone container's name and short ID, which the engine chooses after its attachment."""
 
 
 class DnsClients:
@@ -78,7 +84,10 @@ class DnsClients:
             ):
                 record = json.loads(file.read())
                 networks = [str(network) for network in record["networks"]]
-                return DnsClient(str(record["stack"]), networks, bool(record.get("is_internal")))
+                servers = tuple(map(str, record.get("servers", ())))
+                names = tuple(map(str, record.get("names", ())))
+                is_internal = bool(record.get("is_internal"))
+                return DnsClient(str(record["stack"]), networks, is_internal, servers, names)
         return None
 
     def any_registered(self) -> bool:

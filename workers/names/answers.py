@@ -16,6 +16,7 @@ If the client shares no network with a service, the name resolves to the local n
 the service's published ports.
 """
 
+import contextlib
 import re
 import socket
 import struct
@@ -63,6 +64,8 @@ class _Selection:
 
     services: Sequence[FoundService]
     prefix: str = ""
+    network: str = ""
+    """The network on which the name was found, unless it is a cluster-wide name."""
 
 
 def answer_query(
@@ -88,10 +91,12 @@ def _resolve(
     selection = _find(port[3] if port else query.name, client, snapshot)
     if selection is None:
         if addresses := _find_task_addresses(query.name, client, snapshot):
-            return _answer_addresses(query, addresses, shuffle)
+            return answer_addresses(query, addresses, shuffle)
         return _answer_unknown(query.name, snapshot)
     if query.type == Type.SRV and not selection.prefix:
         selection = replace(selection, prefix=_HEALTHY_TASKS)
+    if selection.network:  # The others remain for tasks that an update has not attached to it yet.
+        client = replace(client, networks=[selection.network, *client.networks])
     endpoints = [
         endpoint
         for service in selection.services
@@ -102,10 +107,10 @@ def _resolve(
         return _answer_srv(endpoints, port)
     if port:
         return Answer()
-    return _answer_addresses(query, (endpoint.address for endpoint in endpoints), shuffle)
+    return answer_addresses(query, (endpoint.address for endpoint in endpoints), shuffle)
 
 
-def _answer_addresses(query: Query, addresses: Iterable[str], shuffle: Shuffle) -> Answer:
+def answer_addresses(query: Query, addresses: Iterable[str], shuffle: Shuffle) -> Answer:
     if query.type not in (Type.A, Type.ANY):
         return Answer()
     records = [_a_record(address) for address in dict.fromkeys(addresses)]
@@ -124,24 +129,30 @@ def _answer_unknown(name: str, snapshot: Snapshot) -> Answer | None:
 
 def _find(name: str, client: DnsClient, snapshot: Snapshot) -> _Selection | None:
     find = _find_in_zone if name.endswith(f".{ZONE}") else _find_in_networks
-    if services := find(name, client, snapshot):
-        return _Selection(services)
+    if selection := find(name, client, snapshot):
+        return selection
     task_name = _TASK_NAME.fullmatch(name)
-    if task_name and (services := find(task_name[2], client, snapshot)):
-        return _Selection(services, task_name[1])
+    if task_name and (selection := find(task_name[2], client, snapshot)):
+        return replace(selection, prefix=task_name[1])
     return None
 
 
 def _find_task_addresses(name: str, client: DnsClient, snapshot: Snapshot) -> list[str]:
     """Search the client's networks for tasks with this name, which may end in a network name."""
-    candidates = [(network, name) for network in client.networks]
-    host, _, suffix = name.rpartition(".")
-    if snapshot.networks.get(suffix) in client.networks:
-        candidates.append((snapshot.networks[suffix], host))
-    for network, task_name in candidates:
+    for network, task_name in _search_order(name, client, snapshot):
         if tasks := snapshot.find_named_tasks(network, task_name):
             return [task.addresses[network] for task in _prefer_healthy(tasks)]
     return []
+
+
+def _search_order(name: str, client: DnsClient, snapshot: Snapshot) -> Iterator[tuple[str, str]]:
+    """Yield each network and name to look up. Both parts of NAME.NETWORK may contain dots."""
+    for network in client.networks:
+        yield network, name
+    host = name
+    while host := host.rpartition(".")[0]:
+        if (network := snapshot.networks.get(name[len(host) + 1 :], "")) in client.networks:
+            yield network, host
 
 
 def _prefer_healthy(tasks: Sequence[FoundTask]) -> Sequence[FoundTask]:
@@ -157,22 +168,19 @@ def _select_tasks(tasks: Sequence[FoundTask], prefix: str) -> Sequence[FoundTask
     return _prefer_healthy([task for task in tasks if task_label(task) == prefix])
 
 
-def _find_in_zone(name: str, _client: DnsClient, snapshot: Snapshot) -> Sequence[FoundService]:
+def _find_in_zone(name: str, _client: DnsClient, snapshot: Snapshot) -> _Selection | None:
     service, _, stack = name.removesuffix(f".{ZONE}").partition(".")
     match = snapshot.find_service(f"{stack}_{service}" if stack else service)
-    return [match] if match and (not stack or match.stack.lower() == stack) else []
+    return _Selection([match]) if match and (not stack or match.stack.lower() == stack) else None
 
 
-def _find_in_networks(name: str, client: DnsClient, snapshot: Snapshot) -> Sequence[FoundService]:
+def _find_in_networks(name: str, client: DnsClient, snapshot: Snapshot) -> _Selection | None:
     """Search the client's networks. If several services match, prefer those in its own stack."""
-    for network_id in client.networks:
-        if services := snapshot.find_in_network(network_id, name):
-            return [
-                candidate for candidate in services if candidate.stack == client.stack
-            ] or services
-    service, _, network_name = name.partition(".")
-    network = snapshot.networks.get(network_name, "")
-    return snapshot.find_in_network(network, service) if network in client.networks else ()
+    for network, service_name in _search_order(name, client, snapshot):
+        if services := snapshot.find_in_network(network, service_name):
+            own = [service for service in services if service.stack == client.stack]
+            return _Selection(own or services, network=network)
+    return None
 
 
 def _list_endpoints(
@@ -254,11 +262,17 @@ def _answer_reverse(query: Query, snapshot: Snapshot) -> Answer | None:
     address = ".".join(reversed(query.name.removesuffix(_REVERSE).split(".")))
     task = snapshot.find_task(address)
     service = snapshot.services.get(task.service_id) if task else snapshot.find_virtual_ip(address)
-    if service is None:
+    if service:
+        name = full_name(service, task)
+    elif task and task.names:  # a standalone container
+        networks = {network_id: name for name, network_id in snapshot.networks.items()}
+        name = f"{task.names[0]}.{networks.get(snapshot.find_network(address), '')}"
+    else:
         return None
-    if query.type not in (Type.PTR, Type.ANY):
-        return Answer()
-    return Answer(records=[Record(Type.PTR, write_name(full_name(service, task)))])
+    if query.type in (Type.PTR, Type.ANY):
+        with contextlib.suppress(ValueError):  # not every container name is a valid domain name
+            return Answer(records=[Record(Type.PTR, write_name(name))])
+    return Answer()
 
 
 def full_name(service: FoundService, task: FoundTask | None = None) -> str:

@@ -1,6 +1,6 @@
-"""Forward queries for external names to the host's DNS servers.
+"""Forward queries for external names to the host's DNS servers, or to those of a task.
 
-Servers are tried in the order of resolv.conf. If one is slow, the next is queried in parallel; if
+Servers are tried in the order of their list. If one is slow, the next is queried in parallel; if
 it is known to be unresponsive, the next is queried immediately. Responses are relayed unchanged.
 
 Identical queries share one lookup, so a server that forwards back to swarmd cannot multiply them.
@@ -70,8 +70,19 @@ class Forwarder:
         self._unresponsive: set[str] = set()
         self._monitors: dict[str, asyncio.Task[None]] = {}
 
-    async def forward(self, query: Query, packet: bytes, client: str, *, tcp: bool) -> bytes:
-        """Return the upstream response, SERVFAIL, or REFUSED if the client is over its budget."""
+    async def forward(
+        self,
+        query: Query,
+        packet: bytes,
+        client: str,
+        servers: tuple[str, ...] | None,
+        *,
+        tcp: bool,
+    ) -> bytes:
+        """Return the upstream response, SERVFAIL, or REFUSED if the client is over its budget.
+
+        If `servers` is None, use those of the host.
+        """
         try:
             self._budget.acquire(client)
         except OverBudgetError as error:
@@ -79,10 +90,10 @@ class Forwarder:
                 self._next_warning = now + _WARNING_INTERVAL_SECONDS
                 log.warning("refusing DNS queries", extra=fields(client=client, reason=error))
             return write_error(query, Code.REFUSED)
-        key = (query.key, tcp)
+        key = (query.key, tcp, servers)
         task = self._in_flight.get(key)
         if task is None:
-            task = asyncio.create_task(self._look_up(packet, tcp=tcp))
+            task = asyncio.create_task(self._look_up(packet, servers, tcp=tcp))
             self._in_flight[key] = task
             task.add_done_callback(lambda _: self._in_flight.pop(key))
         # The lookup outlives a client that disconnects, and so does the charge.
@@ -94,17 +105,23 @@ class Forwarder:
         header = _QUERY_ID.pack(query.id) + response[2:_HEADER_LENGTH]
         return header + question + response[_HEADER_LENGTH + len(question) :]
 
-    def detect_loop(self, name: str) -> bool:
-        """Return whether `name` is a loop probe. If so, skip the server that sent it back."""
+    def detect_loop(self, name: str, servers: Sequence[str] | None) -> bool:
+        """Return whether `name` is a probe that has looped. If so, skip the probed server.
+
+        A DNS service may forward to swarmd if it is not among its own `servers`.
+        """
         server = self._probes.pop(name, "")
-        if server:
+        has_looped = server in (self._servers if servers is None else servers)
+        if has_looped:
             self._skip_until[server] = self._clock.monotonic() + _LOOP_SKIP_SECONDS
             reason = "it forwards queries back to swarmd; give it different upstream servers"
-            details = fields(server=server, file=self._file, reason=reason)
+            details = fields(
+                server=server, listed_in="dns" if servers else self._file, reason=reason
+            )
             log.warning("DNS forwarding loop detected; skipping upstream server", extra=details)
-        return bool(server)
+        return has_looped
 
-    def _usable_servers(self) -> list[str]:
+    def _usable_servers(self, servers: Sequence[str] | None) -> list[str]:
         now = self._clock.monotonic()
         if now >= self._next_reload:
             self._next_reload = now + _RELOAD_INTERVAL
@@ -112,7 +129,7 @@ class Forwarder:
         local_addresses = self._local_addresses()
         return [
             server
-            for server in self._servers
+            for server in (self._servers if servers is None else servers)
             if self._skip_until.get(server, 0) <= now
             and server not in local_addresses
             and not _is_task_resolver(server)
@@ -130,12 +147,12 @@ class Forwarder:
         except OSError as error:
             log.debug("failed to read resolv.conf", extra=fields(reason=error))
 
-    async def _look_up(self, packet: bytes, *, tcp: bool) -> bytes:
+    async def _look_up(self, packet: bytes, servers: Sequence[str] | None, *, tcp: bool) -> bytes:
         """Return the best upstream response, or b"" if no server responds."""
         started = self._clock.monotonic()
         attempts: dict[str, asyncio.Task[bytes]] = {}
         with contextlib.ExitStack() as cleanup:
-            for server in dict.fromkeys(self._usable_servers()):
+            for server in dict.fromkeys(self._usable_servers(servers)):
                 attempt = attempts[server] = asyncio.create_task(
                     self._send(server, packet, tcp=tcp)
                 )

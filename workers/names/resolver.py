@@ -4,7 +4,7 @@ import random
 
 from swarmd.api.networks import DNS_TTL_SECONDS
 from swarmd.state.dns_clients import DnsClient, DnsClients
-from workers.names.answers import Shuffle, answer_query
+from workers.names.answers import Shuffle, answer_addresses, answer_query
 from workers.names.forwarder import Forwarder
 from workers.names.messages import (
     MAX_TCP_BYTES,
@@ -17,6 +17,7 @@ from workers.names.messages import (
     write_error,
 )
 from workers.names.snapshots import Snapshot
+from workers.names.upstreams import choose_servers
 
 
 class Resolver:
@@ -42,15 +43,18 @@ class Resolver:
             return b""
         except BadQueryError as error:
             return error.response
-        if self._forwarder.detect_loop(query.name):
-            return b""
         client = self._find_client(source, destination)
+        servers = choose_servers(client, source, self.snapshot)
+        if self._forwarder.detect_loop(query.name, servers):
+            return b""
         answer = answer_query(query, client, self.snapshot, self._shuffle)
+        if answer is None and (address := self._find_standalone(query.name, client)):
+            answer = answer_addresses(query, [address], self._shuffle)
         if answer is None:
-            if client.is_internal:  # a forwarded query could carry data out of the network
+            if servers == ():
                 return write_error(query, Code.SERVFAIL)
             return await self._forwarder.forward(
-                query, packet, self.identify(source, destination), tcp=is_tcp
+                query, packet, self.identify(source, destination), servers, tcp=is_tcp
             )
         max_bytes = MAX_TCP_BYTES if is_tcp else min(query.udp_size, MAX_UDP_BYTES)
         return write_answer(query, answer, max_bytes, DNS_TTL_SECONDS)
@@ -64,6 +68,15 @@ class Resolver:
         if not destination.startswith("127.") and not source.startswith("127."):
             return source
         return destination if self._clients.find(destination) else "localhost"
+
+    def _find_standalone(self, name: str, client: DnsClient) -> str:
+        """Return the address of the local container with this generated name or ID, or ""."""
+        if "." not in name:
+            for network, address in self.snapshot.local_standalone:
+                owner = self._clients.find(address) if network in client.networks else None
+                if owner and name in owner.names:
+                    return address
+        return ""
 
     def _find_client(self, source: str, destination: str) -> DnsClient:
         """Return the scope of the task with either address, or else of the network queried."""

@@ -15,11 +15,12 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
+from swarmd.state.dns_clients import DOCKER_RESOLVER
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from workers.names.forwarder import RESOLV_CONF, parse_name_servers
 
-SHARED_ADDRESS: Final = "127.0.0.11"
+SHARED_ADDRESS: Final = DOCKER_RESOLVER
 _CGROUP_MOUNT: Final = re.compile(r"^\S+ (\S+) cgroup2 ", re.MULTILINE)
 _TASK_CGROUP: Final = re.compile(r".*/swarmd/[^/]+/([^/]+)")
 

@@ -69,6 +69,12 @@ class Snapshot:
     def services(self) -> dict[str, FoundService]:
         return {service.id: service for service in self.discovery.services}
 
+    @cached_property
+    def local_standalone(self) -> Sequence[tuple[str, str]]:
+        """The network ID and address of each attachment of a standalone container on this node."""
+        tasks = (task for task in self._all_tasks if task.node_id == self.node_id)
+        return [item for task in tasks if not task.service_id for item in task.addresses.items()]
+
     def find_in_network(self, network: str, name: str) -> Sequence[FoundService]:
         """Return the services with this name on a network. An alias can match several."""
         return self._by_network_and_name.get((network, name), ())
@@ -92,6 +98,14 @@ class Snapshot:
     def find_virtual_ip(self, address: str) -> FoundService | None:
         """Return the service that has this virtual IP."""
         return self._by_virtual_ip.get(address)
+
+    def find_network(self, address: str) -> str:
+        """Return the ID of the network on which a task or service has this address, or ""."""
+        if task := self.find_task(address):
+            return next(key for key, value in task.addresses.items() if value == address)
+        if service := self.find_virtual_ip(address):
+            return next(network.id for network in service.networks if network.virtual_ip == address)
+        return ""
 
     @cached_property
     def _all_tasks(self) -> Sequence[FoundTask]:

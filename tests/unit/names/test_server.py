@@ -277,3 +277,19 @@ async def test_queries_from_internal_networks_are_not_forwarded(node, tmp_path):
     assert SERVFAIL == (await node.query("a.test", at=address)).rcode()
     assert "10.1.0.1" == await node.resolve("web", at=address)
     assert node.first.queries.empty()
+
+
+async def test_identical_queries_for_different_servers_are_not_shared(node, tmp_path, monkeypatch):
+    monkeypatch.setattr(forwarder, "_NEXT_SERVER_SECONDS", 600)
+    node.first.rcode = None
+    default = asyncio.create_task(node.resolve("a.test"))
+    pending = await node.first.queries.get()
+    # A loopback server stands for the client's own address.
+    client = DnsClient(servers=["127.0.0.1"])
+    DnsClients(StateDir(tmp_path)).register(tmp_path / "own", client, [node.second.address])
+    response = await dns.asyncquery.udp(
+        make_query("a.test", "A"), "127.0.0.1", 30, node.port, source=node.second.address
+    )
+    assert node.second.address == response.answer[0][0].address
+    node.first.respond(*pending)
+    assert node.first.address == await default
