@@ -159,9 +159,7 @@ async def test_orphaned_containers_are_removed(dockerd: Dockerd, state_dir) -> N
 
 def untracked_controller(engine: DockerEngine, orphan: DockerController) -> DockerController:
     """Create a controller for the container without registering its task with the executor."""
-    return DockerController(
-        orphan._task, make_dependencies(), engine.state_dir.tasks / "none", engine.executor._context
-    )
+    return DockerController(orphan._task, make_dependencies(), engine.executor._context)
 
 
 async def test_containers_of_other_nodes_are_kept(dockerd: Dockerd, state_dir) -> None:

@@ -49,7 +49,15 @@ class AttachmentController:
         self._reservation.enter_context(self._context.networks.reserve(self._networks))
         for network in self._networks:
             await self._context.networks.ensure(network)
-        await self._context.register_dns_client(self._directory, self._dns_client, [self._address])
+        with contextlib.suppress(OSError):  # DNS then identifies the container by its network.
+            await asyncio.to_thread(self._register_dns_client)
+
+    def _register_dns_client(self) -> None:
+        """Register the address. Keep the scope that the Engine API stored for the container."""
+        clients = self._context.dns_clients
+        is_connected = engine_bridges.read_container(self._directory)
+        stored = clients.find(self._address) if is_connected else None
+        clients.register(self._directory, stored or self._dns_client, [self._address])
 
     async def start(self) -> None:
         """Do nothing; the client starts the container."""

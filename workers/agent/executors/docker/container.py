@@ -188,10 +188,10 @@ def _host_config(
 
 
 def _dns(spec: api.ContainerSpec, overlays: Sequence[AttachedNetwork]) -> dict[str, list[str]]:
-    """Return the DNS settings. On an overlay network, the default server is this node."""
+    """Return the DNS settings. On an overlay network, this node forwards to the listed servers."""
     dns = spec.dns_config
     return {
-        "Dns": list(dns.nameservers) or [overlay.gateway for overlay in overlays[:1]],
+        "Dns": [overlay.gateway for overlay in overlays[:1]] or list(dns.nameservers),
         "DnsSearch": list(dns.search),
         "DnsOptions": list(dns.options),
     }

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import Any, Final
 
 from swarmd import api
@@ -12,7 +11,7 @@ from swarmd.api import defaults, tasks
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
-from swarmd.state.dns_clients import DnsClient, DnsClients
+from swarmd.state.dns_clients import DnsClients
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import Dependencies
 from workers.agent.executors.docker import (
@@ -27,6 +26,7 @@ from workers.agent.executors.docker import (
     state,
 )
 from workers.agent.executors.docker.cluster_socket import ClusterSockets, wait_relay_exit
+from workers.agent.executors.docker.dns.task_dns import TaskDns
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import ConflictError, EngineLostError
 from workers.agent.executors.docker.files import TaskFiles
@@ -45,7 +45,6 @@ from workers.agent.executors.errors import (
     TemporaryError,
 )
 from workers.agent.executors.exec import ExecProcess
-from workers.agent.networks.dns_scope import dns_client_for
 from workers.agent.tasks.payloads import Payloads
 from workers.agent.tasks.templates import expand_spec
 
@@ -79,13 +78,6 @@ class ControllerContext:
     on_remove: Callable[[str], None]
     """Called with the ID of a task that has been removed completely."""
 
-    async def register_dns_client(
-        self, directory: Path, client: DnsClient, addresses: Sequence[str]
-    ) -> None:
-        """Register a task's addresses. If that fails, DNS identifies it through discovery."""
-        with suppress(OSError):
-            await asyncio.to_thread(self.dns_clients.register, directory, client, addresses)
-
 
 class DockerController:
     """The `Controller` implementation for a container."""
@@ -94,15 +86,16 @@ class DockerController:
         self,
         task: api.Task,
         dependencies: Dependencies,
-        directory: Path,
         context: ControllerContext,
     ) -> None:
         self._task = task
         self._dependencies = dependencies
-        self._directory = directory
         self._context = context
         self._engine = context.engine
         self._name = container.name(task)
+        self._dns = TaskDns(
+            task, context.engine, context.dirs, context.dns_clients, context.features
+        )
         self._created_at = context.clock.monotonic()
         self._container_id = task.status.container.container_id
         self._pid = task.status.container.pid
@@ -271,6 +264,7 @@ class DockerController:
                 await self._create(spec)
         if self._dependencies.networks:
             await self._context.networks.connect(self._name, self._dependencies.networks)
+        await self._dns.prepare(spec)
 
     async def _start_and_wait(self) -> None:
         current = await self._state()
@@ -278,7 +272,7 @@ class DockerController:
             await self._start()
         elif current.has_exited or current.health != "starting":
             raise AlreadyStartedError(f"task {self._task.id} was already started")
-        current = await self._wait(lambda s: s.has_exited or s.health != "starting")
+        current = await self._follow_runs(lambda s: s.has_exited or s.health != "starting")
         if current.has_health_check:
             await self._raise_if_failed(current)
 
@@ -312,8 +306,8 @@ class DockerController:
 
         socket = await asyncio.to_thread(self._context.sockets.find, self._task.id)
         if socket is None:
-            return await self._wait(has_ended)
-        ended = asyncio.ensure_future(self._wait(has_ended))
+            return await self._follow_runs(has_ended)
+        ended = asyncio.ensure_future(self._follow_runs(has_ended))
         relay_exited = asyncio.ensure_future(wait_relay_exit(socket))
         try:
             await asyncio.wait({ended, relay_exited}, return_when=asyncio.FIRST_COMPLETED)
@@ -371,7 +365,24 @@ class DockerController:
     async def _create(self, spec: api.ContainerSpec) -> None:
         files = await self._write_files(spec)
         sockets = await asyncio.to_thread(self._context.sockets.create, self._task, spec)
-        config = self._config(spec, files, sockets)
+        resolver_files = await self._dns.create_mounts(spec)
+        try:
+            try:
+                await self._create_from(self._config(spec, [*files, *resolver_files], sockets))
+            except ExecutorError as error:
+                if isinstance(error, TemporaryError) or not resolver_files:
+                    raise
+                # A confined engine, such as a snap, may not see the state directory.
+                await self._create_from(self._config(spec, files, sockets))
+                extra = fields(task=self._name, reason=error)
+                log.warning("failed to configure DNS for a container", extra=extra)
+        except TemporaryError:
+            raise  # The container may have been created anyway, so keep its files.
+        except ExecutorError:
+            await self._mark_exited()
+            raise
+
+    async def _create_from(self, config: Mapping[str, Any]) -> None:
         try:
             response = await self._engine.call(
                 lambda client: client.create_container_from_config(config, self._name)  # type: ignore[no-untyped-call]
@@ -379,11 +390,6 @@ class DockerController:
         except ConflictError:
             if not await self._exists():
                 raise
-        except TemporaryError:
-            raise  # The container may have been created anyway, so keep its files.
-        except ExecutorError:
-            await self._mark_exited()
-            raise
         else:
             for warning in response.get("Warnings") or ():
                 log.warning(
@@ -409,9 +415,6 @@ class DockerController:
         )
 
     async def _write_files(self, spec: api.ContainerSpec) -> list[dict[str, object]]:
-        if dns_client := dns_client_for(self._task):
-            addresses = [network.address for network in self._dependencies.networks]
-            await self._context.register_dns_client(self._directory, dns_client, addresses)
         payloads = Payloads(self._task, spec, self._context.node(), self._dependencies)
         root = self._context.features().root
         return await asyncio.to_thread(
@@ -494,6 +497,14 @@ class DockerController:
                 except GoneError:
                     log.debug("no container to follow yet", extra=fields(task=self._name))
                 await changed.wait()
+
+    async def _follow_runs(self, until: Callable[[ContainerState], bool]) -> ContainerState:
+        """Wait for a state, and redirect DNS in each run, including one from `docker restart`."""
+        while True:
+            current = await self._wait(lambda s: until(s) or self._dns.needs_redirect(s))
+            if not self._dns.needs_redirect(current):
+                return current
+            await self._dns.redirect(current)
 
     async def _wait_exited(self) -> ContainerState:
         return await self._wait(lambda s: s.has_exited or s.is_created)

@@ -131,7 +131,7 @@ class DockerExecutor:
         if task.spec.HasField("attachment"):
             return AttachmentController(task, dependencies, directory, self._context)
         self._known.add(task.id)
-        return DockerController(task, dependencies, directory, self._context)
+        return DockerController(task, dependencies, self._context)
 
     def adopt(self, task_ids: Iterable[str]) -> None:
         """Declare all existing tasks. Any other container of this node is an orphan."""

@@ -11,6 +11,7 @@ import contextlib
 import os
 import select
 import zlib
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
@@ -41,6 +42,22 @@ class ContainerProcesses:
                 namespace = _pid_namespace()
                 self.are_visible = True
                 await asyncio.to_thread(self._record.write, namespace)
+
+
+@contextlib.contextmanager
+def network_namespace(container: ContainerState) -> Iterator[int]:
+    """Open a container's network namespace. Raise ProcessLookupError if it is not visible."""
+    try:
+        descriptor = os.open(f"/proc/{container.pid}/ns/net", os.O_RDONLY)
+    except FileNotFoundError as error:
+        raise ProcessLookupError(container.pid) from error
+    try:
+        is_host = os.path.samestat(os.fstat(descriptor), Path("/proc/self/ns/net").stat())
+        if is_host or not _belongs_to(container.pid, container.id):
+            raise ProcessLookupError(container.pid)
+        yield descriptor
+    finally:
+        os.close(descriptor)
 
 
 async def wait_exit(container_id: str, main_pid: int, clock: Clock) -> bool:

@@ -1,0 +1,48 @@
+"""Redirect a running container's queries for 127.0.0.11 to the node's DNS server.
+
+The rules are in the container's network namespace, so they last exactly as long as its run.
+"""
+
+import os
+from typing import Final
+
+from swarmd.state.dns_clients import DOCKER_RESOLVER
+from swarmd.system.commands import run_async
+
+_TABLE: Final = "ip swarmd-resolver"
+# The queries have a loopback source address, which the kernel routes only with route_localnet.
+# That setting would let neighbors reach the container's loopback listeners, hence the filter.
+_INSTALL: Final = f"""set -e
+if nft list chain {_TABLE} destination >/dev/null 2>&1; then exit; fi
+nft 'table {_TABLE} {{ chain loopback {{ type filter hook prerouting priority -300; }}; }}
+flush chain {_TABLE} loopback
+add rule {_TABLE} loopback iifname != "lo" ip daddr 127.0.0.0/8 drop
+add rule {_TABLE} loopback iifname != "lo" ip saddr 127.0.0.0/8 drop'
+echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet
+nft -f -
+"""
+
+
+async def install(namespace: int, server: str) -> None:
+    """Install the rules in an open namespace, unless it has them. Raise CommandError."""
+    enter = ("nsenter", f"--net=/proc/{os.getpid()}/fd/{namespace}")
+    await run_async(*enter, "sh", "-c", _INSTALL, stdin=_render(server))
+
+
+def _render(server: str) -> str:
+    return f"""table {_TABLE} {{
+  # A new conntrack zone also moves the sockets that have already queried the engine's server.
+  chain open-sockets {{
+    type filter hook output priority -300;
+    ip daddr {DOCKER_RESOLVER} udp dport 53 ct original zone set 53
+  }}
+  chain destination {{
+    type nat hook output priority -110;
+    ip daddr {DOCKER_RESOLVER} meta l4proto {{ tcp, udp }} th dport 53 dnat to {server}
+  }}
+  chain source {{
+    type nat hook postrouting priority 90;
+    ip saddr 127.0.0.0/8 ip daddr {server} masquerade
+  }}
+}}
+"""
