@@ -8,6 +8,7 @@ agent ends the task once the container is removed or disconnected.
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from http import HTTPStatus
 from typing import Any, Final
 from urllib.parse import quote
@@ -21,12 +22,12 @@ from swarmd.clock import SystemClock, time_limit
 from swarmd.docker_json.tables import JsonObject
 from swarmd.errors import NotFoundError, SwarmError, UnavailableError
 from swarmd.rpc.errors import from_rpc_error
-from swarmd.state.dns_clients import DnsClients
+from swarmd.state.dns_clients import DOCKER_RESOLVER, DnsClients
 from swarmd.state.state_dir import StateDir
 from workers.agent.executors import engine_bridges
 from workers.agent.executors.engine_bridges import attachment_address, bridge_name
 from workers.agent.networks.dns_scope import dns_client_for
-from workers.web.engine_api import local_tasks, passthrough
+from workers.web.engine_api import local_tasks, passthrough, shadowed_names
 from workers.web.engine_api.engine import EngineClient
 from workers.web.engine_api.overlays import SHORT_ID_LENGTH, Overlays
 from workers.web.host import Host
@@ -61,8 +62,14 @@ async def create_container(call: Call) -> HandlerResult:
             requested.pop(reference, None)
             if reference == mode:
                 config["NetworkMode"] = bridge_name(network)
-            config["Dns"] = config.get("Dns") or [await _gateway(engine, network)]
             body |= {"HostConfig": config, "NetworkingConfig": {"EndpointsConfig": requested}}
+        if attacher.tasks:  # The node comes first, and forwards to the other servers.
+            node = await _gateway(engine, attacher.tasks[0].networks[0].network)
+            listed = _list(config, "Dns")
+            config["Dns"] = [
+                node,
+                *(item for item in listed if item not in (node, DOCKER_RESOLVER)),
+            ]
         status, result = await engine.exchange(call.request, body)
         if status == HTTPStatus.CREATED and attacher.tasks:
             await attacher.commit(result["Id"])
@@ -124,9 +131,7 @@ class _Attacher:
         self, reference: str, endpoint: JsonObject, names: list[Any], container_id: str = ""
     ) -> api.Network | None:
         """Allocate an address and store it in `endpoint`. Return None for an unknown network."""
-        ipam, aliases = _object(endpoint, "IPAMConfig"), endpoint.get("Aliases") or []
-        if not isinstance(aliases, list):
-            raise HttpError(400, "invalid Aliases: must be a list")
+        ipam, aliases = _object(endpoint, "IPAMConfig"), _list(endpoint, "Aliases")
         config = api.NetworkAttachmentConfig(
             target=reference,
             aliases=[str(name) for name in (*names, *aliases) if name],
@@ -144,7 +149,11 @@ class _Attacher:
         self.tasks.append(task)
         endpoint.pop("NetworkID", None)
         endpoint["IPAMConfig"] = ipam | {"IPv4Address": attachment_address(task)}
-        return task.networks[0].network
+        network, state_dir = task.networks[0].network, StateDir(self._host.config.state_dir)
+        if links := await asyncio.to_thread(shadowed_names.links, state_dir, network.id):
+            own = [link for link in _list(endpoint, "Links") if link not in links]
+            endpoint["Links"] = [*links, *own]
+        return network
 
     async def commit(self, container_id: str) -> None:
         """Hand the attachments over to the agent."""
@@ -233,6 +242,13 @@ def _object(parent: JsonObject, name: str) -> JsonObject:
     return value
 
 
+def _list(parent: JsonObject, name: str) -> list[Any]:
+    value = parent.get(name) or []
+    if not isinstance(value, list):
+        raise HttpError(400, f"invalid {name}: must be a list")
+    return value
+
+
 async def _inspect(engine: EngineClient, container: object) -> JsonObject:
     if not container or not isinstance(container, str):
         raise HttpError(400, "invalid Container: must be a name or an ID")
@@ -268,6 +284,8 @@ async def _update_dns_scope(host: Host, container: JsonObject) -> None:
     ]
     combined = api.Task(networks=[task.networks[0] for task in attached])
     if client := dns_client_for(combined):
+        names = (container["Name"].removeprefix("/").lower(), container["Id"][:SHORT_ID_LENGTH])
+        client = replace(client, servers=container["HostConfig"].get("Dns") or (), names=names)
         for task in attached:
             DnsClients(state_dir).register(state_dir.tasks / task.id, client, ())
 
