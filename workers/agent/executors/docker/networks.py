@@ -50,8 +50,8 @@ class BridgeNetworks:
         Exited containers must not keep a network that the node has left, because the engine needs
         the subnet if the network moves back to it.
         """
-        before, attached = self._attached, (item.network for item in node.attachments)
-        names = {engine_bridges.format_name(n.spec.annotations.name, n.id) for n in attached}
+        before = self._attached
+        names = {engine_bridges.bridge_name(item.network) for item in node.attachments}
         self._attached = names if pairs.partner_id(node) else None
         return self._attached != before
 
