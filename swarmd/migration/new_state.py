@@ -18,15 +18,17 @@ from swarmd.store.recovery import install_staged
 from swarmd.store.snapshot import import_snapshot
 
 _STAGING: Final = "importing"
+_IGNORED: Final = (_STAGING, "log", "lost+found")
 
 
 def require_empty(state_dir: StateDir) -> None:
     """Raise FailedPreconditionError unless the directory is missing, empty or has no node.
 
-    The logs and options that `swarmd leave` keeps must not prevent a second import.
+    The logs and options that `swarmd leave` keeps must not prevent a second import. Neither must
+    the log directory that `deploy/install` creates, nor `lost+found` on a separate file system.
     """
     has_left = state_dir.lock.exists() and not state_dir.cluster_state_paths()
-    if not has_left and any(path.name != _STAGING for path in state_dir.root.glob("*")):
+    if not has_left and any(path.name not in _IGNORED for path in state_dir.root.glob("*")):
         raise FailedPreconditionError(
             f"{state_dir.root} is not empty: choose an empty directory with --into, or run"
             " `swarmd leave` first"
