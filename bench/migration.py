@@ -1,9 +1,9 @@
 """The interruptions of a migration from Docker Swarm: python -m bench.migration [--hosts 3].
 
-The guide's commands run on real Docker Engines in network namespaces. A client sends ten requests
-a second through Traefik and an application to Redis. For comparison, the same run first restarts
-Docker on the manager. Requires root, Traefik and the programs that the
-full test suite uses.
+The guide's commands run on real Docker Engines in network namespaces. A client sends up to ten
+requests a second through Traefik and an application to Redis. For comparison, the same run first
+restarts Docker on the manager. Requires root, Traefik and the programs that the full test suite
+uses.
 """
 
 import time
