@@ -1,4 +1,4 @@
-"""The redirect of 127.0.0.11 in a network namespace that stands in for a container."""
+"""The redirect of 127.0.0.11 in a network namespace that simulates a container."""
 
 import asyncio
 import contextlib

@@ -7,11 +7,11 @@ from swarmd.state.dns_clients import DnsClient
 from workers.names.snapshots import Snapshot
 from workers.names.upstreams import choose_servers
 
-NODE, CLIENT, PEER, STRANGER = "10.1.0.2", "10.1.0.3", "10.1.0.4", "10.2.0.4"
+NODE, CLIENT, PEER, OUTSIDER = "10.1.0.2", "10.1.0.3", "10.1.0.4", "10.2.0.4"
 SNAPSHOT = Snapshot(
     FollowResponse(
         nodes=[FoundNode(id="node", addresses={"front": NODE})],
-        tasks=[FoundTask(addresses={"front": PEER, "back": STRANGER})],
+        tasks=[FoundTask(addresses={"front": PEER, "back": OUTSIDER})],
     ),
     "node",
 )
@@ -24,7 +24,7 @@ SNAPSHOT = Snapshot(
         (["127.0.0.11", NODE], None, ()),
         (["192.0.2.1", "fd00::1", PEER], ("192.0.2.1", "fd00::1", PEER), (PEER,)),
         (["127.0.0.53", "::1", "::", "::ffff:127.0.0.1"], (CLIENT,) * 4, (CLIENT,) * 4),
-        ([STRANGER, f"::ffff:{STRANGER}"], (), ()),
+        ([OUTSIDER, f"::ffff:{OUTSIDER}"], (), ()),
         (["dns.example.test", ""], (), ()),
     ],
 )
