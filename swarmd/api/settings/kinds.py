@@ -51,6 +51,8 @@ SINCE: Final[dict[str, str]] = {
     "service.artifact-path": "0.4.0",
     "service.artifact-setup": "0.4.0",
     "service.restart-max-delay": "0.4.0",
+    "service.directories": "0.4.0",
+    "service.sandbox": "0.4.0",
     "deployment": "0.4.0",
     "node.pair": "0.4.0",
 }

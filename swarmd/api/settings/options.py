@@ -28,6 +28,8 @@ PREFIX: Final = "swarmd."
 _SINCE_0_3: Final = "service.option"
 _ARTIFACTS: Final = "service.artifact"
 _SETUP: Final = "service.artifact-setup"
+_DIRECTORIES: Final = "service.directories"
+_SANDBOX: Final = "service.sandbox"
 _MAX_QUOTED_CHARS: Final = 200
 _FIXED_AT_START: Final = ("restart_memory", "docker_socket", "node_loss", "node_loss_lease")
 
@@ -424,6 +426,132 @@ class ServiceOptions:
         requires="runtime_directory",
         rejects_task=True,
         feature=_SINCE_0_3,
+    )
+    state_directory: tuple[str, ...] = _option(
+        "swarmd.state-directory",
+        option_types.RELATIVE_PATHS,
+        Scope.PROCESS,
+        "Persistent directories to create under /var/lib, owned by the task's user",
+        unset=(),
+        example="redis",
+        rejects_task=True,
+        feature=_DIRECTORIES,
+    )
+    state_directory_mode: int = _option(
+        "swarmd.state-directory-mode",
+        option_types.octal(0o7777),
+        Scope.PROCESS,
+        "Permissions of the state directories",
+        default="755",
+        example="750",
+        requires="state_directory",
+        rejects_task=True,
+        feature=_DIRECTORIES,
+    )
+    logs_directory: tuple[str, ...] = _option(
+        "swarmd.logs-directory",
+        option_types.RELATIVE_PATHS,
+        Scope.PROCESS,
+        "Persistent directories to create under /var/log, owned by the task's user",
+        unset=(),
+        example="redis",
+        rejects_task=True,
+        feature=_DIRECTORIES,
+    )
+    logs_directory_mode: int = _option(
+        "swarmd.logs-directory-mode",
+        option_types.octal(0o7777),
+        Scope.PROCESS,
+        "Permissions of the logs directories",
+        default="755",
+        example="750",
+        requires="logs_directory",
+        rejects_task=True,
+        feature=_DIRECTORIES,
+    )
+    cache_directory: tuple[str, ...] = _option(
+        "swarmd.cache-directory",
+        option_types.RELATIVE_PATHS,
+        Scope.PROCESS,
+        "Persistent directories to create under /var/cache, owned by the task's user",
+        unset=(),
+        example="redis",
+        rejects_task=True,
+        feature=_DIRECTORIES,
+    )
+    cache_directory_mode: int = _option(
+        "swarmd.cache-directory-mode",
+        option_types.octal(0o7777),
+        Scope.PROCESS,
+        "Permissions of the cache directories",
+        default="755",
+        example="750",
+        requires="cache_directory",
+        rejects_task=True,
+        feature=_DIRECTORIES,
+    )
+    sandbox: bool = _option(
+        "swarmd.sandbox",
+        option_types.BOOLEAN,
+        Scope.PROCESS,
+        "Make the system read-only, and hide home directories, devices, other processes and the"
+        " files of swarmd and other services",
+        default="false",
+        example="true",
+        rejects_task=True,
+        feature=_SANDBOX,
+    )
+    writable_path: tuple[str, ...] = _option(
+        "swarmd.writable-path",
+        option_types.FILES,
+        Scope.PROCESS,
+        "Paths that stay writable inside a read-only or hidden directory; a leading - marks a"
+        " path as optional",
+        unset=(),
+        example="/srv/uploads",
+        rejects_task=True,
+        feature=_SANDBOX,
+    )
+    read_only_path: tuple[str, ...] = _option(
+        "swarmd.read-only-path",
+        option_types.FILES,
+        Scope.PROCESS,
+        "Paths that are read-only, and visible even inside a hidden directory; a leading - marks"
+        " a path as optional",
+        unset=(),
+        example="/run/postgresql",
+        rejects_task=True,
+        feature=_SANDBOX,
+    )
+    hidden_path: tuple[str, ...] = _option(
+        "swarmd.hidden-path",
+        option_types.FILES,
+        Scope.PROCESS,
+        "Paths that the task cannot access; a leading - marks a path as optional",
+        unset=(),
+        example="/etc/ssl/private",
+        rejects_task=True,
+        feature=_SANDBOX,
+    )
+    private_tmp: bool = _option(
+        "swarmd.private-tmp",
+        option_types.BOOLEAN,
+        Scope.PROCESS,
+        "Give each task its own /tmp and /var/tmp in memory; implied by --sandbox",
+        default="false",
+        example="true",
+        rejects_task=True,
+        feature=_SANDBOX,
+    )
+    private_devices: bool = _option(
+        "swarmd.private-devices",
+        option_types.BOOLEAN,
+        Scope.PROCESS,
+        "Hide all devices except pseudo-devices such as /dev/null; implied by --sandbox",
+        default="false",
+        example="true",
+        rejects_task=True,
+        feature=_SANDBOX,
     )
     notify: bool = _option(
         "swarmd.notify",
