@@ -7,7 +7,7 @@ the first unquoted character.
 import glob
 import os
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from typing import Final
 
 from swarmd.errors import InvalidArgumentError
@@ -64,19 +64,18 @@ def parse(data: bytes, path: str = "environment file") -> dict[str, str]:
     return variables
 
 
-def load(patterns: Iterable[str], groups: Collection[int] = ()) -> dict[str, str]:
+def load(patterns: Iterable[str]) -> dict[str, str]:
     """Read files in order, with later ones overriding earlier ones.
 
-    A pattern may contain wildcards, and a leading `-` makes it optional. `groups` are those of
-    the task's user. Raise OSError if a required file cannot be read, and InvalidArgumentError if a
-    file is invalid or unsafe to read.
+    A pattern may contain wildcards, and a leading `-` makes it optional. Raise OSError if a
+    required file cannot be read, and InvalidArgumentError if a file is invalid or unsafe to read.
     """
     variables: dict[str, str] = {}
     for entry in patterns:
         pattern = entry.removeprefix("-")
         for path in sorted(glob.glob(pattern)) or [pattern]:  # noqa: PTH207 - the pattern is absolute
             try:
-                variables |= parse(_read(path, groups), path)
+                variables |= parse(_read(path), path)
             except OSError as error:
                 if not entry.startswith("-"):
                     error.filename = path
@@ -84,9 +83,9 @@ def load(patterns: Iterable[str], groups: Collection[int] = ()) -> dict[str, str
     return variables
 
 
-def _read(path: str, groups: Collection[int]) -> bytes:
+def _read(path: str) -> bytes:
     try:
-        descriptor = trusted_paths.open_to_read(path, groups)
+        descriptor = trusted_paths.open_to_read(path)
     except trusted_paths.UnsafePathError as error:
         raise InvalidArgumentError(
             f"cannot read {path}: {error.strerror}; specify the real path of a regular file"

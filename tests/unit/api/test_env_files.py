@@ -85,13 +85,12 @@ def test_link_of_the_task_to_a_private_file_is_rejected(app: Path, path: str, pr
 
 @as_root
 @pytest.mark.parametrize("link", [Path.symlink_to, Path.hardlink_to])
-def test_link_in_a_directory_of_the_tasks_group_is_rejected(app: Path, link) -> None:
+def test_link_in_a_directory_of_another_group_is_rejected(app: Path, link) -> None:
     os.chown(app, 0, TASK_USER)
     app.chmod(0o775)
     link(app / "app.env", app.parent / "private/app.env")
-    assert {"WORD": "private"} == env_files.load([f"{app}/app.env"], groups=[1])
     with pytest.raises(InvalidArgumentError, match="link that another user controls"):
-        env_files.load([f"{app}/app.env"], groups=[TASK_USER])
+        env_files.load([f"{app}/app.env"])
 
 
 @as_root
@@ -101,7 +100,7 @@ def test_files_and_links_of_an_administrator_are_read(app: Path, path: str) -> N
     (app.parent / "directory").symlink_to("private")
     (app.parent / "hard").hardlink_to(app.parent / "private/app.env")
     (app / "root.env").write_text("WORD=private")
-    assert {"WORD": "private"} == env_files.load([f"{app.parent}/{path}"], [TASK_USER])
+    assert {"WORD": "private"} == env_files.load([f"{app.parent}/{path}"])
 
 
 @as_root
@@ -112,7 +111,7 @@ def test_links_of_a_user_to_its_own_file_are_followed(app: Path) -> None:
         os.chown(app / name, TASK_USER, TASK_USER)
     link_as_task(app / "current", "v1")
     link_as_task(app / "v1/.env", "../shared.env")
-    assert {"WORD": "own"} == env_files.load([f"{app}/current/.env"], [TASK_USER])
+    assert {"WORD": "own"} == env_files.load([f"{app}/current/.env"])
 
 
 def test_missing_directories_are_not_created(tmp_path: Path) -> None:

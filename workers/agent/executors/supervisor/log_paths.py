@@ -7,7 +7,6 @@ import contextlib
 import errno
 import os
 import stat
-from collections.abc import Collection
 from typing import Final
 
 from swarmd.system import trusted_paths
@@ -19,24 +18,17 @@ _APPEND: Final = (
 )
 
 
-def open_parent(path: str, groups: Collection[int]) -> tuple[int, str]:
-    """Return a descriptor of the file's directory and the file's name, creating directories.
-
-    `groups` are those of the task's user. Raise OSError if the path has an untrusted link.
-    """
-    return trusted_paths.open_parent(path, groups, create=True)
-
-
 def open_file(directory: int, name: str) -> int:
     """Open or create a regular file for appending, or raise OSError."""
     with contextlib.suppress(FileNotFoundError):  # Opening a device can have side effects.
         _check_file(os.stat(name, dir_fd=directory, follow_symlinks=False))
-    descriptor = os.open(name, _APPEND, _FILE_MODE, dir_fd=directory)
-    try:
-        _check_file(os.fstat(descriptor))
-    except OSError:
-        os.close(descriptor)
-        raise
+    with contextlib.ExitStack() as undo:
+        descriptor = os.open(name, _APPEND, _FILE_MODE, dir_fd=directory)
+        undo.callback(os.close, descriptor)
+        _check_file(info := os.fstat(descriptor))
+        if not trusted_paths.is_only_name(info, directory, name):
+            raise OSError(errno.EAGAIN, "it was replaced while it was being opened")
+        undo.pop_all()
     return descriptor
 
 

@@ -10,6 +10,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api.runtime import host_tasks, log_drivers
 from swarmd.errors import InvalidArgumentError
+from swarmd.system import trusted_paths
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor import log_paths, program
 from workers.agent.executors.supervisor.messages import LogTarget, ProgramSettings
@@ -19,37 +20,35 @@ _CHECK_SECONDS: Final = 1.0
 _CHECKS: Final = ThreadPoolExecutor(1, thread_name_prefix="log file check")
 
 
-def resolve(task: api.Task, node: api.Node, settings: ProgramSettings) -> list[LogTarget]:
+def resolve(task: api.Task, node: api.Node, _settings: ProgramSettings) -> list[LogTarget]:
     """Return the task's targets, or raise RejectedError. Blocks, which supervisord must not do."""
     driver = program.log_driver(task)
     if driver.name not in log_drivers.FORWARDING:
         return []
     try:
         if driver.name == log_drivers.FILE:
-            return _files(driver, task, node, settings)
+            return _files(driver, task, node)
         return _sockets(driver, task, node)
     except InvalidArgumentError as error:
         raise RejectedError(str(error)) from error
 
 
-def _files(
-    driver: api.Driver, task: api.Task, node: api.Node, settings: ProgramSettings
-) -> list[LogTarget]:
+def _files(driver: api.Driver, task: api.Task, node: api.Node) -> list[LogTarget]:
     max_bytes, backups = host_tasks.file_rotation(driver)
     targets = []
     for stream, template in log_drivers.file_paths(driver).items():
         path = log_drivers.check_path(log_drivers.expand("path", template, task, node))
         with contextlib.suppress(TimeoutError):  # A stalled disk must not stop the task.
-            _CHECKS.submit(_check_writable, path, settings).result(_CHECK_SECONDS)
+            _CHECKS.submit(_check_writable, path).result(_CHECK_SECONDS)
         targets.append(
             LogTarget(stream, log_drivers.FILE, path, max_bytes=max_bytes, backups=backups)
         )
     return targets
 
 
-def _check_writable(path: str, settings: ProgramSettings) -> None:
+def _check_writable(path: str) -> None:
     try:
-        directory, name = log_paths.open_parent(path, (settings.gid, *settings.groups))
+        directory, name = trusted_paths.open_parent(path, create=True)
         try:
             os.close(log_paths.open_file(directory, name))
         finally:

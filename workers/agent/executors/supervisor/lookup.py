@@ -41,7 +41,7 @@ def for_new_task(
     """Resolve a task that is about to start, or raise RejectedError."""
     user = account.resolve(container.user, container.groups, host.uid)
     try:
-        variables = env_files.load(options.node_env_file, (user.gid, *user.groups))
+        variables = env_files.load(options.node_env_file)
     except OSError as error:
         raise RejectedError(
             f"env-file: cannot read {error.filename}: {error.strerror}; create it on this node, or"
@@ -70,7 +70,7 @@ def for_running_task(
     variables: dict[str, str] = {}
     for pattern in options.node_env_file:
         try:
-            variables |= env_files.load([pattern], (user.gid, *user.groups))
+            variables |= env_files.load([pattern])
         except (OSError, InvalidArgumentError):
             variables |= _process_environment(pid)
     directories = _runtime_directories(options, host)

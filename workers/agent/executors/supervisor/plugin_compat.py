@@ -5,13 +5,10 @@ instructions for loading the current plugin.
 """
 
 from dataclasses import replace
-from pathlib import Path
-from typing import Final
 
+from swarmd.system import trusted_paths
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor.messages import FIRST_PLUGIN, PluginInfo, ProgramSettings
-
-_OTHERS_WRITE: Final = 0o022
 
 
 def adapt_settings(settings: ProgramSettings, plugin: PluginInfo) -> ProgramSettings:
@@ -24,20 +21,10 @@ def adapt_settings(settings: ProgramSettings, plugin: PluginInfo) -> ProgramSett
         raise _outdated_plugin_error(f"{', '.join(missing)}: not supported by", plugin)
     if plugin == FIRST_PLUGIN:  # This version follows symlinks unsafely.
         for _, target, _ in settings.mounts:
-            if _others_can_change(Path(target)):
+            if not trusted_paths.is_protected(target):
                 problem = f"mounts: {target}: a path that non-root users can modify is unsafe with"
                 raise _outdated_plugin_error(problem, plugin)
     return settings
-
-
-def _others_can_change(target: Path) -> bool:
-    """Return whether a non-root user could replace any part of the path with a symlink."""
-    for directory in target.parents:
-        if directory.exists():
-            info = directory.stat()
-            if info.st_uid != 0 or info.st_mode & _OTHERS_WRITE:
-                return True
-    return False
 
 
 def _outdated_plugin_error(problem: str, plugin: PluginInfo) -> RejectedError:

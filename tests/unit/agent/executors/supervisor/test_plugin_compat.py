@@ -35,6 +35,7 @@ def test_unsupported_setting_is_rejected_with_instructions() -> None:
 def test_first_plugin_mounts_only_on_root_controlled_paths(tmp_path: Path) -> None:
     safe = replace(SETTINGS, mounts=[("/csi/1", "/srv/new/data", False)])
     assert safe == adapt_settings(safe, FIRST_PLUGIN)
-    unsafe = replace(SETTINGS, mounts=[("/csi/1", str(tmp_path / "data"), False)])  # in /tmp
+    unsafe = replace(SETTINGS, mounts=[("/csi/1", str(tmp_path / "data"), False)])
+    tmp_path.chmod(0o1777)  # like /tmp
     with pytest.raises(RejectedError, match=r"mounts: .*/data: a path that non-root users"):
         adapt_settings(unsafe, FIRST_PLUGIN)

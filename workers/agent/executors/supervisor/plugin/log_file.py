@@ -3,9 +3,10 @@
 import contextlib
 import os
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from typing import Final
 
+from swarmd.system import trusted_paths
 from workers.agent.executors.supervisor import log_paths
 
 _RECHECK_SECONDS: Final = 1.0
@@ -21,18 +22,18 @@ class LogFile:
         self._next_check = 0.0
         self._has_failed = False
 
-    def write(self, data: bytes, max_bytes: int, backups: int, groups: Collection[int]) -> None:
+    def write(self, data: bytes, max_bytes: int, backups: int) -> None:
         """Append data, and rotate the file if it has reached `max_bytes`, unless that is 0."""
         try:
             if (now := time.monotonic()) >= self._next_check:
                 self._next_check = now + _RECHECK_SECONDS
-                self._open(groups)
+                self._open()
             if self._file < 0:
                 return
             while data:
                 data = data[os.write(self._file, data) :]
             if 0 < max_bytes <= os.lseek(self._file, 0, os.SEEK_CUR):
-                self._open(groups, rotate=backups)
+                self._open(rotate=backups)
         except OSError as error:
             if not self._has_failed:
                 self._warn(f"dropping task output: cannot write to {self._path}: {error.strerror}")
@@ -51,9 +52,9 @@ class LogFile:
             with contextlib.suppress(OSError):
                 os.close(descriptor)
 
-    def _open(self, groups: Collection[int], rotate: int | None = None) -> None:
+    def _open(self, rotate: int | None = None) -> None:
         self._close_file()
-        directory, name = log_paths.open_parent(self._path, groups)
+        directory, name = trusted_paths.open_parent(self._path, create=True)
         try:
             if rotate is not None:
                 _rotate(directory, name, rotate)

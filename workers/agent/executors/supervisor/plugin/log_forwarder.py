@@ -47,11 +47,10 @@ class LogForwarder:
         uses = self._by_task.setdefault(settings.id, [])
         if target.protocol == "file":
             file = self._files.setdefault(key, LogFile(target.address, self._warn))
-            groups = (settings.gid, *settings.groups)
             uses.append((key, None))
             backlog = QueuedLog(
                 self.queue,
-                lambda data, _: file.write(data, target.max_bytes, target.backups, groups),
+                lambda data, _: file.write(data, target.max_bytes, target.backups),
             )
             return lambda data, _: backlog.put(data), backlog
         self._unused_until.pop(key, None)
