@@ -16,7 +16,7 @@ from swarmd import api
 _T = TypeVar("_T")
 _LOCAL_RESTARTS: Final = re.compile(r" ?\(local restarts: ([0-9]{1,9})\)")
 _RESTART_NOTICE: Final = ": restart "
-_PREREQUISITES: Final = ("command", "dir", "user", "groups", "env-file")
+_PREREQUISITES: Final = ("command", "dir", "user", "groups", "env-file", "path", "sandbox")
 
 
 class _Condition(Enum):

@@ -10,7 +10,6 @@ import json
 import subprocess
 import sys
 import time
-import xmlrpc.client
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any, Final
@@ -47,7 +46,6 @@ _CPU_SECONDS: Final = 0.1
 _WATCH_SECONDS: Final = 1.0
 _DISK_SECONDS: Final = 5.0
 _EXIT_SECONDS: Final = 1.0
-_FIRST_VERSION: Final = "0.1.0"  # its plugin has no getPlugin
 _KILLED: Final = "it was killed, or its host went down; `swarmd start` recovers it and its tasks"
 
 
@@ -217,12 +215,7 @@ def _versions(
     versions = {**workers, "swarmd": str(facts.get("version", ""))}
     for supervisord in supervisords:
         with contextlib.suppress(UnavailableError):
-            try:
-                versions["supervisord's plugin"] = json.loads(supervisord.call("swarmd.getPlugin"))[
-                    "version"
-                ]
-            except xmlrpc.client.Fault:
-                versions["supervisord's plugin"] = _FIRST_VERSION
+            versions["supervisord's plugin"], _ = supervisord.plugin()
     return versions
 
 

@@ -169,6 +169,14 @@ class Supervisord:
             return None
         return info
 
+    def plugin(self) -> tuple[str, list[str]]:
+        """Return the plugin's version and the task settings that it reports."""
+        try:
+            info = json.loads(self.call("swarmd.getPlugin"))
+        except xmlrpc.client.Fault:
+            return "0.1.0", []  # That version lacks the method.
+        return info["version"], info["settings"]
+
     def stop_program(self) -> None:
         """Stop swarmd without waiting for it to exit."""
         try:

@@ -14,7 +14,7 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import labels, sizes
 from swarmd.api.releases.artifact_sources import is_inner_directory
-from swarmd.api.runtime import capabilities, images, log_drivers, signals
+from swarmd.api.runtime import capabilities, confinement, host_mounts, images, log_drivers, signals
 from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
 
@@ -28,21 +28,9 @@ _RESOURCES: Final = {
     if name.startswith("RLIMIT_")
 }
 _OOM_SCORES: Final = range(-1000, 1001)
-
-
-def _host_mounts(container: api.ContainerSpec) -> list[api.Mount]:
-    return [mount for mount in container.mounts if mount.type != api.Mount.CLUSTER]
-
-
 _HOST_SETTING: Final = "a host process uses the host's setting"
 _Rule = tuple[str, Callable[[api.ContainerSpec], Any], str]
 _UNSUPPORTED: Final[tuple[_Rule, ...]] = (
-    ("mounts", _host_mounts, "a host process uses the host's file system directly"),
-    (
-        "mounts",
-        lambda c: any(mount.volume_options.subpath for mount in c.mounts),
-        "a host process cannot mount a subpath of a volume",
-    ),
     ("hostname", lambda c: c.hostname, _HOST_SETTING),
     ("hosts", lambda c: c.hosts, _HOST_SETTING),
     (
@@ -51,8 +39,6 @@ _UNSUPPORTED: Final[tuple[_Rule, ...]] = (
         _HOST_SETTING,
     ),  # Docker's clients send an empty one
     ("tty", lambda c: c.tty, "a host process has no terminal"),
-    ("read_only", lambda c: c.read_only, "a host process uses the host's root file system"),
-    ("isolation", lambda c: c.isolation, "a host process is not isolated"),
     ("sysctls", lambda c: c.sysctls, _HOST_SETTING),
 )
 
@@ -85,7 +71,7 @@ def check_spec(
         )
     if is_in_artifact or _TEMPLATE in container.dir:
         container.ClearField("dir")
-    check(spec, container, spec.log_driver)
+    check(spec, container, spec.log_driver, values)
     if not networked:
         _check_needs_no_network(spec, ports)
     if values.auto_port:
@@ -103,11 +89,16 @@ def check(
     spec: api.TaskSpec,
     container: api.ContainerSpec,
     log_driver: api.Driver,
+    values: options.ServiceOptions,
 ) -> None:
     """Reject unsupported settings. `container` is the container spec with templates expanded."""
     for field, is_set, reason in _UNSUPPORTED:
         if is_set(container):
             raise InvalidArgumentError(f"{field}: {reason}")
+    if container.isolation and not confinement.is_marked(container, values):
+        raise InvalidArgumentError("isolation: use --sandbox to isolate a host process")
+    for mount in container.mounts:
+        host_mounts.check(mount)
     for field in _PRIVILEGES:
         if container.privileges.HasField(field):  # type: ignore[arg-type]
             raise InvalidArgumentError(f"privileges.{field}: not supported for host processes")

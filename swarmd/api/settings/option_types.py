@@ -189,6 +189,13 @@ def _files(text: str) -> tuple[str, ...]:
     return paths
 
 
+def _subpaths(text: str) -> tuple[str, ...]:
+    paths = _files(text)
+    if not all(path.removeprefix("-").strip("/.") for path in paths):
+        raise ValueError("must not be the root directory")
+    return paths
+
+
 def _dependencies(text: str) -> Mapping[str, Condition]:
     conditions = {}
     for entry in text.replace(",", " ").split():
@@ -219,5 +226,6 @@ NAMES: Final = OptionType("NAME", _names, is_list=True)
 EXIT_CODES: Final = OptionType("CODE", _exit_codes, is_list=True)
 RELATIVE_PATHS: Final = OptionType("NAME", _relative_paths, is_list=True)
 FILES: Final = OptionType("[-]PATH", _files, is_list=True)
+SUBPATHS: Final = OptionType("[-]PATH", _subpaths, is_list=True)
 DEPENDENCIES: Final = OptionType("SERVICE[=CONDITION]", _dependencies, is_list=True)
 BIND_ADDRESSES: Final = OptionType("PORT/PROTOCOL=ADDRESS", listening.parse, is_list=True)

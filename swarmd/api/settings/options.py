@@ -29,7 +29,7 @@ _SINCE_0_3: Final = "service.option"
 _ARTIFACTS: Final = "service.artifact"
 _SETUP: Final = "service.artifact-setup"
 _DIRECTORIES: Final = "service.directories"
-_SANDBOX: Final = "service.sandbox"
+SANDBOX_FEATURE: Final = "service.sandbox"
 _MAX_QUOTED_CHARS: Final = 200
 _FIXED_AT_START: Final = ("restart_memory", "docker_socket", "node_loss", "node_loss_lease")
 
@@ -499,18 +499,18 @@ class ServiceOptions:
         default="false",
         example="true",
         rejects_task=True,
-        feature=_SANDBOX,
+        feature=SANDBOX_FEATURE,
     )
     writable_path: tuple[str, ...] = _option(
         "swarmd.writable-path",
-        option_types.FILES,
+        option_types.SUBPATHS,
         Scope.PROCESS,
         "Paths that stay writable inside a read-only or hidden directory; a leading - marks a"
         " path as optional",
         unset=(),
         example="/srv/uploads",
         rejects_task=True,
-        feature=_SANDBOX,
+        feature=SANDBOX_FEATURE,
     )
     read_only_path: tuple[str, ...] = _option(
         "swarmd.read-only-path",
@@ -521,17 +521,17 @@ class ServiceOptions:
         unset=(),
         example="/run/postgresql",
         rejects_task=True,
-        feature=_SANDBOX,
+        feature=SANDBOX_FEATURE,
     )
     hidden_path: tuple[str, ...] = _option(
         "swarmd.hidden-path",
-        option_types.FILES,
+        option_types.SUBPATHS,
         Scope.PROCESS,
         "Paths that the task cannot access; a leading - marks a path as optional",
         unset=(),
         example="/etc/ssl/private",
         rejects_task=True,
-        feature=_SANDBOX,
+        feature=SANDBOX_FEATURE,
     )
     private_tmp: bool = _option(
         "swarmd.private-tmp",
@@ -541,7 +541,7 @@ class ServiceOptions:
         default="false",
         example="true",
         rejects_task=True,
-        feature=_SANDBOX,
+        feature=SANDBOX_FEATURE,
     )
     private_devices: bool = _option(
         "swarmd.private-devices",
@@ -551,7 +551,7 @@ class ServiceOptions:
         default="false",
         example="true",
         rejects_task=True,
-        feature=_SANDBOX,
+        feature=SANDBOX_FEATURE,
     )
     notify: bool = _option(
         "swarmd.notify",
@@ -682,6 +682,9 @@ BY_LABEL: Final[Mapping[str, Option]] = {option.label: option for option in OPTI
 _ARTIFACT_PATH: Final = replace(
     OPTIONS["artifact"], label="a path inside swarmd.artifact", feature="service.artifact-path"
 )
+_OWN_MOUNTS: Final = replace(
+    OPTIONS["sandbox"], label="a read-only root, bind mount or tmpfs for a host process"
+)
 DEFAULTS: Final[Mapping[str, Any]] = {
     name: option.default_value for name, option in OPTIONS.items()
 }
@@ -793,7 +796,15 @@ def with_features(values: ServiceOptions, container: api.ContainerSpec) -> list[
         or is_inner_directory(container.dir)
     ):
         used.append(_ARTIFACT_PATH)
+    if has_own_mounts(container):
+        used.append(_OWN_MOUNTS)
     return used
+
+
+def has_own_mounts(container: api.ContainerSpec) -> bool:
+    """Return whether a host process has a read-only root, or mounts other than cluster volumes."""
+    has_mounts = any(mount.type != api.Mount.CLUSTER for mount in container.mounts)
+    return (has_mounts or container.read_only) and images.is_host(container.image)
 
 
 def node_requirements(task: api.Task) -> list[Option]:

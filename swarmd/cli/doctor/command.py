@@ -23,6 +23,7 @@ from swarmd.state.state_dir import StateDir
 _CHECKS: Final[dict[str, Callable[[NodeConfig], Iterable[Finding]]]] = {
     "programs": host.check_programs,
     "cgroups": host.check_cgroups,
+    "sandbox": host.check_sandbox,
     "ports": network.check_ports,
     "firewall": network.check_firewall,
     "disk": host.check_disk,

@@ -1,5 +1,6 @@
 """Checks of the host's programs, cgroups, disk, clock, certificate and init system."""
 
+import contextlib
 import ctypes
 import os
 import shlex
@@ -12,13 +13,15 @@ from typing import Final
 import humanize
 import psutil
 
+from swarmd.cli import supervisord as sv
 from swarmd.cli.doctor.findings import Finding, error, ok, skipped, warning
 from swarmd.cli.preflight import uses_saved_options
 from swarmd.cli.systemd import UNIT, find_unit
 from swarmd.config import NodeConfig
-from swarmd.errors import CannotBootError
+from swarmd.errors import CannotBootError, UnavailableError
 from swarmd.security.certificates import parse_chain, root_validity_error, validity_error
 from swarmd.state.state_dir import StateDir
+from swarmd.system import sandbox_support
 from swarmd.system.etcd_program import find_etcd
 from swarmd.system.libc import LIBC
 
@@ -89,6 +92,20 @@ def check_cgroups(_config: NodeConfig) -> Iterator[Finding]:
         )
     else:
         yield ok("the cpu, memory and pids controllers are available")
+
+
+def check_sandbox(config: NodeConfig) -> Iterator[Finding]:
+    """Check that the kernel and the running supervisord can confine host processes."""
+    obstacle, state_dir = sandbox_support.find_obstacle(), StateDir(config.state_dir)
+    for supervisord in () if obstacle or sv.stall_error(state_dir) else sv.supervisords(state_dir):
+        with contextlib.suppress(UnavailableError):
+            version, settings = supervisord.plugin()
+            obstacle = sandbox_support.plugin_obstacle(version, settings)
+    if obstacle is None:
+        yield ok("host processes can be sandboxed")
+        return
+    features = "--sandbox" if obstacle.allows_mounts else "a sandbox, protected paths or mounts"
+    yield warning(f"host processes with {features} cannot run here: {obstacle.cause}", obstacle.fix)
 
 
 def check_disk(config: NodeConfig) -> Iterator[Finding]:

@@ -119,7 +119,9 @@ def choose_engines(
     for address in dict.fromkeys(addresses or _detect_engines(state_dir)):
         scheme = _scheme(address)
         if scheme == EngineKind.SUPERVISOR:
-            executors.append(_create_supervisor(address, state_dir, clock, rng, problems))
+            executors.append(
+                _create_supervisor(address, state_dir, clock, rng, config, problems=problems)
+            )
         elif scheme in _DOCKER_SCHEMES:
             executors.append(
                 _create_docker(address, state_dir, clock, rng, config, problems=problems)
@@ -155,12 +157,18 @@ def _create_docker(
 
 
 def _create_supervisor(
-    address: str, state_dir: StateDir, clock: Clock, rng: Random, problems: Problems | None
+    address: str,
+    state_dir: StateDir,
+    clock: Clock,
+    rng: Random,
+    config: NodeConfig | None,
+    *,
+    problems: Problems | None,
 ) -> Executor:
     # Executors are imported lazily so that an unused one costs no memory.
     from workers.agent.executors.supervisor.executor import SupervisorExecutor  # noqa: PLC0415
 
-    return SupervisorExecutor(address, state_dir, clock, rng, problems)
+    return SupervisorExecutor(address, state_dir, clock, rng, problems, config=config)
 
 
 def _scheme(address: str) -> str:

@@ -10,7 +10,7 @@ from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import moves, stopping
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StartCanaryRequest
 from swarmd.api.releases import canaries, revisions
-from swarmd.api.runtime import images
+from swarmd.api.runtime import confinement, images
 from swarmd.api.settings import option_support, options
 from swarmd.errors import (
     AlreadyExistsError,
@@ -71,6 +71,7 @@ def check_new_spec(spec: api.ServiceSpec, now: float) -> None:
 
 def new_service(spec: api.ServiceSpec, now: float, rng: Random) -> api.Service:
     service = api.Service(id=ids.new_id(rng), spec=spec, spec_version=api.Version())
+    confinement.mark(service.spec)
     if services.is_job(service):
         service.job_status.last_execution.CopyFrom(times.timestamp(now))
     if runs.has_schedule(service):
@@ -173,9 +174,10 @@ def restore(
 def _begin_update(
     tx: WriteTx, service_id: str, spec: api.ServiceSpec, note: RevisionNote
 ) -> tuple[api.Service, api.Service]:
-    """Validate a new spec, and return the stored service and a copy to modify."""
+    """Complete and validate a new spec, and return the stored service and a copy to modify."""
     references.check_no_ingress_attachment(tx, spec.task)
     old = get_service(tx, service_id)
+    confinement.mark(spec, old.spec)
     _check_change(tx, old, spec)
     check_schedule(spec, times.seconds(note.time), old.spec)
     return old, tx.services.copy(service_id)

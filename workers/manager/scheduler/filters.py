@@ -13,7 +13,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.runtime import images, log_drivers, task_logs
+from swarmd.api.runtime import confinement, images, log_drivers, task_logs
 from swarmd.api.scheduling import pairs
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.api.scheduling.node_problems import ProblemKind
@@ -65,6 +65,7 @@ def named_filters(
         "plugin": _plugins(task),
         "engine": _engine(task),
         "version": _version(task),
+        "sandbox": _sandbox(task),
         "constraint": _constraints(task),
         "platform": _platform(task),
         "host port": _host_ports(demand),
@@ -253,6 +254,17 @@ def _version(task: api.Task) -> Filter | None:
         lambda node: all(options.is_supported(option, node.node) for option in required),
         f"swarmd is too old for {names} on {{}}",
         ("version", names),
+    )
+
+
+def _sandbox(task: api.Task) -> Filter | None:
+    level = confinement.level_of(task)
+    if level is None:
+        return None
+    return Filter(
+        lambda node: not confinement.why_unsupported(node.node, level),
+        "cannot enforce the sandbox or mounts on {}",
+        level,
     )
 
 

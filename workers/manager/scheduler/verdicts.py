@@ -13,6 +13,7 @@ from swarmd.api import networks, nodes, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.explain_pb2 import FilterVerdict, NodeVerdict, Placement
+from swarmd.api.runtime import confinement
 from swarmd.api.scheduling.engines import engine_of
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.settings import kinds, options
@@ -168,6 +169,10 @@ def _explain_version(query: Query, node: NodeInfo) -> str:
     )
 
 
+def _explain_sandbox(query: Query, node: NodeInfo) -> str:
+    return confinement.why_unsupported(node.node, confinement.level_of(query.task))
+
+
 def _explain_constraints(query: Query, node: NodeInfo) -> str:
     parts = []
     for expression in query.task.spec.placement.constraints:
@@ -243,6 +248,7 @@ _DETAILS: Final[Mapping[str, Callable[[Query, NodeInfo], str]]] = {
     "plugin": _explain_plugins,
     "engine": _explain_engine,
     "version": _explain_version,
+    "sandbox": _explain_sandbox,
     "constraint": _explain_constraints,
     "platform": _explain_platform,
     "host port": _explain_host_ports,

@@ -16,6 +16,7 @@ from swarmd.api.labels import STACK, VERSION_OF
 from swarmd.api.releases import canaries
 from swarmd.api.releases.equivalence import keep_stored_form
 from swarmd.api.releases.payload_versions import base_name
+from swarmd.api.runtime import confinement
 from swarmd.api.settings import service_warnings
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.artifacts import pin_artifacts
@@ -252,6 +253,7 @@ def desired_spec(
     """Copy the spec, adding the force-update counter and credentials, which Compose files lack."""
     desired = api.ServiceSpec()
     desired.CopyFrom(spec)
+    confinement.mark(desired)
     if current is not None:
         desired.task.force_update = current.spec.task.force_update
         if current.spec.task.container.HasField("pull_options"):

@@ -1,6 +1,5 @@
 """Convert a container spec's mounts to the Engine API format."""
 
-import json
 from collections.abc import Sequence
 from pathlib import PurePosixPath
 from typing import Any, Final
@@ -9,6 +8,7 @@ from google.protobuf.message import Message
 
 from swarmd import api
 from swarmd.api.enums import enum_name
+from swarmd.api.runtime.host_mounts import parse_tmpfs_options
 from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import RejectedError
 
@@ -136,18 +136,8 @@ def _tmpfs_options(mount: api.Mount) -> dict[str, Any]:
     options = mount.tmpfs_options
     config: dict[str, Any] = {"SizeBytes": options.size_bytes, "Mode": options.mode}
     if options.options:
-        config["Options"] = _parse_tmpfs_options(mount, options.options)
+        try:
+            config["Options"] = parse_tmpfs_options(options.options)
+        except ValueError as error:
+            raise _mount_error(mount, str(error)) from error
     return config
-
-
-def _parse_tmpfs_options(mount: api.Mount, text: str) -> list[list[str]]:
-    """Parse either Docker Engine's JSON list of lists or the `noexec,uid=1` syntax."""
-    if not text.startswith("["):
-        return [option.split("=", 1) for option in text.split(",") if option]
-    try:
-        options = json.loads(text)
-    except ValueError as error:
-        raise _mount_error(mount, f"invalid tmpfs options {text}: {error}") from error
-    if not all(isinstance(option, list) for option in options):
-        raise _mount_error(mount, f"tmpfs options {text} are not a list of lists")
-    return [[str(part) for part in option] for option in options]

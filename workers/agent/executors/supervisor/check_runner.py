@@ -153,7 +153,7 @@ def _start(request: dict[str, Any]) -> _RunningCheck:
         error_pipe, child_errors = _pipe(parent_fds, child_fds)
         devnull = os.open(os.devnull, os.O_RDONLY)
         child_fds.callback(os.close, devnull)
-        pid = os.fork()
+        pid = child.fork()
         if pid == 0:
             reset_signals()
             child.run(Descriptors(devnull, child_output, child_output, child_errors))

@@ -17,6 +17,7 @@ from workers.agent.executors.supervisor.leftovers import (
 )
 from workers.agent.executors.supervisor.messages import ProgramSettings, ProgramStatus
 from workers.agent.executors.supervisor.plugin.child import Child
+from workers.agent.executors.supervisor.plugin.mount_plan import host_path
 from workers.agent.executors.supervisor.program import DEFAULT_PATH
 
 
@@ -27,19 +28,24 @@ def in_task(
 
     `supervisord` is the server URL of the task's supervisord.
     """
+    if host_path(task.path_rules, task.directory) == task.directory and not any(
+        rule.target == task.directory for rule in task.path_rules
+    ):
+        task = replace(task, directory=lookup.working_directory(task.directory, status.pid))
     return Child(
-        settings=replace(task, directory=lookup.working_directory(task.directory, status.pid)),
+        settings=task,
         marks={TASK_VARIABLE: task.id, INSTANCE_VARIABLE: instance_id(supervisord)},
         join_files=status.cgroups,
-        sees_mounts_of=status.pid if has_mounts else 0,
+        sees_mounts_of=status.pid if has_mounts or task.path_rules else 0,
     )
 
 
 def build_child(check: HealthCheck, context: Child) -> Child:
     """Describe a process that runs the check. Raise RejectedError if its command is not found."""
-    task, name = context.settings, check.argv[0]
+    task, file = context.settings, check.argv[0]
     search_path = task.environment.get("PATH", DEFAULT_PATH)
-    file = name if "/" in name else command.find(check.argv, search_path, task.directory)
+    if "/" not in file:
+        file = command.find(check.argv, search_path, "/", rules=task.path_rules)
     return replace(context, settings=replace(task, file=file, argv=list(check.argv)))
 
 

@@ -6,32 +6,39 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from workers.agent.executors.errors import RejectedError
+from workers.agent.executors.supervisor.messages import PathRule, RuleKind
+from workers.agent.executors.supervisor.plugin.mount_plan import host_path
 
 
-def find(argv: Sequence[str], search_path: str, directory: str, *, must_exist: bool = True) -> str:
-    """Resolve argv[0] against the task's PATH or working directory.
+def find(
+    argv: Sequence[str],
+    search_path: str,
+    directory: str,
+    *,
+    must_exist: bool = True,
+    rules: Sequence[PathRule] = (),
+) -> str:
+    """Resolve argv[0] against the task's PATH or working directory, and its bind mounts.
 
     Raise RejectedError if there is no such executable, or if `must_exist` is set and the directory
     is missing.
     """
     if not argv:
         raise RejectedError("command: a host process needs a command or args")
-    if must_exist and not Path(directory).is_dir():
+    is_tmpfs = any(rule.kind == RuleKind.TMPFS and rule.target == directory for rule in rules)
+    if must_exist and not is_tmpfs and not Path(host_path(rules, directory)).is_dir():
         raise RejectedError(f"dir: {directory} is not a directory on this host")
     name = argv[0]
     if "/" in name:
-        return _require_executable(os.path.normpath(os.path.join(directory, name)), name)  # noqa: PTH118
+        file = os.path.normpath(os.path.join(directory, name))  # noqa: PTH118
+        if reason := _executable_error(host_path(rules, file)):
+            raise RejectedError(f"command: {name} {reason}{_quoting_hint(name)}")
+        return file
     for entry in search_path.split(":"):
         file = f"{entry}/{name}"
-        if entry.startswith("/") and _executable_error(file) == "":
+        if entry.startswith("/") and _executable_error(host_path(rules, file)) == "":
             return file
     raise RejectedError(f"command: {name} is not found in {search_path}{_quoting_hint(name)}")
-
-
-def _require_executable(file: str, name: str) -> str:
-    if reason := _executable_error(file):
-        raise RejectedError(f"command: {name} {reason}{_quoting_hint(name)}")
-    return file
 
 
 def _quoting_hint(name: str) -> str:

@@ -16,6 +16,7 @@ from swarmd.api import tasks, times
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.exec_pb2 import ExecRequest
+from swarmd.api.runtime import confinement
 from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
@@ -35,11 +36,13 @@ from workers.agent.executors.errors import (
 from workers.agent.executors.exec import ExecProcess
 from workers.agent.executors.supervisor import (
     command,
+    directories,
     exec_process,
     health,
     lookup,
     output,
     program,
+    sandbox,
 )
 from workers.agent.executors.supervisor.checks import Checks, build_child, in_task
 from workers.agent.executors.supervisor.credentials import TaskCredentials
@@ -52,6 +55,7 @@ from workers.agent.executors.supervisor.messages import (
     ProgramStatus,
 )
 from workers.agent.executors.supervisor.plugin.child import Child
+from workers.agent.executors.supervisor.sandbox_host import SandboxHost
 from workers.agent.executors.supervisor.task_files import TaskFiles
 from workers.agent.executors.supervisor.task_network import TaskNetwork
 
@@ -88,6 +92,7 @@ class SupervisorController:
         credentials: TaskCredentials,
         checks: Checks,
         network: TaskNetwork,
+        sandbox_host: SandboxHost,
         volumes: Sequence[MountedVolume] = (),
         files: TaskFiles | None = None,
     ) -> None:
@@ -103,6 +108,7 @@ class SupervisorController:
         self._checks = checks
         self._log_targets = log_targets
         self._network = network
+        self._sandbox_host = sandbox_host
         self._volumes = volumes
         self._plan: _Plan | None = None  # None if an earlier agent prepared the task
         self._stop_requested = False
@@ -269,8 +275,11 @@ class SupervisorController:
         self._network.allocate_port()
         container = self._expand(self._task, self._network.port)
         program.check(self._task, container)
+        if level := confinement.level_of(self._task):
+            self._sandbox_host.prepare(level)
         context = lookup.for_new_task(container, options.of_task(self._task), host)
         settings = self._settings(container, context, host.unavailable)
+        directories.prepare(container, options.of_task(self._task), settings)
         if targets := self._log_targets(self._task, settings):
             settings = replace(settings, log_targets=targets)
         return _Plan(container, settings, context)
@@ -284,6 +293,7 @@ class SupervisorController:
             settings.environment.get("PATH", program.DEFAULT_PATH),
             settings.directory,
             must_exist=not context.creates(settings.directory),
+            rules=settings.path_rules,
         )
         mounts = program.mounts(container, self._volumes, host.uid)
         self._make_directories()
@@ -313,8 +323,18 @@ class SupervisorController:
             port=self._network.port,
         )
         if variables := self._network.environment():
-            return replace(settings, environment=variables | settings.environment)
-        return settings
+            settings = replace(settings, environment=variables | settings.environment)
+        return self._confine(settings, container) if confinement.level_of(self._task) else settings
+
+    def _confine(self, settings: ProgramSettings, container: api.ContainerSpec) -> ProgramSettings:
+        service, files = options.of_task(self._task), self._files
+        writable = [directory.path for directory in directories.of_service(service)]
+        paths = replace(
+            self._sandbox_host.paths(),
+            release=files.release_path if files else "",
+            writable=[*writable, files.data_path] if files else writable,
+        )
+        return sandbox.confine(settings, container, service, paths)
 
     async def _raise_for_exit(self, status: ProgramStatus) -> None:
         """Raise unless the process finished successfully. An interrupted process never has."""

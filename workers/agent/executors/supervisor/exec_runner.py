@@ -6,6 +6,7 @@ The agent cannot fork safely because gRPC starts threads. This process applies t
 setup as the task, so a copy has exactly the permissions of a command.
 """
 
+import contextlib
 import errno
 import fcntl
 import json
@@ -21,11 +22,14 @@ from workers.agent.executors.supervisor.plugin.child import (
     Child,
     ChildError,
     Descriptors,
+    die_with_parent,
     reset_signals,
 )
 
 ATTACHED, DETACHED, DOWNLOAD, UPLOAD = "attached", "detached", "download", "upload"
 _STREAMS: Final = (0, 1, 2)
+_SIGNAL_BASE: Final = 128
+_SANDBOX_HANGUP_SECONDS: Final = 1.5  # The agent kills this process after HANGUP_GRACE_SECONDS.
 
 
 class _Command(Child):
@@ -108,12 +112,51 @@ def _write(descriptor: int, data: bytes) -> None:
         data = data[os.write(descriptor, data) :]
 
 
+def _continue_in_sandbox(child: Child, errors: int) -> None:
+    """Return in a child, because only a new process can join a PID namespace.
+
+    This process stays outside to forward a hangup and the exit status.
+    """
+    os.setsid()
+    die_with_parent(child.parent)
+    awaited = {signal.SIGHUP, signal.SIGCHLD, signal.SIGALRM}
+    signal.pthread_sigmask(signal.SIG_BLOCK, awaited)
+    try:
+        pid = child.fork()
+    except OSError as error:
+        _write(errors, f"cannot enter the task's sandbox: {error.strerror}".encode())
+        os._exit(1)
+    if pid == 0:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, awaited)
+        return
+    os.closerange(0, errors + 1)
+    is_hung_up = False
+    while not (result := os.waitpid(pid, os.WNOHANG))[0]:
+        if (number := signal.sigwait(awaited)) != signal.SIGCHLD:
+            is_hung_up = True
+            _signal_group(pid, number if number == signal.SIGHUP else signal.SIGKILL)
+            signal.setitimer(signal.ITIMER_REAL, _SANDBOX_HANGUP_SECONDS)
+    if is_hung_up:
+        _signal_group(pid, signal.SIGKILL)
+    code = os.waitstatus_to_exitcode(result[1])
+    if code == -signal.SIGKILL:
+        signal.raise_signal(signal.SIGKILL)
+    os._exit(code if code >= 0 else _SIGNAL_BASE - code)
+
+
+def _signal_group(pid: int, number: int) -> None:
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(pid, number)
+
+
 def main(mode: str, request: int, errors: int) -> None:
     """Run the `Child` in the file `request`, and write a setup error to the pipe `errors`."""
     kind = {ATTACHED: _Command, DETACHED: _DetachedCommand}.get(mode, _Copy)
     with open(request, "rb") as file:
         child = kind.from_dict(json.load(file))
     reset_signals()
+    if child.settings.sandbox:
+        _continue_in_sandbox(child, errors)
     child.run(Descriptors(*_STREAMS, errors))
 
 

@@ -12,6 +12,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock, time_limit
+from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError
 from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClients
@@ -37,6 +38,7 @@ from workers.agent.executors.supervisor.rpc import (
     SupervisorClient,
     UnreachableError,
 )
+from workers.agent.executors.supervisor.sandbox_host import SandboxHost
 from workers.agent.executors.supervisor.task_network import TaskNetwork, maintain_resolvers
 from workers.agent.problems import Problems
 from workers.agent.tasks.payloads import Payloads
@@ -63,6 +65,8 @@ class SupervisorExecutor:
         clock: Clock,
         rng: Random,
         problems: Problems | None = None,
+        *,
+        config: NodeConfig | None = None,
     ) -> None:
         """Initialize the executor. Raise CannotBootError if the address is invalid or too long."""
         self.address = address
@@ -83,6 +87,7 @@ class SupervisorExecutor:
         self._may_sweep = asyncio.Event()
         on_problem = partial((problems or Problems()).set, ProblemKind.PROCESSES)
         self._link = Link(self._connect, _notify_path(self._dirs), clock, rng, on_problem)
+        self._sandbox_host = SandboxHost(self._link, state_dir, config)
 
     @property
     def url(self) -> str:
@@ -109,6 +114,7 @@ class SupervisorExecutor:
             log.warning("host processes cannot run here", extra=fields(reason=str(error)))
             return
         description.engine.plugins.add(type="Engine", name="supervisor")
+        self._sandbox_host.describe(description)
         if self._link.info and not description.engine.engine_version:
             description.engine.engine_version = self._link.info.version
 
@@ -148,6 +154,7 @@ class SupervisorExecutor:
                 self._dynamic_ports,
                 update_filter=dependencies.update_filter,
             ),
+            sandbox_host=self._sandbox_host,
             volumes=dependencies.volumes,
             files=task_files.for_task(task, dependencies, self._link),
         )

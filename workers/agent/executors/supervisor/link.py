@@ -66,6 +66,10 @@ class Link:
         self.plugin = FIRST_PLUGIN
 
     @property
+    def url(self) -> str:
+        return self._client.url if self._client else ""
+
+    @property
     def creates_log_directories(self) -> bool:
         return self._client is not None and not self._client.is_legacy
 

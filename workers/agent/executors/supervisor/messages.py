@@ -16,7 +16,8 @@ import functools
 import json
 from collections.abc import Mapping
 from dataclasses import MISSING, dataclass, field, fields
-from typing import Any, Final, Self
+from enum import StrEnum
+from typing import Any, Final, NamedTuple, Self
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +48,35 @@ class LogTarget:
     facility: int = 0
     tag: str = ""
     hostname: str = ""
+
+
+class RuleKind(StrEnum):
+    """What a task finds at a path. The last three are the names of file systems."""
+
+    HOST = "host"  # the same as the host
+    BIND = "bind"  # the host's `source`
+    HIDDEN = "hidden"
+    PRIVATE = "private"  # a directory that is hidden, even behind a bind mount
+    LINK = "link"  # a symbolic link to `source`
+    VOLUME = "volume"  # one of the `mounts`, whose sources a restarted agent does not know
+    TMPFS = "tmpfs"
+    PROC = "proc"
+    DEVPTS = "devpts"
+
+
+class PathRule(NamedTuple):
+    """One part of a task's view of the file system.
+
+    It is sent as a list, so that a plugin fails on a later field instead of ignoring a protection.
+    """
+
+    kind: RuleKind
+    target: str
+    source: str = ""
+    read_only: bool = False
+    optional: bool = False  # skip the rule if the host lacks the path
+    options: str = ""  # of a new file system
+    executable: bool = False  # for a new file system
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,6 +119,8 @@ class ProgramSettings:
     notify: bool = False  # the program stays STARTING until it sends READY=1
     notify_timeout: float = 0.0  # 0 means no limit
     wait_for_children: bool = False
+    path_rules: list[PathRule] = field(default_factory=list)
+    sandbox: bool = False  # use Landlock, and PID and IPC namespaces
 
     def to_dict(self) -> dict[str, Any]:
         """Return the non-default fields, plus `limits`, which the 0.1.0 plugin requires."""
@@ -105,7 +137,9 @@ class ProgramSettings:
             LogTarget(**_known_fields(LogTarget, target))
             for target in received.get("log_targets", ())
         ]
-        return cls(**_known_fields(cls, received) | {"limits": limits, "log_targets": targets})
+        rules = [PathRule(RuleKind(kind), *rest) for kind, *rest in received.get("path_rules", ())]
+        nested = {"limits": limits, "log_targets": targets, "path_rules": rules}
+        return cls(**_known_fields(cls, received) | nested)
 
     def unsupported_fields(self, known: frozenset[str]) -> list[str]:
         """Return the names of the non-default settings that are not in `known`."""
@@ -181,7 +215,7 @@ _ADDED_SETTINGS: Final = frozenset(  # Settings introduced after 0.1.0.
         "exit_codes",
         *("stop_as_group", "umask", "nice", "capability_add", "capability_drop", "notify"),
         *("notify_timeout", "runtime_directories", "runtime_directory_mode", "wait_for_children"),
-        "log_targets",
+        *("log_targets", "path_rules", "sandbox"),
     }
 )
 FIRST_PLUGIN: Final = PluginInfo(  # This version has no `getPlugin` method.

@@ -16,6 +16,7 @@ from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
 from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import RejectedError
+from workers.agent.executors.supervisor import directories, sandbox
 from workers.agent.executors.supervisor.lookup import TaskContext
 from workers.agent.executors.supervisor.messages import Limits, ProgramSettings
 
@@ -65,7 +66,7 @@ def check(task: api.Task, container: api.ContainerSpec) -> None:
                 f"networks: {name}: a host process can use only the host network and swarmd"
                 " overlay networks"
             )
-    _reject_invalid(host_tasks.check)(task.spec, container, log_driver(task))
+    _reject_invalid(host_tasks.check)(task.spec, container, log_driver(task), options.of_task(task))
     _reject_invalid(options.check_task)(task)
 
 
@@ -88,10 +89,10 @@ def environment(
     port: int = 0,
 ) -> dict[str, str]:
     """Return the environment: defaults, generic resources, the spec's env, then env files."""
-    account = context.account
+    account, service = context.account, options.of_task(task)
     variables = {
         "PATH": DEFAULT_PATH,
-        "HOME": account.home,
+        "HOME": sandbox.HOME if service.sandbox else account.home,
         "USER": account.name,
         "LOGNAME": account.name,
     }
@@ -99,6 +100,7 @@ def environment(
         variables[CREDENTIALS] = credentials
     if context.runtime_directories:
         variables["RUNTIME_DIRECTORY"] = ":".join(context.runtime_directories)
+    variables |= directories.variables(service)
     variables |= resources.environment(task.assigned_generic_resources, "DOCKER_RESOURCE")
     for entry in container.env:
         name, equals, value = entry.partition("=")

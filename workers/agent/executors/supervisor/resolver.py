@@ -7,8 +7,8 @@ glibc bypasses resolv.conf if it delegates lookups to systemd-resolved or nscd, 
 get an nsswitch.conf that queries DNS first and an environment that bypasses nscd.
 """
 
+import os
 import re
-from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
@@ -70,6 +70,14 @@ def write(dirs: TaskDirs, task_id: str, address: str) -> list[tuple[str, str, bo
     ]
 
 
+def linked_path() -> str:
+    """Return the directory in which a DNS service replaces resolv.conf, or else the file itself."""
+    path = Path(os.path.realpath(RESOLV_CONF))
+    if path == RESOLV_CONF:
+        return ""
+    return str(path.parent if Path("/run") in path.parent.parents else path)
+
+
 def version() -> object:
     """Return a value that changes when the host replaces one of the files."""
     return _inode(RESOLV_CONF), _inode(NSSWITCH_CONF)
@@ -88,13 +96,7 @@ def restore(dirs: TaskDirs, task_id: str, pid: int) -> None:
             lost.append((str(source), str(target)))
     if lost:
         with ThreadPoolExecutor(1) as thread:  # The thread stays in the namespace until it exits.
-            thread.submit(_mount_in_namespace, pid, lost).result()
-
-
-def _mount_in_namespace(pid: int, files: Sequence[tuple[str, str]]) -> None:
-    mounts.enter_mounts_of(pid)
-    for source, target in files:
-        mounts.bind_file(source, target)
+            thread.submit(mounts.bind_files, pid, lost).result()
 
 
 def _inode(path: Path) -> tuple[int, int] | None:

@@ -22,11 +22,11 @@ from swarmd.api.settings import options
 from swarmd.artifacts.limits import ArtifactError
 from swarmd.clock import time_limit
 from swarmd.state.artifact_dirs import make_traversable
-from swarmd.state.state_dir import make_directory
+from swarmd.state.state_dir import PRIVATE_DIR
 from workers.agent.artifacts.cache import ArtifactCache, Request
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import GoneError, InProgressError, RejectedError, TemporaryError
-from workers.agent.executors.supervisor import program
+from workers.agent.executors.supervisor import directories, program, sandbox
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.messages import Limits, ProgramSettings, ProgramStatus
 
@@ -62,6 +62,14 @@ class TaskFiles:
         if options.of_task(task).data_directory:
             self._data = self._cache.dirs.data / program.names(task)[0] / str(task.slot)
         self._installation: asyncio.Task[None] | None = None
+
+    @property
+    def release_path(self) -> str:
+        return str(self._cache.directory(self._release)) if self._release else ""
+
+    @property
+    def data_path(self) -> str:
+        return str(self._data or "")
 
     def wrap(self, expand: _Expand) -> _Expand:
         """Extend a template expansion to add the directories and hide the download credentials."""
@@ -130,10 +138,12 @@ class TaskFiles:
         try:
             self._cache.dirs.make()
             if self._data is not None:
-                _make_data_directory(self._data, settings.uid, settings.gid)
+                make_traversable(self._data.parent)
+                path, owner = os.path.realpath(self._data), (settings.uid, settings.gid)
+                directories.provide("data-directory", path, owner, PRIVATE_DIR)
         except OSError as error:
             field = "artifact" if self._release else "data-directory"
-            path = error.filename or self._cache.dirs.root
+            path = str(error.filename or self._cache.dirs.root)
             raise RejectedError(f"{field}: cannot use {path}: {error.strerror or error}") from error
 
     async def _wait_installed(
@@ -182,6 +192,7 @@ class TaskFiles:
         self._check_code_directory(release)
         limits = self._setup_limits(settings)
         setup = _setup_settings(settings, release, self._code_directory(release), limits)
+        setup = replace(setup, path_rules=sandbox.for_setup(setup.path_rules, self.release_path))
         timeout = options.of_task(self._task).artifact_setup_timeout
         await asyncio.to_thread(Path(setup.started_mark).unlink, missing_ok=True)
         await write_credentials()
@@ -254,21 +265,3 @@ def _describe_failure(status: ProgramStatus, limits: Limits) -> str:
     if status.state == "STOPPED":
         return "was stopped through supervisord"
     return f"exited with {status.exit_code}" if status.exit_code else ""
-
-
-def _make_data_directory(path: Path, uid: int, gid: int) -> None:
-    """Create a replica's directory. Its parents belong to the node, so it cannot be a task's link.
-
-    It is never taken from another user, because the previous task may still be using it.
-    """
-    make_traversable(path.parent)
-    make_directory(path)
-    owner = path.stat().st_uid
-    if uid in (0, owner):
-        return
-    if owner != os.getuid() or any(path.iterdir()):
-        raise RejectedError(
-            f"data-directory: {path} belongs to user {owner}, but the task runs as user {uid};"
-            f" run chown -R {uid}:{gid} on it"
-        )
-    os.chown(path, uid, gid)

@@ -17,7 +17,7 @@ from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.supervisor import resolver
 from workers.agent.executors.supervisor.leftovers import instance_id
 from workers.agent.executors.supervisor.link import Link
-from workers.agent.executors.supervisor.plugin.mounts import MountError
+from workers.agent.executors.supervisor.plugin.mount_plan import MountError
 from workers.agent.executors.supervisor.port_allocator import PortAllocator
 from workers.agent.networks.dns_scope import dns_client_for
 from workers.agent.networks.isolation import processes

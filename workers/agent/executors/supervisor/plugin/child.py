@@ -11,15 +11,16 @@ import stat
 from dataclasses import dataclass, fields
 from typing import Any, Final, NamedTuple, Self
 
+from swarmd.system import landlock
 from swarmd.system.libc import LIBC
-from workers.agent.executors.supervisor.messages import ProgramSettings
-from workers.agent.executors.supervisor.plugin import capabilities
+from workers.agent.executors.supervisor.messages import ProgramSettings, RuleKind
+from workers.agent.executors.supervisor.plugin import capabilities, mounts, pid_namespace
 from workers.agent.executors.supervisor.plugin.execute import explain
-from workers.agent.executors.supervisor.plugin.mounts import mount_volumes, share_mounts
 
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_NO_NEW_PRIVS: Final = 38
 _MAX_DESCRIPTORS: Final = 1 << 20
+_GRANTS: Final = (RuleKind.HOST, RuleKind.BIND, RuleKind.VOLUME, RuleKind.TMPFS)
 _prctl = LIBC.prctl
 # supervisord and the plugin handle these in Python, so a forked child would swallow them.
 HANDLED_SIGNALS: Final = (
@@ -61,7 +62,7 @@ class Child:
     marks: dict[str, str]  # Extra environment variables that identify the task.
     join_files: list[str]  # The cgroup.procs files of its cgroups.
     parent: int = 0
-    sees_mounts_of: int = 0  # For a health check, the PID whose mount namespace it enters.
+    sees_mounts_of: int = 0  # For a health check, the PID whose namespaces it enters.
 
     def to_dict(self) -> dict[str, Any]:
         values = {field.name: getattr(self, field.name) for field in fields(self)}
@@ -71,6 +72,12 @@ class Child:
     def from_dict(cls, received: dict[str, Any]) -> Self:
         return cls(**received | {"settings": ProgramSettings.from_dict(received["settings"])})
 
+    def fork(self) -> int:
+        """Fork an additional process of a running task, or raise OSError."""
+        if self.settings.sandbox:
+            return pid_namespace.fork_beside(self.sees_mounts_of)
+        return os.fork()
+
     def run(self, descriptors: Descriptors) -> None:
         """Set up the process and exec the command, or exit. Call `reset_signals` first."""
         try:
@@ -79,6 +86,7 @@ class Child:
             self._apply_limits()
             self._set_priorities()
             self._set_up_mounts()
+            self._restrict()
             self._switch_user()
             self._exec()
         except BaseException as error:  # noqa: BLE001 - must never return into supervisord's code
@@ -125,9 +133,26 @@ class Child:
 
     def _set_up_mounts(self) -> None:
         if self.sees_mounts_of:
-            share_mounts(self.sees_mounts_of, self.settings.mounts)
-        elif self.settings.mounts:
-            mount_volumes(self.settings.mounts)
+            mounts.share(self.sees_mounts_of, self.settings)
+        elif self.settings.mounts or self.settings.path_rules:
+            mounts.build(self.settings)
+
+    def _restrict(self) -> None:
+        """Repeat a sandbox's write rules in Landlock, which also covers the host's later mounts."""
+        if not self.settings.sandbox:
+            return
+        if os.getppid():  # A parent outside the PID namespace has no number.
+            raise ChildError("the task's sandbox no longer exists")
+        rules = [rule for rule in self.settings.path_rules if rule.kind in _GRANTS]
+        writable = [rule.target for rule in rules if not rule.read_only]
+        # A terminal or /dev/null is opened again through the host's /dev.
+        streams = [f"/proc/self/fd/{n}" for n in range(3) if stat.S_ISCHR(os.fstat(n).st_mode)]
+        try:
+            landlock.restrict(
+                ["/dev", *streams, *writable], [rule.target for rule in rules if rule.target != "/"]
+            )
+        except OSError as error:
+            raise ChildError(f"cannot apply Landlock rules: {error.strerror}") from error
 
     def _switch_user(self) -> None:
         settings = self.settings
@@ -143,7 +168,8 @@ class Child:
             raise ChildError(f"cannot set user and capabilities: {error.strerror}") from error
         if settings.no_new_privileges and _prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0):
             raise ChildError("cannot set no_new_privileges")
-        die_with_parent(self.parent)  # This must come last, because changing the user resets it.
+        # This must come last, because changing the user resets it.
+        die_with_parent(0 if settings.sandbox else self.parent)
 
     def _chown_streams(self) -> None:
         """Make the task's user own its pipes, so that it can open /dev/stdout."""
@@ -157,16 +183,21 @@ class Child:
         try:
             os.chdir(settings.directory.encode())
         except OSError as error:
-            raise ChildError(f"cannot enter {settings.directory}: {error.strerror}") from error
+            message = f"cannot enter {settings.directory}: {error.strerror}"
+            raise ChildError(message + self._hint(error)) from error
         argv = [argument.encode() for argument in settings.argv]
         variables = settings.environment | self.marks
         environment = {name.encode(): value.encode() for name, value in variables.items()}
         try:
             os.execve(settings.file.encode(), argv, environment)  # noqa: S606 - the task's command
         except OSError as error:
-            raise ChildError(
-                f"cannot run {settings.file}: {explain(settings.file, error)}"
-            ) from error
+            message = f"cannot run {settings.file}: {explain(settings.file, error)}"
+            raise ChildError(message + self._hint(error)) from error
+
+    def _hint(self, error: OSError) -> str:
+        if self.settings.sandbox and isinstance(error, FileNotFoundError | PermissionError):
+            return "; if the sandbox hides it, add its directory with --read-only-path"
+        return ""
 
 
 def reset_signals() -> None:

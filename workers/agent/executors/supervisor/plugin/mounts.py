@@ -1,169 +1,220 @@
-"""Mount a task's volumes in a private mount namespace, between fork and exec.
+"""Build or enter a task's mount namespace, between fork and exec.
 
-Root performs the mounts, but the task's user may control part of the target path. The path is
-therefore opened one component at a time, and the mount uses the resulting descriptor. A symlink is
-followed only if no one but root could have created it; otherwise a user could redirect the mount to
-any host directory.
+Root performs the mounts, but the task's user may control part of a path. Every path therefore goes
+through `trusted_paths`, and each mount uses the resulting descriptor.
 """
 
-import ctypes
+import errno
 import os
 import stat
-from collections.abc import Callable
-from typing import Any, Final
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from typing import Final
 
-from swarmd.system.libc import LIBC
+from swarmd.system import namespaces, trusted_paths
+from swarmd.system.namespaces import NO_DEVICES, NO_EXEC, NO_SUID, READ_ONLY
+from workers.agent.executors.supervisor.messages import PathRule, ProgramSettings, RuleKind
+from workers.agent.executors.supervisor.plugin import mount_plan
+from workers.agent.executors.supervisor.plugin.mount_plan import HIDING, MountError
 
-_CLONE_FS: Final = 0x200
-_CLONE_NEWNS: Final = 0x20000
-_NS_GET_USERNS: Final = 0xB701
-_MS_RDONLY: Final = 1
-_MS_REMOUNT: Final = 32
-_MS_BIND: Final = 4096
-_MS_REC: Final = 16384
-_MS_SLAVE: Final = 1 << 19
-_MAX_SYMLINKS: Final = 40  # The same limit as the kernel's.
-_OTHERS_WRITE: Final = 0o022
-_unshare, _setns, _mount, _ioctl = LIBC.unshare, LIBC.setns, LIBC.mount, LIBC.ioctl
+_LOOKUP: Final = os.O_PATH | os.O_NOFOLLOW
 
 
-class MountError(Exception):
-    """A mount step failed. The message identifies the step."""
+def build(settings: ProgramSettings) -> None:
+    """Enter a new mount namespace with the task's path rules and volumes, or raise MountError.
 
-
-def mount_volumes(mounts: list[tuple[str, str, bool]]) -> None:
-    """Enter a new mount namespace and bind-mount each (source, target, read-only) entry.
-
-    Missing targets are created. Host mounts, including later ones, remain visible.
+    Missing targets are created. Other host mounts, including later ones, remain visible.
     """
-    _call("cannot create a mount namespace", _unshare, _CLONE_NEWNS)
-    private = (b"none", b"/", None, _MS_REC | _MS_SLAVE, None)
-    _call("cannot create a mount namespace", _mount, *private)
-    for source, target, readonly in mounts:
-        failure = f"cannot mount volume at {target}"
-        try:
-            directory, name = open_parent(target, is_file=not os.path.isdir(source))  # noqa: PTH112 - avoids pathlib after fork
-            mount_point = _open(name, directory)
-            _call(
-                failure,
-                _mount,
-                source.encode(),
-                _descriptor_path(mount_point),
-                None,
-                _MS_BIND | _MS_REC,
-                None,
-            )
-            if readonly:
-                mounted = _open(name, directory)
-                flags = _MS_BIND | _MS_REMOUNT | _MS_RDONLY
-                _call(failure, _mount, None, _descriptor_path(mounted), None, flags, None)
-        except OSError as error:
-            raise MountError(f"{failure}: {error.strerror}") from error
+    with _step("cannot create a mount namespace"):
+        namespaces.create(namespaces.MOUNT | (namespaces.IPC if settings.sandbox else 0))
+    os.umask(0o022)
+    volumes = [
+        PathRule(RuleKind.BIND, os.path.normpath(target), os.path.realpath(source), read_only)
+        for source, target, read_only in settings.mounts
+    ]
+    rules = mount_plan.plan([*settings.path_rules, *volumes], _resolve)
+    with ExitStack() as descriptors:
+        _Builder(rules, descriptors, is_sandbox=settings.sandbox).run()
 
 
-def share_mounts(pid: int, mounts: list[tuple[str, str, bool]]) -> None:
-    """Enter a task's mount namespace. If its process has left, repeat `mounts` in a new one."""
+def share(pid: int, settings: ProgramSettings) -> None:
+    """Enter a task's mount namespace. If its process has left it, build an equal one."""
     try:
-        enter_mounts_of(pid)
+        with _step("cannot enter the task's mount namespace"):
+            if settings.sandbox:
+                namespaces.enter(pid, namespaces.IPC)
+            namespaces.enter(pid, namespaces.MOUNT)
     except MountError:
-        if not mounts:  # Only the agent that started the task knows them.
+        # Only the agent that started the task knows its volumes.
+        kinds = {rule.kind for rule in settings.path_rules}
+        if not settings.mounts and (not kinds or RuleKind.VOLUME in kinds):
             raise
-        mount_volumes(mounts)
+        build(settings)
 
 
-def enter_mounts_of(pid: int) -> None:
-    """Enter the mount namespace that `mount_volumes` created for a process.
+def bind_files(pid: int, files: Sequence[tuple[str, str]]) -> None:
+    """Mount each (source, target) in a task's namespace, in which this thread then remains."""
+    with _step("cannot mount files in the task's mount namespace"), ExitStack() as descriptors:
+        builder = _Builder([], descriptors, is_sandbox=False)
+        mounts = {target: builder.clone(os.path.realpath(source)) for source, target in files}
+        namespaces.enter(pid, namespaces.MOUNT)  # The sources may be hidden there.
+        for target, mount in mounts.items():
+            builder.attach(mount, target)
+            _make_read_only(mount)
 
-    Raise MountError if the process has moved to one that it created itself. Any user can
-    do that, and then controls every path in it, including /etc and the programs in /usr/bin.
-    """
-    failure = "cannot enter the task's mount namespace"
+
+class _Builder:
+    """Applies a plan to the current mount namespace."""
+
+    def __init__(self, rules: list[PathRule], descriptors: ExitStack, *, is_sandbox: bool) -> None:
+        self._rules = rules
+        self._descriptors = descriptors
+        self._root_restrictions = READ_ONLY | (NO_SUID | NO_DEVICES if is_sandbox else 0)
+        self._unsealed: list[tuple[int, int]] = []  # Writable until they have their mount points.
+
+    def run(self) -> None:
+        sources = []
+        for rule in self._rules:  # First, while the host's paths are still visible and writable.
+            with _step(f"cannot mount {rule.target}"):
+                sources.append(self._prepare(rule))
+        for rule, source in zip(self._rules, sources, strict=True):
+            with _step(f"cannot mount {rule.target}"):
+                self._apply(rule, source)
+        with _step("cannot make a mount read-only"):
+            for mount, restrictions in self._unsealed:
+                namespaces.remount(mount, restrictions | READ_ONLY)
+
+    def clone(self, path: str) -> int:
+        with _open(path) as source:
+            return self._keep(namespaces.clone_mount(source))
+
+    def attach(self, mount: int, path: str) -> None:
+        _create(path, is_directory=_is_directory(mount))
+        with _open(path) as target:
+            namespaces.attach(mount, target)
+
+    def _prepare(self, rule: PathRule) -> int | None:
+        """Create the rule's mount point if it is on the host, and return a mount of its source."""
+        source = None
+        if rule.kind in (RuleKind.HOST, RuleKind.BIND) and rule.target != "/":
+            source = self.clone(rule.source)
+        elif rule.kind == RuleKind.HIDDEN and not os.path.isdir(rule.source):  # noqa: PTH112 - avoids pathlib after fork
+            source = self.clone(os.devnull)
+        if rule.kind in (RuleKind.BIND, RuleKind.TMPFS):
+            parent = mount_plan.enclosing(self._rules, rule.target)
+            if parent is None or parent.kind == RuleKind.HOST:
+                _create(rule.target, is_directory=source is None or _is_directory(source))
+        return source
+
+    def _apply(self, rule: PathRule, source: int | None) -> None:
+        if rule.target == "/":
+            with _open("/") as root:
+                namespaces.restrict_tree(root, self._root_restrictions)
+        elif rule.kind == RuleKind.LINK:
+            _link(rule.target, rule.source)
+        elif rule.kind in HIDING:
+            self._hide(rule, source)
+        elif source is None:
+            self._mount_new(rule)
+        else:
+            self.attach(source, rule.target)
+            if rule.read_only:
+                _make_read_only(source)
+
+    def _hide(self, rule: PathRule, null_device: int | None) -> None:
+        if not _resolve(rule.target)[1]:
+            return  # A parent is hidden already.
+        if null_device is not None:
+            namespaces.restrict_tree(null_device, READ_ONLY | NO_DEVICES)  # Even root cannot open.
+            self.attach(null_device, rule.target)
+            return
+        has_entries = any(
+            other.kind not in HIDING and mount_plan.is_inside(other.target, rule.target)
+            for other in self._rules
+        )
+        mode = "mode=755" if has_entries else "mode=0"
+        self._mount_new(PathRule(RuleKind.TMPFS, rule.target, read_only=True, options=mode))
+
+    def _mount_new(self, rule: PathRule) -> None:
+        restrictions = NO_SUID | (0 if rule.executable else NO_EXEC)
+        if rule.kind != RuleKind.DEVPTS:
+            restrictions |= NO_DEVICES
+        mount = self._keep(namespaces.new_mount(rule.kind, rule.options, restrictions))
+        self.attach(mount, rule.target)
+        if rule.read_only:
+            self._unsealed.append((mount, restrictions))
+
+    def _keep(self, descriptor: int) -> int:
+        self._descriptors.callback(os.close, descriptor)
+        return descriptor
+
+
+def _make_read_only(mount: int) -> None:
     try:
-        descriptor = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY)
+        namespaces.restrict_tree(mount, READ_ONLY)
     except OSError as error:
-        raise MountError(f"{failure}: {error.strerror}") from error
+        if error.errno != errno.ENOSYS:
+            raise
+        namespaces.remount(mount, READ_ONLY)  # Such a kernel gets only volumes and DNS files.
+
+
+def _resolve(path: str) -> tuple[str, bool]:
+    with _step(f"cannot mount {path}"):
+        canonical = trusted_paths.resolve(path)
+        try:
+            os.lstat(canonical)
+        except FileNotFoundError:
+            return canonical, False
+        return canonical, True
+
+
+@contextmanager
+def _parent(path: str, *, create: bool) -> Iterator[tuple[int, str]]:
+    directory, name = trusted_paths.open_parent(path, create=create)
     try:
-        if not _is_owned_by_this_user_namespace(descriptor):
-            raise MountError(f"{failure}: the task has replaced it with its own")
-        _call(failure, _unshare, _CLONE_FS)  # A thread must stop sharing its root directory.
-        _call(failure, _setns, descriptor, _CLONE_NEWNS)
+        yield directory, name
+    finally:
+        os.close(directory)
+
+
+@contextmanager
+def _open(path: str) -> Iterator[int]:
+    if path == "/":
+        descriptor = os.open(path, _LOOKUP)
+    else:
+        with _parent(path, create=False) as (directory, name):
+            descriptor = os.open(name, _LOOKUP, dir_fd=directory)
+    try:
+        if stat.S_ISLNK(os.fstat(descriptor).st_mode):
+            raise OSError(errno.ELOOP, "it was replaced with a symbolic link")
+        yield descriptor
     finally:
         os.close(descriptor)
 
 
-def _is_owned_by_this_user_namespace(namespace: int) -> bool:
-    owner = _ioctl(namespace, _NS_GET_USERNS)
-    if owner < 0:
-        return False
+def _create(path: str, *, is_directory: bool) -> None:
+    if os.path.lexists(path):  # On a stalled disk, mkdir blocks even then.
+        return
+    with _parent(path, create=True) as (directory, name), suppress(FileExistsError):
+        if is_directory:
+            os.mkdir(name, 0o755, dir_fd=directory)
+        else:
+            os.mknod(name, stat.S_IFREG | 0o600, dir_fd=directory)
+
+
+def _link(path: str, destination: str) -> None:
+    if not os.path.exists(path):  # noqa: PTH110 - avoids pathlib after fork
+        with _parent(path, create=True) as (directory, name):
+            os.symlink(destination, name, dir_fd=directory)
+
+
+def _is_directory(descriptor: int) -> bool:
+    return stat.S_ISDIR(os.fstat(descriptor).st_mode)
+
+
+@contextmanager
+def _step(failure: str) -> Iterator[None]:
     try:
-        return os.path.samestat(os.fstat(owner), os.stat("/proc/self/ns/user"))  # noqa: PTH116 - avoids pathlib after fork
-    finally:
-        os.close(owner)
-
-
-def bind_file(source: str, target: str) -> None:
-    """Mount a file over another one. Only root may control either path."""
-    arguments = (source.encode(), target.encode(), None, _MS_BIND, None)
-    _call(f"cannot mount {target}", _mount, *arguments)
-
-
-def open_parent(target: str, *, is_file: bool) -> tuple[int, str]:
-    """Return a descriptor for the target's parent directory, and the target's name in it.
-
-    Create any missing parents, and the target itself as an empty file or directory.
-    """
-    directory, is_trusted = _open_root()
-    names = _split_path(os.path.normpath(target))
-    links = 0
-    while True:
-        name = names.pop(0)
-        try:
-            entry = _open(name, directory)
-        except FileNotFoundError:
-            _create(name, directory, is_file=is_file and not names)
-            entry = _open(name, directory)
-        info = os.fstat(entry)
-        if not stat.S_ISLNK(info.st_mode):
-            if not names:
-                return directory, name
-            directory, is_trusted = entry, is_trusted and _only_root_can_write(info)
-            continue
-        links += 1
-        if not is_trusted or info.st_uid != 0 or links > _MAX_SYMLINKS:
-            raise MountError(f"cannot mount volume at {target}: {name} is an unsafe symlink")
-        link_target = os.readlink("", dir_fd=entry)
-        names = _split_path(link_target) + names
-        if link_target.startswith("/"):
-            directory, is_trusted = _open_root()
-
-
-def _open_root() -> tuple[int, bool]:
-    return os.open("/", os.O_PATH | os.O_DIRECTORY), True
-
-
-def _split_path(path: str) -> list[str]:
-    return [name for name in path.split("/") if name]
-
-
-def _only_root_can_write(info: os.stat_result) -> bool:
-    return info.st_uid == 0 and not info.st_mode & _OTHERS_WRITE
-
-
-def _open(name: str, directory: int) -> int:
-    return os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=directory)
-
-
-def _create(name: str, directory: int, *, is_file: bool) -> None:
-    if is_file:
-        os.close(os.open(name, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600, dir_fd=directory))
-    else:
-        os.mkdir(name, 0o755, dir_fd=directory)
-
-
-def _descriptor_path(descriptor: int) -> bytes:
-    return f"/proc/self/fd/{descriptor}".encode()
-
-
-def _call(failure: str, function: Callable[..., int], *arguments: Any) -> None:
-    if function(*arguments):
-        raise MountError(f"{failure}: {os.strerror(ctypes.get_errno())}")
+        yield
+    except OSError as error:
+        raise MountError(f"{failure}: {error.strerror}") from error

@@ -24,6 +24,7 @@ from supervisor.states import ProcessStates, getProcessStateDescription
 from workers.agent.executors.supervisor.cgroup import CgroupTree, TaskCgroup
 from workers.agent.executors.supervisor.leftovers import INSTANCE_VARIABLE, TASK_VARIABLE
 from workers.agent.executors.supervisor.messages import ProgramSettings, ProgramStatus
+from workers.agent.executors.supervisor.plugin import pid_namespace
 from workers.agent.executors.supervisor.plugin.child import (
     HANDLED_SIGNALS,
     Child,
@@ -232,6 +233,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         self.exec_pipe: ExecDispatcher | None = None
         self.exec_finished = False
         self.notify: NotifySocket | None = None
+        self._init_pipe: int | None = None  # Closing it ends the sandbox's PID namespace.
         self.parent = 0
         self.wait_status = 0
         self.is_reaped = False
@@ -305,13 +307,22 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         return self.settings.file, self.settings.argv
 
     def _fork(self) -> int:
+        if not self.settings.sandbox:
+            return self._fork_child()
+        reader, self._init_pipe = os.pipe()
         try:
-            pid: int = self.config.owner.zygote.fork(self._build_child(), self._child_descriptors())
+            return self._fork_child(reader)
+        finally:
+            os.close(reader)
+
+    def _fork_child(self, *init_pipe: int) -> int:
+        zygote: Zygote = self.config.owner.zygote
+        try:
+            return zygote.fork(self._build_child(), self._child_descriptors(), *init_pipe)
         except NoZygoteError as error:
             message = "forking task %(task)s without the zygote: %(reason)s"
             self.config.options.logger.debug(message, task=self.settings.id, reason=str(error))
-            return os.fork()
-        return pid
+            return pid_namespace.fork_into_new(os.fork, *init_pipe) if init_pipe else os.fork()
 
     def _spawn_as_child(self, _file: str, _argv: list[str]) -> None:
         reset_signals()
@@ -443,6 +454,9 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         self.queued_work += [(self.config.owner.log_queue, item.close_log()) for item in outputs]
 
     def _close_channels(self) -> None:
+        if self._init_pipe is not None:
+            os.close(self._init_pipe)
+            self._init_pipe = None
         if self.exec_pipe:
             self.exec_pipe.close()
             self.exec_pipe = None

@@ -9,7 +9,6 @@ If the zygote is unavailable, supervisord forks directly.
 """
 
 import contextlib
-import ctypes
 import errno
 import gc
 import json
@@ -20,6 +19,7 @@ import socket
 from typing import Final, NoReturn
 
 from swarmd.system import libc
+from workers.agent.executors.supervisor.plugin import pid_namespace
 from workers.agent.executors.supervisor.plugin.child import (
     Child,
     Descriptors,
@@ -32,7 +32,7 @@ _CLONE_PARENT: Final = 0x8000
 _SYS_CLONE: Final = 56 if platform.machine() == "x86_64" else 220
 _MAX_REQUEST_BYTES: Final = 64 << 10  # Always fits in the socket buffer.
 _RESPONSE_TIMEOUT: Final = 2.0  # A fork normally takes about a millisecond.
-_DESCRIPTORS: Final = 4
+_DESCRIPTORS: Final = 5
 _syscall = libc.LIBC.syscall
 
 
@@ -47,17 +47,18 @@ class Zygote:
         self._socket: socket.socket | None = None
         self._pidfd = -1  # Unlike a PID, a pidfd cannot come to refer to another process.
 
-    def fork(self, child: Child, descriptors: Descriptors) -> int:
+    def fork(self, child: Child, descriptors: Descriptors, *init_pipe: int) -> int:
         """Start a child of supervisord and return its PID. Raise NoZygoteError or OSError.
 
         A child may exist even after an OSError, and the caller must ensure that it is killed.
+        A sandbox needs an `init_pipe`; see `pid_namespace`.
         """
         request = json.dumps(child.to_dict()).encode()
         if not _IS_SUPPORTED or len(request) > _MAX_REQUEST_BYTES:
             raise NoZygoteError("unsupported architecture or request too large")
         requests = self._socket or self._start()
         try:
-            socket.send_fds(requests, [request], [*descriptors])
+            socket.send_fds(requests, [request], [*descriptors, *init_pipe])
         except OSError as error:
             self.close()
             raise NoZygoteError(str(error)) from error
@@ -118,12 +119,20 @@ def _serve(requests: socket.socket, supervisord: int) -> NoReturn:
 
 def _fork(request: bytes, descriptors: list[int]) -> int:
     """Fork in the zygote, and return the child's PID or a negative errno."""
-    pid: int = _syscall(_SYS_CLONE, _CLONE_PARENT | signal.SIGCHLD, 0, 0, 0, 0)
+    stdin, stdout, stderr, errors, *init_pipe = descriptors
+    try:
+        pid = pid_namespace.fork_into_new(_clone, *init_pipe) if init_pipe else _clone()
+    except OSError as error:
+        pid = -(error.errno or errno.EIO)
     if pid == 0:
-        Child.from_dict(json.loads(request)).run(Descriptors(*descriptors))
+        Child.from_dict(json.loads(request)).run(Descriptors(stdin, stdout, stderr, errors))
     for descriptor in descriptors:
         os.close(descriptor)
-    return pid if pid > 0 else -ctypes.get_errno()
+    return pid
+
+
+def _clone() -> int:
+    return libc.check(_syscall(_SYS_CLONE, _CLONE_PARENT | signal.SIGCHLD, 0, 0, 0, 0))
 
 
 def _close_all_except(descriptor: int) -> None:

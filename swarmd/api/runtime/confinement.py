@@ -1,0 +1,77 @@
+"""What a confined host process requires of a node, and what a node can enforce."""
+
+from enum import StrEnum
+from typing import Final
+
+from swarmd import api
+from swarmd.api.runtime import images
+from swarmd.api.scheduling.node_problems import clean
+from swarmd.api.settings import options
+from swarmd.api.settings.options import ServiceOptions
+
+MARKER: Final = api.ContainerSpec.Isolation.ISOLATION_PROCESS
+_PLUGIN: Final = "Confinement"
+_REASON_PLUGIN: Final = "NoConfinement"
+
+
+class Level(StrEnum):
+    """The kernel features that a task needs. The values are a wire format."""
+
+    MOUNTS = "mounts"
+    """A mount namespace with read-only, hidden or additional paths."""
+    SANDBOX = "sandbox"
+    """Also a PID namespace and Landlock."""
+
+
+def level_of(task: api.Task) -> Level | None:
+    """Return what the task needs, or None for a container or an unconfined host process."""
+    container = task.spec.container
+    if not images.is_host(container.image):
+        return None
+    values = options.of_task(task)
+    if values.sandbox:
+        return Level.SANDBOX
+    return Level.MOUNTS if _has_options(values) or options.has_own_mounts(container) else None
+
+
+def _has_options(values: ServiceOptions) -> bool:
+    return any(option.feature == options.SANDBOX_FEATURE for option in values.used)
+
+
+def mark(spec: api.ServiceSpec, old: api.ServiceSpec | None = None) -> None:
+    """Set the isolation mode of a confined service, and reset it when the confinement ends.
+
+    Releases before 0.4.0 ignore unknown labels, but reject a host process with an isolation mode.
+    They therefore cannot start the service unconfined, even after the whole cluster is rolled back.
+    """
+    container = spec.task.container
+    if _needs_marker(spec):
+        container.isolation = container.isolation or MARKER
+    elif old is not None and _needs_marker(old) and container.isolation == MARKER:
+        container.ClearField("isolation")
+
+
+def _needs_marker(spec: api.ServiceSpec) -> bool:
+    return images.is_host(spec.task.container.image) and _has_options(options.of_service(spec))
+
+
+def is_marked(container: api.ContainerSpec, values: ServiceOptions) -> bool:
+    """Return whether the isolation mode is the one that `mark` sets."""
+    return container.isolation == MARKER and _has_options(values)
+
+
+def describe(description: api.NodeDescription, levels: list[Level], reason: str) -> None:
+    """Advertise the levels that a node can enforce, and why it lacks the others."""
+    for level in levels:
+        description.engine.plugins.add(type=_PLUGIN, name=level)
+    if reason:
+        description.engine.plugins.add(type=_REASON_PLUGIN, name=reason)
+
+
+def why_unsupported(node: api.Node, level: Level | None) -> str:
+    """Return why the node cannot enforce the level, or ""."""
+    plugins = node.description.engine.plugins
+    if level is None or any((plugin.type, plugin.name) == (_PLUGIN, level) for plugin in plugins):
+        return ""
+    reported = (clean(plugin.name) for plugin in plugins if plugin.type == _REASON_PLUGIN)
+    return next(reported, "") or "the node does not report support for sandboxes"

@@ -1,0 +1,98 @@
+"""Turn a task's path rules into mounts, in the order in which they must be made.
+
+The deepest rule applies to a path. Of several rules for the same path, the last one applies.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final
+
+from workers.agent.executors.supervisor.messages import PathRule, RuleKind
+
+Resolve = Callable[[str], tuple[str, bool]]
+"""Return the canonical form of a path on the host, and whether it exists."""
+
+HIDING: Final = (RuleKind.HIDDEN, RuleKind.PRIVATE)
+
+
+class MountError(Exception):
+    """A mount step failed. The message identifies the step."""
+
+
+def is_inside(path: str, directory: str) -> bool:
+    """Return whether a path is below a directory, and not the directory itself."""
+    return path != directory and path.startswith(directory.rstrip("/") + "/")
+
+
+def enclosing(rules: Iterable[PathRule], path: str) -> PathRule | None:
+    """Return the deepest rule for a directory above the path."""
+    above = (rule for rule in rules if is_inside(path, rule.target))
+    return max(above, key=lambda rule: len(rule.target), default=None)
+
+
+def host_path(rules: Iterable[PathRule], path: str) -> str:
+    """Return where the host has a path that a task may see through a bind mount."""
+    bind = enclosing((rule for rule in rules if rule.kind == RuleKind.BIND), f"{path}/")
+    return _rebase(path, bind.target, bind.source) if bind else path
+
+
+def plan(rules: Sequence[PathRule], resolve: Resolve) -> list[PathRule]:
+    """Return rules with canonical paths, parents first and links last. Raise MountError."""
+    resolved = [entry for rule in rules for entry in _resolve(rule, rules, resolve)]
+    links = [rule for rule in resolved if rule.kind == RuleKind.LINK]
+    mounts = [rule for rule in resolved if rule.kind != RuleKind.LINK]
+    by_target = {rule.target: rule for rule in (*_hide_through_binds(mounts), *mounts)}
+    return [by_target[target] for target in sorted(by_target)] + sorted(links)
+
+
+def _resolve(rule: PathRule, rules: Sequence[PathRule], resolve: Resolve) -> Iterator[PathRule]:
+    if rule.kind == RuleKind.LINK:
+        yield rule
+    if rule.kind in (RuleKind.LINK, RuleKind.VOLUME):
+        return
+    target, exists = resolve(rule.target)
+    original = rule.source or host_path(rules, rule.target)
+    source, exists = (target, exists) if original == rule.target else resolve(original)
+    if not exists and rule.optional:
+        return
+    if not exists and rule.kind in (RuleKind.HOST, RuleKind.BIND, *HIDING):
+        raise MountError(f"{original} does not exist on this node")
+    if target == "/" and not (rule.kind == RuleKind.HOST and rule.read_only):
+        raise MountError(f"{rule.target}: the root directory can only be made read-only")
+    if source != original and rule.kind in (RuleKind.HOST, RuleKind.BIND):
+        _check_link(original, source, rules, resolve)
+    yield rule._replace(target=target, source=source)
+    if target != rule.target and rule.kind not in HIDING:  # Another rule may hide the link.
+        yield PathRule(RuleKind.LINK, rule.target, target)
+
+
+def _check_link(path: str, canonical: str, rules: Sequence[PathRule], resolve: Resolve) -> None:
+    """Refuse a link that a sandboxed root task could have created for its next start."""
+    if not any(rule.kind == RuleKind.PRIVATE for rule in rules):
+        return
+    for rule in rules:
+        top = rule.source or rule.target
+        is_writable = rule.kind in (RuleKind.HOST, RuleKind.BIND) and not rule.read_only
+        if is_writable and is_inside(path, top) and not is_inside(canonical, resolve(top)[0]):
+            raise MountError(
+                f"{path} is a link out of {top}, which the task can write to; name {canonical}"
+                " instead"
+            )
+
+
+def _hide_through_binds(rules: Sequence[PathRule]) -> Iterator[PathRule]:
+    """Hide the node's directories in every other place where a rule would show them."""
+    private = [rule.target for rule in rules if rule.kind == RuleKind.PRIVATE]
+    for rule in rules:
+        if rule.kind in (RuleKind.HOST, RuleKind.BIND):
+            if rule.source in private:
+                raise MountError(
+                    f"{rule.source} contains the node's sockets or files, so a sandbox cannot"
+                    " include it; name a path inside it instead"
+                )
+            for path in private:
+                if is_inside(path, rule.source):
+                    yield PathRule(RuleKind.PRIVATE, _rebase(path, rule.source, rule.target))
+
+
+def _rebase(path: str, old: str, new: str) -> str:
+    return new.rstrip("/") + path.removeprefix(old.rstrip("/")) or "/"

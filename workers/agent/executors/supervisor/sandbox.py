@@ -1,0 +1,154 @@
+"""Decide what a confined host process can see and change. There is no I/O here.
+
+The result is a list of path rules, from the most general to the most specific source: a later rule
+for the same path replaces an earlier one.
+"""
+# ruff: noqa: S108 - these paths are mount points
+
+import os
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from swarmd import api
+from swarmd.api.runtime import capabilities, host_mounts
+from swarmd.api.settings.options import ServiceOptions
+from workers.agent.executors.supervisor.messages import PathRule, ProgramSettings, RuleKind
+
+HOME: Final = "/tmp"
+"""Package managers and many runtimes fail without a writable home directory."""
+
+_HOMES: Final = ("/home", "/root", "/var/home")
+_SERVICE_DATA: Final = (
+    *("/run", "/var/lib", "/var/log", "/var/cache"),
+    *("/var/spool", "/var/mail", "/var/backups", "/var/snap"),
+)
+_SYSTEM_DATA: Final = (
+    *("/var/lib/ca-certificates", "/var/lib/dpkg", "/var/lib/gems", "/var/lib/ghostscript"),
+    *("/var/lib/sss/mc", "/var/lib/sss/pipes/nss", "/var/lib/texmf", "/var/cache/fontconfig"),
+)
+"""The parts of installed software that distributions keep among the data of services."""
+
+_DEVICES: Final = ("null", "zero", "full", "random", "urandom", "tty", "log")
+_DEVICE_LINKS: Final = {
+    "ptmx": "pts/ptmx",
+    "fd": "/proc/self/fd",
+    "stdin": "/proc/self/fd/0",
+    "stdout": "/proc/self/fd/1",
+    "stderr": "/proc/self/fd/2",
+}
+# Enough for a server that starts as root, opens its files and ports, and changes its user.
+_KEPT: Final = (
+    *("CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL"),
+    *("NET_BIND_SERVICE", "SETGID", "SETUID"),
+)
+_SANDBOX_DROPS: Final = capabilities.resolve(_KEPT, ["ALL"]).dropped
+_DEVICE_DROPS: Final = capabilities.resolve([], ["MKNOD", "SYS_RAWIO"]).dropped
+
+
+@dataclass(frozen=True, slots=True)
+class Paths:
+    """The paths on this node that a task's spec does not name."""
+
+    private: Sequence[str] = ()
+    """The directories with the node's sockets and files."""
+    resolver: str = ""
+    """What the task must see of the host's DNS configuration outside /etc."""
+    release: str = ""
+    writable: Sequence[str] = ()
+    """The task's persistent directories."""
+
+
+def confine(
+    settings: ProgramSettings, container: api.ContainerSpec, options: ServiceOptions, paths: Paths
+) -> ProgramSettings:
+    """Add the protections and mounts that a task requests to its settings."""
+    rules = [
+        *_system_rules(container, options, paths),
+        *_own_rules(settings, paths, protects_release=options.sandbox or container.read_only),
+        *_named(RuleKind.HOST, options.writable_path, read_only=False),
+        *_named(RuleKind.HOST, options.read_only_path, read_only=True),
+        *_named(RuleKind.HIDDEN, options.hidden_path, read_only=True),
+        *map(_mount_rule, container.mounts),
+    ]
+    drops = _SANDBOX_DROPS if options.sandbox else _DEVICE_DROPS if options.private_devices else 0
+    return replace(
+        settings,
+        path_rules=rules,
+        sandbox=options.sandbox,
+        no_new_privileges=settings.no_new_privileges or options.sandbox,
+        capability_drop=settings.capability_drop | drops & ~settings.capability_add,
+    )
+
+
+def for_setup(rules: list[PathRule], release: str) -> list[PathRule]:
+    """Return the rules of a setup command, which also writes to its release."""
+    return [*rules, PathRule(RuleKind.HOST, release)] if rules else []
+
+
+def _system_rules(
+    container: api.ContainerSpec, options: ServiceOptions, paths: Paths
+) -> Iterator[PathRule]:
+    if options.sandbox:
+        yield from _optional(RuleKind.PRIVATE, paths.private, read_only=True)
+        yield from _optional(RuleKind.HIDDEN, _HOMES, read_only=True)
+        yield from map(_empty_directory, _SERVICE_DATA)
+        yield from _optional(RuleKind.HOST, ["/", *_SYSTEM_DATA, paths.resolver], read_only=True)
+        yield PathRule(RuleKind.PROC, "/proc", read_only=True)
+        yield PathRule(RuleKind.TMPFS, "/dev/shm", executable=True)
+    else:
+        if container.read_only:
+            yield PathRule(RuleKind.HOST, "/", read_only=True)
+            yield from _optional(RuleKind.HOST, ["/dev", "/proc", "/sys"])
+        if options.private_devices:
+            yield from _optional(RuleKind.HOST, ["/dev/shm", "/dev/mqueue", "/dev/hugepages"])
+    if options.sandbox or options.private_devices:
+        yield from _device_rules()
+    if options.sandbox or options.private_tmp:
+        for path in ("/tmp", "/var/tmp"):
+            yield PathRule(RuleKind.TMPFS, path, optional=True, executable=True)
+
+
+def _device_rules() -> Iterator[PathRule]:
+    yield _empty_directory("/dev")
+    # A device on a read-only mount can be written, but root cannot change the host's mode.
+    yield from _optional(RuleKind.HOST, [f"/dev/{name}" for name in _DEVICES], read_only=True)
+    yield PathRule(RuleKind.DEVPTS, "/dev/pts", options="ptmxmode=666,mode=620")
+    for name, destination in _DEVICE_LINKS.items():
+        yield PathRule(RuleKind.LINK, f"/dev/{name}", destination)
+
+
+def _own_rules(
+    settings: ProgramSettings, paths: Paths, *, protects_release: bool
+) -> Iterator[PathRule]:
+    yield from _optional(RuleKind.HOST, [settings.credentials], read_only=True)
+    yield from _optional(RuleKind.HOST, [paths.release], read_only=protects_release)
+    yield from _optional(RuleKind.HOST, [*settings.runtime_directories, *paths.writable])
+
+
+def _mount_rule(mount: api.Mount) -> PathRule:
+    rule = PathRule(RuleKind.VOLUME, _normalize(mount.target), read_only=mount.readonly)
+    if mount.type == api.Mount.BIND:
+        return rule._replace(kind=RuleKind.BIND, source=_normalize(mount.source))
+    if mount.type == api.Mount.TMPFS:
+        options, executable = host_mounts.tmpfs_settings(mount)
+        return rule._replace(kind=RuleKind.TMPFS, options=options, executable=executable)
+    return rule
+
+
+def _empty_directory(path: str) -> PathRule:
+    return PathRule(RuleKind.TMPFS, path, read_only=True, optional=True, options="mode=755")
+
+
+def _optional(kind: RuleKind, paths: Iterable[str], *, read_only: bool = False) -> list[PathRule]:
+    return [PathRule(kind, path, read_only=read_only, optional=True) for path in paths if path]
+
+
+def _named(kind: RuleKind, entries: Iterable[str], *, read_only: bool) -> Iterator[PathRule]:
+    for entry in entries:
+        path = _normalize(entry.removeprefix("-"))
+        yield PathRule(kind, path, read_only=read_only, optional=entry.startswith("-"))
+
+
+def _normalize(path: str) -> str:
+    return os.path.normpath("/" + path.lstrip("/"))

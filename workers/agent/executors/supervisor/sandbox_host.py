@@ -1,0 +1,89 @@
+"""What this node can enforce, and what it must hide from a sandbox. Methods block."""
+
+import contextlib
+import os
+from pathlib import Path
+from typing import Final
+
+from swarmd import api
+from swarmd.api.runtime import confinement
+from swarmd.api.runtime.confinement import Level
+from swarmd.config import NodeConfig
+from swarmd.state.artifact_dirs import ArtifactDirs, make_traversable
+from swarmd.state.state_dir import StateDir
+from swarmd.system import sandbox_support
+from swarmd.system.sandbox_support import Obstacle
+from workers.agent.executors.errors import RejectedError
+from workers.agent.executors.supervisor import resolver
+from workers.agent.executors.supervisor.link import Link
+from workers.agent.executors.supervisor.sandbox import Paths
+
+_PRIVATE: Final = (
+    *("/run", "/dev/shm"),  # noqa: S108 - sockets and secrets appear there at any time
+    *("/etc/swarmd", "/var/lib/docker", "/var/lib/containerd"),
+)
+
+
+class SandboxHost:
+    """The facts about this node that confined tasks depend on."""
+
+    def __init__(self, link: Link, state_dir: StateDir, config: NodeConfig | None) -> None:
+        self._link = link
+        self._apps = ArtifactDirs(state_dir).root
+        self._private = [*map(Path, _PRIVATE), state_dir.root, self._apps]
+        if config is not None:
+            self._private += _configured_directories(config)
+        self._is_probed = False
+        self._host_obstacle: Obstacle | None = None
+
+    def describe(self, description: api.NodeDescription) -> None:
+        """Advertise what this node can enforce."""
+        self._is_probed &= self._host_obstacle is None  # It may have been a passing shortage.
+        levels = [level for level in Level if not self._why_unsupported(level)]
+        confinement.describe(description, levels, self._why_unsupported(Level.SANDBOX))
+
+    def prepare(self, level: Level) -> None:
+        """Raise RejectedError unless this node can enforce the level."""
+        if reason := self._why_unsupported(level):
+            raise RejectedError(f"sandbox: {reason}")
+        if level is Level.SANDBOX:
+            with contextlib.suppress(OSError):  # Only a directory that exists can be hidden.
+                make_traversable(self._apps)
+
+    def paths(self) -> Paths:
+        """Return the node's paths.
+
+        A socket is hidden with its directory, because a mount on the socket itself would disappear
+        when its server restarts.
+        """
+        supervisord = Path(self._link.url.removeprefix("unix://")).parent
+        private = [*self._private, *([supervisord] if supervisord.is_absolute() else [])]
+        return Paths(sorted(set(map(os.path.realpath, private))), resolver.linked_path())
+
+    def _why_unsupported(self, level: Level) -> str:
+        obstacle = self._find_obstacle()
+        if obstacle is None or (obstacle.allows_mounts and level is Level.MOUNTS):
+            return ""
+        return f"{obstacle.cause}; {obstacle.fix}"
+
+    def _find_obstacle(self) -> Obstacle | None:
+        if self._link.info is not None and self._link.info.uid:
+            return sandbox_support.NOT_ROOT
+        plugin = self._link.plugin
+        if obstacle := sandbox_support.plugin_obstacle(plugin.version, plugin.settings):
+            return obstacle
+        if not self._is_probed:
+            self._host_obstacle, self._is_probed = sandbox_support.find_obstacle(), True
+        return self._host_obstacle
+
+
+def _configured_directories(config: NodeConfig) -> list[Path]:
+    addresses = [
+        str(config.listen_control_api),
+        *(address for address in config.listen_engine_api if address != "none"),
+        *config.engine_addr,
+        *(plugin.partition("=")[2] for plugin in config.csi_plugin),
+    ]
+    sockets = (text.rpartition("://")[2] for text in addresses if not text.startswith("tcp://"))
+    directories = [Path(socket).parent for socket in sockets if socket]
+    return directories + ([Path(config.engine_api_tls)] if config.engine_api_tls else [])
