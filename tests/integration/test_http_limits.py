@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 import socket
 import subprocess
 import sys
@@ -33,9 +34,7 @@ def node():
     with RealNode("--engine-addr=supervisor://", f"--listen-metrics=127.0.0.1:{port}") as node:
         node.run()
         node.metrics, node.api = ("127.0.0.1", port), str(node.root / "swarmd-docker.sock")
-        link = urlsplit(json.loads(request(node.api, "/swarmd/pages", "POST").body)["Link"])
-        node.dashboard = link.hostname, link.port
-        node.cookie = request(node.dashboard, f"/?{link.query}").headers["Set-Cookie"].split(";")[0]
+        log_in(node)
         assert 200 == status_for_another_process(node)
         node.web = psutil.Process(node.worker_pid("web"))
         yield node
@@ -55,6 +54,13 @@ def connect(node):
     with contextlib.ExitStack() as stack:
         yield connect
     wait(lambda: node.web.num_fds() < 50, "the connections to close")
+
+
+def log_in(node):
+    link = urlsplit(json.loads(request(node.api, "/swarmd/pages", "POST").body)["Link"])
+    node.dashboard = link.hostname, link.port
+    page = request(node.dashboard, f"/?{link.query}").body.decode()
+    node.session = "Bearer " + re.search(r'name="session" content="(.+)"', page)[1]
 
 
 def request(address, path, method="GET", **headers):
@@ -79,19 +85,31 @@ def responses(clients):
     return received
 
 
-@pytest.mark.parametrize(
-    "other", ['prefs={"a":1}', "seen=25 Dec", "version=2", "app/theme=dark", "x"]
-)
-def test_dashboard_ignores_cookies_of_other_programs(node, other):
-    assert 200 == request(node.dashboard, "/", Cookie=f"{other}; {node.cookie}; {other}").status
-    assert 403 == request(node.dashboard, "/", Cookie=other).status
+@pytest.mark.parametrize("path", ["/live", "/logs/x", "/service/x", "/node/x", "/usage/x", "/stop"])
+def test_dashboard_requires_a_session(node, path):
+    for method in ("GET", "POST"):
+        assert 403 == request(node.dashboard, path, method).status
+        assert 403 == request(node.dashboard, path, method, Authorization="Bearer x").status
+
+
+def test_revocation_refuses_an_action_whose_body_is_pending(node, connect):
+    head = (
+        f"POST /stop HTTP/1.1\r\nHost: localhost:1\r\nAuthorization: {node.session}\r\n"
+        "Content-Type: application/json\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n"
+    )
+    client = connect(node.dashboard, head.encode())
+    assert b" 100 " in client.recv(999)
+    request(node.api, "/swarmd/pages", "DELETE")
+    log_in(node)
+    client.sendall(b"{}")
+    assert b" 403 " in client.recv(999)
 
 
 @pytest.mark.parametrize(("listener", "limit"), [("dashboard", 96), ("api", 384)])
 def test_idle_connections_are_evicted(node, connect, listener, limit):
     for _ in range(800):
         connect(getattr(node, listener))
-    assert 200 == request(node.dashboard, "/", Cookie=node.cookie).status
+    assert 200 == request(node.dashboard, "/usage/x", Authorization=node.session).status
     assert 200 == request(node.api, "/_ping").status
     assert node.web.num_fds() < limit + 50
 
@@ -108,7 +126,7 @@ def test_idle_connections_are_evicted(node, connect, listener, limit):
 def test_unfinished_requests_are_refused(node, connect, listener, data):
     with memory_cap(node.web.pid, 64, thread_stacks_mib=32):
         clients = [connect(getattr(node, listener), data) for _ in range(200)]
-        assert 200 == request(node.dashboard, "/", Cookie=node.cookie).status
+        assert 200 == request(node.dashboard, "/usage/x", Authorization=node.session).status
         assert 200 == status_for_another_process(node)
         assert b"too many buffered request bytes" in responses(clients)
 

@@ -3,6 +3,7 @@
 import json
 import os
 import signal
+import sys
 from collections.abc import Iterator
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
@@ -10,13 +11,24 @@ from urllib.request import Request, urlopen
 import pytest
 
 from tests.support.browser import Browser, browser, skip_reason
-from tests.support.cluster import RealNode
+from tests.support.cluster import RealNode, wait
+from tests.support.ports import free_port
 
 pytestmark = [
     pytest.mark.interop,
     pytest.mark.skipif(bool(skip_reason()), reason=skip_reason()),
     pytest.mark.timeout(240),
 ]
+ECHO = """
+import http.server, sys
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.wfile.write(f"HTTP/1.0 200 OK\\r\\n\\r\\n{self.headers}".encode())
+server = http.server.ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Handler)
+print("ready", flush=True)
+server.serve_forever()
+"""
+REQUEST = "import('/session.js').then(session => session.request({}))"
 TILE = "[...document.querySelectorAll('#services .tile')].find(el => el.textContent.includes({}))"
 
 
@@ -163,11 +175,25 @@ def test_login_link_is_single_use(node, page):
         other.open(address)
         other.wait("document.querySelector('#nodes b')")
         assert other.run("document.documentElement.scrollWidth <= innerWidth"), "the page overflows"
-    for url in (address, address.partition("?")[0]):
+    for url in (address, address.partition("?")[0] + "live"):
         with pytest.raises(HTTPError, match="403") as caught:
             urlopen(url)
         with caught.value as response:
             assert b"Run `swarmctl ui` to create a new one" in response.read()
+
+
+def test_other_local_ports_receive_no_credential(node, page):
+    port, dashboard = free_port(), page.run("location.href")
+    command = ("host", sys.executable, "-c", ECHO, str(port))
+    assert node.ctl("service", "create", "--detach", "--name=echo", *command).returncode == 0
+    wait(lambda: "ready" in node.ctl("service", "logs", "echo").stdout, "the server")
+    page.run(f"location.port = {port}")
+    page.wait("document.body?.innerText.includes('User-Agent')")
+    names = {line.partition(":")[0] for line in page.text().lower().splitlines()}
+    assert not names & {"cookie", "referer", "authorization"}
+    assert ["/", "", 0] == page.run("[location.pathname, location.search, localStorage.length]")
+    page.open(dashboard)
+    page.wait(tile("echo"))
 
 
 def test_foreign_host_read_only_link_and_revoked_session(node, page):
@@ -181,5 +207,12 @@ def test_foreign_host_read_only_link_and_revoked_session(node, page):
         viewer.run(f"{tile('web')}.click()")
         viewer.wait("document.querySelectorAll('#tasks tr').length")
         assert 0 == viewer.run("document.querySelectorAll('#actions button').length")
+        post = "'/stop', {method: 'POST', headers: {'Content-Type': 'application/json'}}"
+        assert "read-only" in viewer.run(f"{REQUEST.format(post)}.then(reply => reply.text())")
+        logs = REQUEST.format("'/logs/' + location.hash.split('/')[1]")
+        viewer.run(f"{logs}.then(reply => void reply.text().catch(() => window.aborted = true))")
         assert node.ctl("ui", "--end").returncode == 0
-        assert 403 == viewer.run("fetch('/live').then(response => response.status)")
+        viewer.wait("window.aborted")
+        for window in (viewer, page):
+            window.wait("document.querySelector('#top-problem').innerText.includes('has ended')")
+        assert 403 == viewer.run(REQUEST.format("'/live'") + ".then(response => response.status)")

@@ -13,9 +13,10 @@ from swarmd.api.protos.stats_pb2 import TaskStats
 from swarmd.errors import UnavailableError
 from tests.fakes.clock import FakeClock
 from tests.support import builders
+from workers.web.dashboard.app import DashboardApp
 from workers.web.dashboard.details import placement_view
 from workers.web.dashboard.feed import Feed
-from workers.web.dashboard.links import LINK_SECONDS, Links, Permissions
+from workers.web.dashboard.links import LINK_SECONDS, SESSION_IDLE_SECONDS, Links, Permissions
 from workers.web.dashboard.usage import HISTORY_SECONDS, UsageHistory
 from workers.web.dashboard.views import (
     cluster_view,
@@ -24,6 +25,7 @@ from workers.web.dashboard.views import (
     service_view,
     vitals_view,
 )
+from workers.web.http.messages import Request
 
 State = api.TaskState
 NOW = 1_700_000_000.0
@@ -125,13 +127,14 @@ def test_link_is_single_use_expires_and_can_be_revoked():
     links = Links(clock)
     key = links.create(Permissions(read_only=True))
     session = links.redeem(key)
-    assert Permissions(read_only=True) == links.permissions(session)
+    assert Permissions(read_only=True) == links.session(session).permissions
     assert None is links.redeem(key)
     old = links.create(Permissions(read_only=False))
     clock.advance(seconds=LINK_SECONDS + 1)
     assert None is links.redeem(old)
+    session = links.redeem(links.create(Permissions(read_only=True)))
     links.revoke_all()
-    assert None is links.permissions(session)
+    assert None is links.session(session)
 
 
 class FailingHost:
@@ -185,3 +188,26 @@ def test_usage_history_sums_tasks_survives_restarts_and_expires():
     assert history.view("web", 1000)["points"] == [(1000, 20 + 50, 200, 2)]
     history.add({}, {}, now=1001 + HISTORY_SECONDS)
     assert history.view("web", 1000)["points"] == []
+
+
+async def test_session_expires_after_its_last_stream_is_closed():
+    clock, host = FakeClock(), FailingHost(UnavailableError("gone"))
+    host.release.set()
+    links = Links(clock)
+    app = DashboardApp(host, links)
+    used, unused = (links.redeem(links.create(Permissions(read_only=True))) for _ in range(2))
+
+    async def get(token):
+        headers = {"host": "localhost:1", "authorization": f"Bearer {token}"}
+        return await app(Request(method="GET", path="/live", headers=headers, body=None))
+
+    stream = (await get(used)).body
+    await anext(stream)
+    clock.advance(seconds=SESSION_IDLE_SECONDS + 1)
+    assert 403 == (await get(unused)).status
+    assert links.session(used)
+    await stream.aclose()
+    clock.advance(seconds=SESSION_IDLE_SECONDS - 1)
+    assert links.session(used)
+    clock.advance(seconds=2)
+    assert 403 == (await get(used)).status

@@ -1,6 +1,7 @@
 // Action buttons. Each opens a confirmation dialog that shows the equivalent swarmctl command.
 
 import { $, createElement } from "./helpers.js";
+import { request } from "./session.js";
 
 function availableActions(kind, target) {
   if (kind === "node") {
@@ -89,7 +90,7 @@ function confirmAction(action, question, command, target) {
 
 async function send(action, body) {
   try {
-    const response = await fetch(`/${action.replace(" ", "-")}`, {
+    const response = await request(`/${action.replace(" ", "-")}`, {
       method: "POST",
       headers: { "Content-Type": "application/json" },
       body: JSON.stringify(body),

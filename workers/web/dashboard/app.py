@@ -1,9 +1,14 @@
-"""The dashboard's HTTP application: authentication, static files, data and actions."""
+"""The dashboard's HTTP application: authentication, static files, data and actions.
 
+The page sends its session token in a header. A cookie would also reach every task that listens on
+another port of this host (RFC 6265, section 8.5).
+"""
+
+import contextlib
 import json
-import secrets
 import time
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+from dataclasses import replace
 from importlib.resources import files
 from typing import Final
 
@@ -15,7 +20,7 @@ from workers.web.cluster import Cluster
 from workers.web.dashboard import details
 from workers.web.dashboard.actions import ACTIONS
 from workers.web.dashboard.feed import Feed
-from workers.web.dashboard.links import Links, Permissions
+from workers.web.dashboard.links import Links, Permissions, Session
 from workers.web.host import Host
 from workers.web.http.messages import (
     HandlerResult,
@@ -28,7 +33,7 @@ from workers.web.http.messages import (
 
 log = logs.get_logger(__name__)
 _ALLOWED_HOSTS: Final = frozenset({"127.0.0.1", "localhost", "[::1]"})
-_SCRIPTS: Final = ("page", "tiles", "details", "actions", "logs", "usage", "helpers")
+_SCRIPTS: Final = ("page", "tiles", "details", "actions", "logs", "usage", "helpers", "session")
 _FILES: Final[Mapping[str, tuple[str, str]]] = {
     "/": ("page.html", "text/html"),
     "/page.css": ("page.css", "text/css"),
@@ -39,12 +44,14 @@ _HEADERS: Final[Mapping[str, str]] = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self';"
     " connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none';"
     " frame-ancestors 'none'",
+    "Cross-Origin-Opener-Policy": "same-origin",
     "Referrer-Policy": "no-referrer",
     "X-Content-Type-Options": "nosniff",
 }
 _INVALID_LINK: Final = (
     "This link has already been used or has expired. Run `swarmctl ui` to create a new one.\n"
 )
+_SESSION_ENDED: Final = "This session has ended. Run `swarmctl ui` to create a new one."
 
 
 class DashboardApp:
@@ -54,8 +61,6 @@ class DashboardApp:
         self._host = host
         self._links = links
         self._feed = Feed(host)
-        # Cookies are shared across ports, so each node on a host needs its own cookie name.
-        self._cookie = f"swarmd-{secrets.token_hex(4)}"
 
     async def __call__(self, request: Request) -> HandlerResult:
         """Handle a request, converting errors to responses."""
@@ -67,49 +72,33 @@ class DashboardApp:
             response = error_response(503, str(error))
         except aio.AioRpcError as error:
             response = error_response(502, error.details() or str(error.code()))
-        return Response(
-            status=response.status, headers={**_HEADERS, **response.headers}, body=response.body
-        )
+        return replace(response, headers={**_HEADERS, **response.headers})
 
     async def _dispatch(self, request: Request) -> Response:
         # Reject other host names to prevent DNS rebinding attacks.
         if request.headers.get("host", "").rpartition(":")[0] not in _ALLOWED_HOSTS:
             raise HttpError(421, "the dashboard is only available at 127.0.0.1 and localhost")
         if key := request.query.get("key"):
-            return self._log_in(key)
-        session = self._session(request)
-        permissions = self._links.permissions(session)
-        if permissions is None:
-            return _text_response(_INVALID_LINK, 403)
-        request.authenticate(session)
-        if request.method == "POST":
-            return await self._run_action(request, permissions)
+            token = self._links.redeem(key)
+            return _file_response("/", token) if token else _text_response(_INVALID_LINK, 403)
         if request.path in _FILES:
-            name, content_type = _FILES[request.path]
-            body = files(__package__).joinpath(name).read_bytes()
-            return Response(headers={"Content-Type": f"{content_type}; charset=utf-8"}, body=body)
-        return await self._get_data(request, permissions)
-
-    def _session(self, request: Request) -> str:
-        # Browsers also send the cookies of other local programs, which SimpleCookie may reject.
-        for cookie in request.headers.get("cookie", "").split(";"):
-            name, _, value = cookie.strip().partition("=")
-            if name == self._cookie:
-                return value
-        return ""
-
-    def _log_in(self, key: str) -> Response:
-        session = self._links.redeem(key)
+            return _file_response(request.path)
+        token = request.headers.get("authorization", "").removeprefix("Bearer ")
+        session = self._links.session(token)
         if session is None:
-            return _text_response(_INVALID_LINK, 403)
-        cookie = f"{self._cookie}={session}; HttpOnly; SameSite=Strict; Path=/"
-        return Response(status=303, headers={"Location": "/", "Set-Cookie": cookie})
+            raise HttpError(403, _SESSION_ENDED)
+        request.authenticate(token)
+        with session.keep_alive():
+            if request.method == "POST":
+                return await self._run_action(request, session)
+            response = await self._get_data(request, session)
+        _require_valid(session)
+        return response
 
-    async def _get_data(self, request: Request, permissions: Permissions) -> Response:
+    async def _get_data(self, request: Request, session: Session) -> Response:
         resource, _, object_id = request.path.strip("/").partition("/")
         if resource == "live":
-            body = self._stream_updates(permissions)
-            return Response(headers={"Content-Type": "text/event-stream"}, body=body)
+            return _stream_response(self._stream_updates(session.permissions), session)
         channel = await self._host.channel()
         cluster, cached_tasks = Cluster(channel), self._feed.tasks(object_id)
         match resource:
@@ -124,31 +113,53 @@ class DashboardApp:
             case "usage":
                 return json_response(self._feed.usage.view(object_id, time.time()))
             case "logs":
-                lines = details.stream_logs(cluster, object_id)
-                return Response(headers={"Content-Type": "application/x-ndjson"}, body=lines)
+                return _stream_response(details.stream_logs(cluster, object_id), session)
             case _:
                 raise HttpError(404, "page not found")
 
-    async def _stream_updates(self, permissions: Permissions) -> AsyncIterator[bytes]:
+    async def _stream_updates(self, permissions: Permissions) -> AsyncGenerator[bytes, None]:
         async for update in self._feed.changes():
             update["readOnly"] = permissions.read_only
-            yield f"data: {json.dumps(update, ensure_ascii=False)}\n\n".encode()
+            yield f"{json.dumps(update, ensure_ascii=False)}\n".encode()
 
-    async def _run_action(self, request: Request, permissions: Permissions) -> Response:
+    async def _run_action(self, request: Request, session: Session) -> Response:
         # Prevent CSRF: other sites can submit forms to this address, but cannot send JSON.
         if request.headers.get("content-type", "") != "application/json":
             raise HttpError(415, "Content-Type must be application/json")
-        if permissions.read_only:
+        if session.permissions.read_only:
             raise HttpError(403, "this session is read-only: run `swarmctl ui` for a new link")
         body = await request.json()
         action = ACTIONS.get(request.path.strip("/").replace("-", " "))
         if action is None or not isinstance(body, dict):
             raise HttpError(404, "unknown action")
         cluster = Cluster(await self._host.channel())
+        _require_valid(session)  # a client can delay its request body
         await action(cluster, str(body.get("id", "")), body)
         log_fields = logs.fields(request=request.path, about=body.get("id"))
         log.info("applied dashboard action", extra=log_fields)
         return json_response({})
+
+
+def _require_valid(session: Session) -> None:
+    if not session.is_valid:
+        raise HttpError(403, _SESSION_ENDED)
+
+
+def _file_response(path: str, token: str = "") -> Response:
+    name, content_type = _FILES[path]
+    body = files(__package__).joinpath(name).read_bytes().replace(b"@TOKEN@", token.encode())
+    return Response(headers={"Content-Type": f"{content_type}; charset=utf-8"}, body=body)
+
+
+def _stream_response(lines: AsyncGenerator[bytes, None], session: Session) -> Response:
+    async def body() -> AsyncIterator[bytes]:
+        with session.keep_alive():
+            async with contextlib.aclosing(lines):
+                async for line in lines:
+                    yield line
+
+    headers = {"Content-Type": "application/x-ndjson"}
+    return Response(headers=headers, body=body(), abort=session.revoked)
 
 
 def _text_response(text: str, status: int) -> Response:

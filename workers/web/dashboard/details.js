@@ -5,6 +5,7 @@ import { followLogs } from "./logs.js";
 import { followUsage } from "./usage.js";
 import { describeResources, isUpdating, statusClass } from "./tiles.js";
 import { $, createElement, formatDate, formatTime, pluralize } from "./helpers.js";
+import { request } from "./session.js";
 
 const MIN_REFRESH_MS = 1000;
 const BACKOFF_FACTOR = 5; // wait this multiple of the request time, to limit load on the leader
@@ -81,7 +82,7 @@ export async function refresh(cluster) {
 }
 
 async function fetchJson(path) {
-  const response = await fetch(path);
+  const response = await request(path);
   const text = await response.text();
   if (response.ok) return JSON.parse(text);
   throw new Error(

@@ -2,7 +2,7 @@
 
 import itertools
 import json
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, Sequence
 from typing import Any, Final
 
 from grpc import aio
@@ -151,7 +151,7 @@ def _group_by_reason(rejected: list[tuple[str, str]]) -> list[tuple[str, list[st
     return sorted(reasons, key=lambda pair: -len(pair[1]))
 
 
-async def stream_logs(cluster: Cluster, service_id: str) -> AsyncIterator[bytes]:
+async def stream_logs(cluster: Cluster, service_id: str) -> AsyncGenerator[bytes, None]:
     """Follow a service's logs as JSON lines. The page sorts them by time."""
     replicas = {
         task.id: _replica(task) for task in await cluster.list("task", service_ids=[service_id])

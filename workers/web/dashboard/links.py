@@ -1,12 +1,16 @@
 """Single-use login links and the browser sessions that they create."""
 
+import asyncio
+import contextlib
 import secrets
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
 from swarmd.clock import Clock
 
 LINK_SECONDS: Final = 300.0
+SESSION_IDLE_SECONDS: Final = 300.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,13 +20,39 @@ class Permissions:
     read_only: bool
 
 
+class Session:
+    """A browser's access, which lasts until it is revoked or has been idle for too long."""
+
+    def __init__(self, permissions: Permissions, clock: Clock) -> None:
+        self.permissions = permissions
+        self.revoked = asyncio.Event()
+        self._clock = clock
+        self._users = 0
+        self._last_used = clock.monotonic()
+
+    @property
+    def is_valid(self) -> bool:
+        is_recent = self._clock.monotonic() - self._last_used <= SESSION_IDLE_SECONDS
+        return not self.revoked.is_set() and (self._users > 0 or is_recent)
+
+    @contextlib.contextmanager
+    def keep_alive(self) -> Iterator[None]:
+        """Prevent expiry during the block, and count the idle time from its end."""
+        self._users += 1
+        try:
+            yield
+        finally:
+            self._users -= 1
+            self._last_used = self._clock.monotonic()
+
+
 class Links:
     """The pending links and active sessions. All are lost when the web process exits."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._pending: dict[str, tuple[float, Permissions]] = {}
-        self._sessions: dict[str, Permissions] = {}
+        self._sessions: dict[str, Session] = {}
 
     def create(self, permissions: Permissions) -> str:
         """Create a link and return its key."""
@@ -37,15 +67,19 @@ class Links:
         link = self._pending.pop(key, None)
         if link is None or self._clock.monotonic() > link[0]:
             return None
-        session = secrets.token_urlsafe(24)
-        self._sessions[session] = link[1]
-        return session
+        self._sessions = {token: old for token, old in self._sessions.items() if old.is_valid}
+        token = secrets.token_urlsafe(24)
+        self._sessions[token] = Session(link[1], self._clock)
+        return token
 
-    def permissions(self, session: str) -> Permissions | None:
-        """Return the permissions of a session, or None if it is unknown."""
-        return self._sessions.get(session)
+    def session(self, token: str) -> Session | None:
+        """Return the session with this token, or None if it is unknown or has ended."""
+        session = self._sessions.get(token)
+        return session if session and session.is_valid else None
 
     def revoke_all(self) -> None:
         """Revoke all links and sessions."""
+        for session in self._sessions.values():
+            session.revoked.set()
         self._pending.clear()
         self._sessions.clear()

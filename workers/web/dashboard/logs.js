@@ -1,6 +1,7 @@
 // The logs of a service, in time order, with a search field.
 
 import { $, createElement, formatDate, setText } from "./helpers.js";
+import { readRecords, request } from "./session.js";
 
 const MAX_LINES = 2000;
 let lines = []; // {at, searchText, element}, sorted by time
@@ -11,16 +12,11 @@ export async function followLogs(id, signal) {
   $("log-search").value = "";
   drawCount();
   try {
-    const response = await fetch(`/logs/${id}`, { signal });
+    const response = await request(`/logs/${id}`, { signal });
     if (!response.ok) return;
-    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-    let partial = "";
-    for (;;) {
-      const { done, value } = await reader.read();
-      if (done || signal.aborted) return;
-      const records = (partial + value).split("\n");
-      partial = records.pop();
-      addLines(records.map((record) => JSON.parse(record)));
+    for await (const records of readRecords(response)) {
+      if (signal.aborted) return;
+      addLines(records);
     }
   } catch {
     // The panel was closed, or no manager is reachable, which the banner already reports.

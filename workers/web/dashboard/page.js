@@ -20,7 +20,9 @@ import {
   serviceColour,
   setText,
 } from "./helpers.js";
+import { readRecords, request } from "./session.js";
 
+const RETRY_MILLISECONDS = 2000;
 const MAX_JOURNAL_ENTRIES = 60;
 const MAX_MANAGER_LAG = 5; // seconds of lag at which a manager is shown as behind
 const cluster = { node: new Map(), service: new Map(), vitals: new Map(), readOnly: true };
@@ -242,6 +244,19 @@ addEventListener("keydown", (event) => {
   }
 });
 
-const feed = new EventSource("/live");
-feed.onmessage = (event) => handleUpdate(JSON.parse(event.data));
-feed.onerror = () => drawProblems([["Connection to the node lost; retrying", "swarmd status"]]);
+async function followFeed() {
+  try {
+    const response = await request("/live");
+    if (response.status === 403) {
+      drawProblems([["This session has ended", "swarmctl ui"]]);
+      return;
+    }
+    if (response.ok) for await (const updates of readRecords(response)) updates.forEach(handleUpdate);
+  } catch (error) {
+    console.error(error);
+  }
+  drawProblems([["Connection to the node lost; retrying", "swarmd status"]]);
+  setTimeout(followFeed, RETRY_MILLISECONDS);
+}
+
+followFeed();

@@ -1,6 +1,7 @@
 // The graphs of a service's recent CPU and memory use.
 
 import { $, createElement, formatTime, pluralize } from "./helpers.js";
+import { request } from "./session.js";
 
 const POLL_MS = 2000;
 const MIN_SPAN_SECONDS = 60;
@@ -17,7 +18,7 @@ export async function followUsage(id, signal) {
   $("usage").replaceChildren();
   while (!signal.aborted) {
     try {
-      const response = await fetch(`/usage/${id}`, { signal });
+      const response = await request(`/usage/${id}`, { signal });
       if (response.ok) draw(await response.json());
     } catch {
       // The panel was closed, or the node is unreachable, which the banner already reports.

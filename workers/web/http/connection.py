@@ -189,22 +189,26 @@ class Connection:
             await self._discard_body()
             await self._send(h11.Response(status_code=response.status, headers=headers))
             if not omit_body:
-                await self._stream(body)
+                await self._stream(body, response.abort)
         await self._send(h11.EndOfMessage())
 
-    async def _stream(self, chunks: AsyncIterator[bytes]) -> None:
+    async def _stream(self, chunks: AsyncIterator[bytes], abort: asyncio.Event | None) -> None:
         """Send each chunk as it is produced, and close the source if the client disconnects."""
+        if abort and abort.is_set():
+            raise ClientDisconnectedError
         sender = asyncio.create_task(self._send_chunks(chunks))
-        disconnect = asyncio.create_task(self._wait_disconnect())
+        tasks: list[asyncio.Task[object]] = [sender, asyncio.create_task(self._wait_disconnect())]
+        if abort:
+            tasks.append(asyncio.create_task(abort.wait()))
         try:
-            await asyncio.wait([sender, disconnect], return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             if not sender.done():
                 raise ClientDisconnectedError
             sender.result()
         finally:
-            for task in (sender, disconnect):
+            for task in tasks:
                 task.cancel()
-            await asyncio.gather(sender, disconnect, return_exceptions=True)
+            await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _send_chunks(self, chunks: AsyncIterator[bytes]) -> None:
         try:

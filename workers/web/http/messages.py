@@ -1,5 +1,6 @@
 """The request and response types that handlers use."""
 
+import asyncio
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
@@ -81,6 +82,8 @@ class Response:
     status: int = 200
     headers: Mapping[str, str] = field(default_factory=dict)
     body: bytes | AsyncIterator[bytes] = b""
+    abort: asyncio.Event | None = None
+    """An event that ends a streamed body by closing the connection."""
 
 
 class RawStream(Protocol):
