@@ -6,6 +6,7 @@ with mesh(tmp_path, nodes=3) as net:
 """
 
 import contextlib
+import itertools
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
@@ -55,8 +56,8 @@ while True:
 
 _CLIENT = """
 import socket, sys
-address, port, count, kind, source_port, timeout = sys.argv[1:]
-for _ in range(int(count)):
+address, port, kind, timeout, *source_ports = sys.argv[1:]
+for source_port in source_ports:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     sock = socket.socket(family, socket.SOCK_DGRAM if kind == "udp" else socket.SOCK_STREAM)
     with sock:
@@ -156,6 +157,7 @@ class MeshLan:
         self.net = net
         self.client = net.host()
         self._directory = directory
+        self._udp_ports = itertools.cycle(range(20000, 32000))
         self.servers: dict[str, Server] = {}
         self._processes: list[subprocess.Popen[str]] = []
         self._services: dict[str, FoundService] = {}
@@ -251,7 +253,11 @@ class MeshLan:
     ) -> list[tuple[str, str]]:
         """Return (server address, client address) or (error name, "-") for each attempt."""
         address = target if isinstance(target, str) else target.address
-        options = (address, str(port), str(count), kind, str(source_port), str(seconds))
+        ports = [source_port] * count
+        if kind == "udp" and not source_port:
+            # The kernel may pick a recent port again. That continues a flow, which is not balanced.
+            ports = list(itertools.islice(self._udp_ports, count))
+        options = (address, str(port), kind, str(seconds), *map(str, ports))
         lines = _run(*source.enter(), sys.executable, "-Sc", _CLIENT, *options).splitlines()
         return [(line.split()[0], line.split()[1]) for line in lines]
 
