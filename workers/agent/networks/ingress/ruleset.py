@@ -147,7 +147,13 @@ def _elements(kind: str, elements: Iterable[str]) -> Elements:
 def _build_fixed_chains(plan: Plan) -> dict[str, Chain]:
     to_bridge = f'oifname "{plan.attachment.device}"'
     snat = f"snat to {plan.attachment.node.host}"
-    dispatch = (f"ip daddr {FORWARD_ADDRESS} {_PORT} vmap @ports", "fib daddr type local jump lead")
+    dispatch = "fib daddr type local jump lead"
+    # A neighbour can route packets for any address here. The kernel would discard those for a
+    # loopback address, but only after destination NAT has replaced it.
+    arriving = (
+        f'iifname "{plan.attachment.device}" ip daddr {FORWARD_ADDRESS} {_PORT} vmap @ports',
+        f"ip daddr != 127.0.0.0/8 {dispatch}",
+    )
     mark_rules = (f"{_FORWARDED} meta mark set ct mark", *_reply_rules(plan))
     return {
         # Dispatch a client's connection to the chain of its port.
@@ -171,8 +177,8 @@ def _build_fixed_chains(plan: Plan) -> dict[str, Chain]:
             )
         ),
         # Entry points for incoming and for locally opened connections.
-        "arriving": Chain(dispatch, "type nat hook prerouting priority -105;"),
-        "asking": Chain(dispatch[1:], "type nat hook output priority -105;"),
+        "arriving": Chain(arriving, "type nat hook prerouting priority -105;"),
+        "asking": Chain((dispatch,), "type nat hook output priority -105;"),
         # Assign conntrack zones before connection tracking runs.
         "early": Chain(
             (
