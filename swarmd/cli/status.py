@@ -128,6 +128,7 @@ def gather(state_dir: StateDir) -> dict[str, Any]:
         "quorum": quorum,
         "networks": _agent_fact("networks", processes),
         "ports": _agent_fact("ports", processes),
+        "exposed": _agent_fact("exposed", processes),
         "control_api": facts.get("control_api", ""),
         "state_dir": str(state_dir.root),
         "versions": _versions(facts, processes, supervisords) if report.alive else {},

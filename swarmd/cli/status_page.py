@@ -86,6 +86,7 @@ def _summary(facts: dict[str, Any]) -> Table:
         "quorum": _quorum(facts["quorum"]),
         "networks": _networks(facts.get("networks", "")),
         "ports": _ports(facts.get("ports", "")),
+        "exposed": facts.get("exposed", ""),
         "held": "\n".join(node.get("held", ())),
         "warnings": "\n".join([*facts.get("warnings", ()), *node.get("warnings", ())]),
         "local restarts": str(facts.get("local_restarts") or ""),

@@ -72,6 +72,7 @@ class StatusReporter:
             "engines": ", ".join(self._engines.names),
             "networks": networks.unavailable_reason or "carried",
             "ports": mesh.unavailable_reason or mesh.port_conflicts or networks.ingress_error,
+            "exposed": networks.bound_ports.warning,
             "manager": agent.manager,
             "refused": agent.rejection,
             "problems": json.dumps(

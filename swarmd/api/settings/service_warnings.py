@@ -91,12 +91,19 @@ def _bind_addresses(spec: api.ServiceSpec) -> Iterator[str]:
     for key, address in options.of_service(spec).listen.items():
         if key not in ports:
             yield f"{labels.LISTEN} is ignored for port {key}, which the service does not publish"
-        elif ports[key].publish_mode == api.PortConfig.PublishMode.HOST and images.is_host(
+        elif address in listening.WILDCARD_ADDRESSES or not images.is_host(
             spec.task.container.image
         ):
+            continue
+        elif ports[key].protocol == api.PortConfig.SCTP:
             yield (
-                f"port {key} is not restricted to {address}: in host mode, a host process opens"
-                " the port itself, so configure the address in the program"
+                f"port {key} is not restricted to {address}: only TCP and UDP are filtered for a"
+                " host process, so configure the address in the program"
+            )
+        elif ports[key].publish_mode == api.PortConfig.PublishMode.HOST:
+            yield (
+                f"port {key} is not restricted to {address} on nodes without overlay networking:"
+                " a host process opens the port itself, so configure the address in the program"
             )
 
 

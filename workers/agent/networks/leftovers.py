@@ -15,7 +15,7 @@ from swarmd.state import mirror
 from swarmd.state.state_dir import StateDir
 from workers.agent.networks import cache_files
 from workers.agent.networks.ingress import routes
-from workers.agent.networks.isolation import packet_filter
+from workers.agent.networks.isolation import bound_ports, packet_filter
 from workers.agent.networks.overlay import firewall, plan
 from workers.agent.networks.overlay.kernel import Kernel
 from workers.names import redirect
@@ -32,6 +32,7 @@ async def main(state_dir: StateDir) -> int:
         await routes.remove()
         await kernel.change_links(plan.plan_removal(await kernel.inspect(), node.id, ()))
         await packet_filter.remove(state_dir.attachments.parent)
+        await bound_ports.remove()
         await redirect.remove()
     except (SwarmError, OSError) as error:
         sys.stderr.write(f"{error}\n")

@@ -83,8 +83,8 @@ class TaskNetwork:
         return resolver.environment() if self.uses_service_dns else {}
 
     async def isolate(self, supervisord_url: str) -> None:
-        """Restrict the task to its networks before it starts. Raise TemporaryError on failure."""
-        if self._update_filter and processes.is_isolated(self._task):
+        """Restrict the task to its networks and bind addresses, or raise TemporaryError."""
+        if self._update_filter and (self._task.endpoint.ports or processes.is_isolated(self._task)):
             instance = instance_id(supervisord_url)
             await asyncio.to_thread(processes.create_cgroup, instance, self._task.id)
             await self._update_filter()

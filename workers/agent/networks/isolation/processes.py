@@ -21,8 +21,9 @@ _NFT_CGROUP_ROOT: Final = "/sys/fs/cgroup"  # even if cgroup v2 is mounted elsew
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """A host process on at least one overlay network other than ingress."""
+    """A host process whose traffic is filtered."""
 
+    task_id: str
     cgroup: str
     """The path of its cgroup, as nft expects it."""
     level: int
@@ -108,6 +109,7 @@ def _describe(task: api.Task, path: Path, mount: Path) -> Process:
         if networks.is_ingress(attachment.network)
     )
     return Process(
+        task_id=task.id,
         cgroup=os.path.relpath(path, _NFT_CGROUP_ROOT),
         level=len(path.relative_to(mount).parts),
         cgroup_id=path.stat().st_ino,

@@ -16,8 +16,8 @@ from workers.agent.networks.overlay.desired import HostNetwork
 NAME: Final = "swarmd-filter"
 FAMILIES: Final = ("inet", "bridge")
 _MARK: Final = 0x5E000000  # identifies the networks of a local sender
-_ESTABLISHED: Final = "ct state established,related accept"
-_NOT_SYN: Final = "tcp flags & (syn | ack) != syn accept"  # conntrack forgets idle connections
+ESTABLISHED: Final = "ct state established,related accept"
+NOT_SYN: Final = "tcp flags & (syn | ack) != syn accept"  # conntrack forgets idle connections
 _REJECT: Final = ("meta l4proto tcp reject with tcp reset", "reject")
 _VXLAN_ID: Final = "@th,96,24"
 
@@ -141,7 +141,7 @@ def _vxlan_rules(policy: Policy) -> Iterator[str]:
 def _prerouting_rules(policy: Policy) -> Iterator[str]:
     """Accept a network's addresses only from its own bridge. This runs before destination NAT."""
     yield "type filter hook prerouting priority -140"
-    yield _ESTABLISHED
+    yield ESTABLISHED
     yield f"ip daddr != {_subnets(policy.networks)} accept"
     yield 'iifname "lo" accept'
     yield f"ip daddr {_node_addresses(policy)} accept"  # these serve the published ports
@@ -152,7 +152,7 @@ def _prerouting_rules(policy: Policy) -> Iterator[str]:
 def _forward_rules(policy: Policy) -> Iterator[str]:
     bridges = _interfaces(network.bridge for network in policy.networks)
     yield "type filter hook forward priority -10"
-    yield _ESTABLISHED
+    yield ESTABLISHED
     # Masquerading would give a container's packets the address of this node.
     for source in (bridges, '"docker0"'):
         yield f"iifname {source} oifname != {bridges} udp dport {policy.networks[0].port} drop"
@@ -170,25 +170,26 @@ def _input_rules(policy: Policy) -> Iterator[str]:
     yield "type filter hook input priority -10"
     yield f"{_match_vxlan(policy)} goto vxlan"
     if policy.processes:
-        yield _ESTABLISHED
-        yield _NOT_SYN
+        yield ESTABLISHED
+        yield NOT_SYN
         # Published ports. Connections to a task address or a virtual IP are checked further.
         yield "ct status dnat meta nfproto ipv6 accept"
         yield f"ct status dnat ct original ip daddr != {_subnets(policy.networks)} accept"
         yield f"ct status dnat ct original ip daddr {_node_addresses(policy)} accept"
-        yield from _dispatch(policy, "to")
+        yield from dispatch(policy.processes, "to")
 
 
 def _output_rules(policy: Policy) -> Iterator[str]:
     yield "type filter hook output priority -10"
-    yield _ESTABLISHED
-    yield _NOT_SYN
+    yield ESTABLISHED
+    yield NOT_SYN
     yield f"{_match_vxlan(policy)} accept"  # encapsulated packets keep the sender's socket
-    yield from _dispatch(policy, "from")
+    yield from dispatch(policy.processes, "from")
 
 
-def _dispatch(policy: Policy, direction: str) -> Iterator[str]:
-    for process in policy.processes:
+def dispatch(processes: Iterable[Process], direction: str) -> Iterator[str]:
+    """Yield the rules that send each process's packets to its own chain."""
+    for process in processes:
         match = f'socket cgroupv2 level {process.level} "{process.cgroup}"'
         yield f"{match} goto {direction}-{process.cgroup_id}"
 

@@ -116,6 +116,15 @@ def networks_in_use(tasks: Iterable[api.Task]) -> set[str]:
     return {network.id for network in attached} | tunnel
 
 
+def task_bridges(task: api.Task) -> list[str]:
+    """Return the bridges of a task's networks."""
+    return [f"sw{_vxlan_id(item.network)}" for item in filter(is_managed, task.networks)]
+
+
+def _vxlan_id(network: api.Network) -> int:
+    return int(network.driver_state.options[VXLAN_IDS].partition(",")[0])
+
+
 def is_managed(attachment: api.NetworkAttachment) -> bool:
     """Return whether the attachment has an address on a network that swarmd manages."""
     return attachment.network.driver_state.name == networks.NODES and bool(attachment.addresses)
@@ -142,7 +151,7 @@ def _build_network(
     return HostNetwork(
         id=network.id,
         name=network.spec.annotations.name,
-        vxlan_id=int(options[VXLAN_IDS].partition(",")[0]),
+        vxlan_id=_vxlan_id(network),
         node_address=IPv4Interface(attachment.addresses[0]),
         task_addresses=frozenset(task_addresses),
         peers=frozenset(peers),

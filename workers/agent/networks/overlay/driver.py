@@ -24,6 +24,7 @@ from workers.agent.executors import AttachedNetwork
 from workers.agent.executors.errors import NotReadyError, RejectedError, TemporaryError
 from workers.agent.networks import cache_files
 from workers.agent.networks.discovery import Discovery
+from workers.agent.networks.isolation.bound_ports import BoundPorts
 from workers.agent.networks.isolation.packet_filter import PacketFilter
 from workers.agent.networks.isolation.ruleset import Policy, node_sources
 from workers.agent.networks.overlay import arp, desired, firewall, host_description, plan, wireguard
@@ -63,6 +64,7 @@ class OverlayDriver:
         self.unavailable_reason = _DISABLED_REASON if disabled else ""
         """The reason why overlay networking is unavailable, or empty if it works."""
         self._is_checked = disabled
+        self._checking = asyncio.Lock()
         self._data_path = data_path
         self._host_plugins: list[tuple[str, str]] = []
         self._data_path_address = ""
@@ -83,6 +85,7 @@ class OverlayDriver:
         self._was_attached = bool(self._node.attachments) or os.path.exists(path)  # noqa: PTH110 - never raises
         self._has_firewall_rules = self._was_attached
         self._needs_resync = self._was_attached  # a previous agent may have left devices behind
+        self.bound_ports = BoundPorts(may_have_table=self._was_attached)
         self._links_changed = False
         self._applied: tuple[dict[str, HostNetwork], set[str], Tunnel | None] | None = (
             {},
@@ -112,22 +115,24 @@ class OverlayDriver:
 
     async def describe(self, description: api.NodeDescription) -> None:
         """Advertise overlay support in the node description, if the host has it."""
-        if not self._is_checked:
-            self.unavailable_reason = (
-                await self._kernel.check_support() or self._acquire_host_lock()
-            )
-            self._is_checked = True
-            if self.unavailable_reason:
-                log.info(
-                    "overlay networking is unavailable",
-                    extra=fields(reason=self.unavailable_reason),
-                )
+        await self._check_support()
         if not self.unavailable_reason:
             description.engine.plugins.add(type="Network", name=networks.NODES)
             await self._describe_host()
             for kind, name in self._host_plugins:
                 description.engine.plugins.add(type=kind, name=name)
             await self._encryption.describe(description)
+
+    async def _check_support(self) -> None:
+        async with self._checking:
+            if self._is_checked:
+                return
+            self.unavailable_reason = (
+                await self._kernel.check_support() or self._acquire_host_lock()
+            )
+            self._is_checked = True
+        if reason := self.unavailable_reason:
+            log.info("overlay networking is unavailable", extra=fields(reason=reason))
 
     async def _describe_host(self) -> None:
         """Read the host's addresses and routes again, because a VPN may have added some."""
@@ -167,10 +172,18 @@ class OverlayDriver:
         """Install the rules for a host process that is about to start. Raises TemporaryError."""
         try:
             async with self._reconciling:
+                await self._restrict_ports()
                 if self._policy.networks:
                     await self._filter.apply(self._policy, self._active_tasks())
         except (SwarmError, OSError) as error:
             raise TemporaryError(f"failed to install network isolation rules: {error}") from error
+
+    async def _restrict_ports(self) -> None:
+        if any(task.endpoint.ports for task in self._active_tasks()):
+            await self._check_support()  # tasks can start before the node has described itself
+        if self._is_checked:
+            tasks, services = self._active_tasks(), self._discovery.services
+            await self.bound_ports.apply(tasks, services, self.unavailable_reason)
 
     async def run(
         self, active_tasks: Callable[[], Iterable[api.Task]], on_change: Callable[[], None]
@@ -185,6 +198,7 @@ class OverlayDriver:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._watch_discovery())
                 group.create_task(self._filter.watch(self._on_link_change, self._clock))
+                group.create_task(self.bound_ports.watch(self.wake, self._clock))
                 while True:
                     self._wakeup.clear()
                     async with self._reconciling:
@@ -284,6 +298,10 @@ class OverlayDriver:
     # Reconciliation
 
     async def _reconcile(self) -> None:
+        try:
+            await self._restrict_ports()
+        except (SwarmError, OSError) as error:
+            log.warning("failed to enforce bind addresses", extra=fields(reason=error))
         active_tasks = list(self._active_tasks())
         services = self._discovery.services.values()
         peers = await resolve_peers(self._discovery.nodes, self._dns_cache)

@@ -1,0 +1,179 @@
+"""Keep other machines from bypassing the bind address of a host process's published port.
+
+A host process usually listens on all addresses, whichever address its port is published on. The
+rules match its sockets by cgroup, so other programs can use the same port number at other
+addresses. They have their own table, because a port in host mode needs no overlay network.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Final
+
+from swarmd import api
+from swarmd.api import labels
+from swarmd.api.networking import addresses, listening
+from swarmd.api.protos.discovery_pb2 import FoundService
+from swarmd.api.runtime import host_tasks
+from swarmd.api.scheduling.engines import EngineKind, engine_of
+from swarmd.clock import Clock
+from swarmd.logs import fields, get_logger
+from swarmd.system.commands import CommandError, run_async
+from workers.agent.executors.supervisor.port_allocator import PORT_RANGE
+from workers.agent.networks.ingress import rollback, tables
+from workers.agent.networks.ingress.rules import ManagedTable
+from workers.agent.networks.ingress.tables import Chain, Table
+from workers.agent.networks.isolation import processes, ruleset
+from workers.agent.networks.overlay import desired
+
+log = get_logger(__name__)
+_NAME: Final = "swarmd-ports"
+_RESTORE_INTERVAL: Final = 0.5
+_INPUT_RULES: Final = (
+    ruleset.ESTABLISHED,
+    ruleset.NOT_SYN,
+    'iifname "lo" accept',
+    "ct status dnat accept",  # the routing mesh has already checked the address
+)
+
+
+def task_rules(task: api.Task, service: FoundService | None) -> tuple[str, ...]:
+    """Return the rules for new connections to a task, or none if it has no restricted port."""
+    if not task.endpoint.ports or engine_of(task) is not EngineKind.SUPERVISOR:
+        return ()
+    allowed, rejected = [], []
+    for port in task.endpoint.ports:
+        binding = _bind_address(task, port, service)
+        is_direct = (
+            port.publish_mode == api.PortConfig.HOST or port.published_port == port.target_port
+        )
+        reject = "reject with tcp reset" if port.protocol == api.PortConfig.TCP else "reject"
+        for match in _match_listeners(task, port):
+            if binding:
+                rejected.append(f"{match} {reject}")
+                if (address := addresses.parse(binding)) is None:
+                    allowed.append(f'{match} iifname "{binding}" accept')
+                elif not address.is_loopback:
+                    allowed.append(f"{match} ip daddr {address} accept")
+            elif is_direct:
+                allowed.append(f"{match} accept")
+    bridges = (f'iifname "{name}" accept' for name in desired.task_bridges(task))
+    return (*bridges, *allowed, *rejected) if rejected else ()
+
+
+def _bind_address(task: api.Task, port: api.PortConfig, service: FoundService | None) -> str:
+    """Prefer the service's current address, because a change does not replace its tasks."""
+    if service is not None and port in service.ports:
+        return listening.bind_address(service.listen, port)
+    if labels.LISTEN not in task.service_annotations.labels:
+        return ""
+    spec = api.ServiceSpec(annotations=task.service_annotations, endpoint=task.endpoint.spec)
+    label = listening.effective_label(api.Service(spec=spec, endpoint=api.Endpoint(ports=[port])))
+    return listening.bind_address(label, port)
+
+
+def _match_listeners(task: api.Task, port: api.PortConfig) -> Iterator[str]:
+    protocol = api.PortConfig.Protocol.Name(port.protocol).lower()
+    for number in sorted({port.target_port, port.published_port} - {0}):
+        if number == port.target_port or port.publish_mode == api.PortConfig.HOST:
+            yield f"{protocol} dport {number}"
+    if host_tasks.has_chosen_port(task):
+        yield f"{protocol} dport {PORT_RANGE[0]}-{PORT_RANGE[-1]}"
+
+
+class BoundPorts:
+    """This node's rules for bind addresses. They stay installed when the agent exits."""
+
+    def __init__(self, *, may_have_table: bool) -> None:
+        self.warning = ""
+        """Names the services whose bind addresses cannot be enforced, and the reason."""
+        self._finder = processes.ProcessFinder()
+        self._table: ManagedTable | None = None
+        self._has_table = asyncio.Event()
+        self._installed: dict[str, Chain] | None = None if may_have_table else {}
+        self._unsupported = ""
+        self._lock = asyncio.Lock()
+
+    async def apply(
+        self, tasks: Iterable[api.Task], services: Mapping[str, FoundService], unavailable: str
+    ) -> None:
+        """Update the rules, or only warn if there is a reason in `unavailable`.
+
+        Raises CommandError or OSError.
+        """
+        bound = [
+            (task, rules)
+            for task in tasks
+            if (rules := task_rules(task, services.get(task.service_id)))
+        ]
+        if bound and not unavailable and processes.cgroup_mount() is None:
+            unavailable = "cgroup v2 is not mounted"
+        async with self._lock:
+            if not unavailable and (bound or self._installed != {}):
+                await self._install(bound)
+        names = ", ".join(sorted({task.service_annotations.name for task, _ in bound}))
+        previous, self.warning = self.warning, ""
+        if names and (reason := unavailable or self._unsupported):
+            self.warning = (
+                f"bind addresses are not enforced for {names} ({reason}):"
+                " configure the address in the program"
+            )
+            if self.warning != previous:
+                extra = fields(services=names, reason=reason)
+                log.warning("bind addresses of host processes are not enforced", extra=extra)
+
+    async def watch(self, on_modified: Callable[[], None], clock: Clock) -> None:
+        """Call `on_modified` whenever another program changes the rules, until cancelled."""
+        await self._has_table.wait()
+        assert self._table is not None
+        try:
+            while True:
+                await self._table.wait_modified()
+                async with self._lock:
+                    self._table.modified_by, self._installed = "", None
+                on_modified()
+                await clock.sleep(_RESTORE_INTERVAL)
+        finally:
+            self._table.close()
+            if rollback.is_pending():
+                await remove()
+
+    async def _install(self, bound: list[tuple[api.Task, tuple[str, ...]]]) -> None:
+        chains = await asyncio.to_thread(self._build_chains, bound)
+        while chains != self._installed:
+            try:
+                await self._replace(chains)
+                self._unsupported = ""
+            except CommandError:
+                failed, chains = chains, await asyncio.to_thread(self._build_chains, bound)
+                if chains != failed:
+                    continue  # a task has just exited, so nft could not find its cgroup
+                if self._installed and not self._unsupported:
+                    raise  # the host supports the rules, so keep those that it has
+                await self._replace({})
+                self._unsupported = "this requires Linux 5.15 and nftables 0.9.9"
+            self._installed = chains
+
+    def _build_chains(self, bound: list[tuple[api.Task, tuple[str, ...]]]) -> dict[str, Chain]:
+        rules = {task.id: rules for task, rules in bound}
+        found = self._finder.find(task for task, _ in bound)
+        chains = {f"to-{process.cgroup_id}": Chain(rules[process.task_id]) for process in found}
+        if chains:
+            hook = "type filter hook input priority -10;"
+            chains["input"] = Chain((*_INPUT_RULES, *ruleset.dispatch(found, "to")), hook)
+        return chains
+
+    async def _replace(self, chains: dict[str, Chain]) -> None:
+        if not chains:
+            await (self._table.remove() if self._table else remove())
+            return
+        if self._table is None:
+            self._table = ManagedTable(_NAME, "inet")
+            self._has_table.set()
+        await self._table.replace(tables.render_replace(Table(_NAME, {}, chains, "inet")))
+
+
+async def remove() -> None:
+    """Remove the rules."""
+    with contextlib.suppress(CommandError):  # without nft, there is no table
+        await run_async("nft", "-f", "-", stdin=tables.render_delete(_NAME, "inet"))
