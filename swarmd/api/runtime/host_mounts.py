@@ -41,13 +41,13 @@ def _check(mount: api.Mount) -> None:
 
 
 def _is_absolute(path: str) -> bool:
-    return path.startswith(("/", "{{")) and "\0" not in path  # The node checks a template's result.
+    return path.startswith("/") and "\0" not in path
 
 
 def parse_tmpfs_options(text: str) -> list[list[str]]:
     """Parse Docker Engine's JSON list of lists or the `noexec,uid=1` syntax. Raise ValueError."""
     if not text.startswith("["):
-        return [option.split("=", 1) for option in text.split(",") if option and text != "null"]
+        return [option.split("=", 1) for option in text.split(",") if option]
     try:
         options = json.loads(text)
     except (ValueError, RecursionError) as error:

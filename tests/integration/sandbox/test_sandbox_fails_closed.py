@@ -69,3 +69,18 @@ def test_older_release_never_starts_the_task(area, tmp_path):
 
         ctl(node, "service", "update", "--detach", "--isolation=default", service.id)
         wait((area / "x").exists, "the operator's override to apply", SECONDS)
+
+
+def test_manager_marks_the_spec_of_any_client(node):
+    spec = api.ServiceSpec(
+        annotations={"name": "plain-client", "labels": {"swarmd.private-tmp": "true"}},
+        task={"container": {"image": "host", "command": ["true"]}},
+        replicated={"replicas": 0},
+    )
+    service = node.call("CreateService", api.CreateServiceRequest(spec=spec)).service
+    assert api.ContainerSpec.ISOLATION_PROCESS == service.spec.task.container.isolation
+    service.spec.annotations.labels.clear()
+    request = api.UpdateServiceRequest(
+        service_id=service.id, service_version=service.meta.version, spec=service.spec
+    )
+    assert not node.call("UpdateService", request).service.spec.task.container.isolation

@@ -46,7 +46,7 @@ async def test_describe_advertises_the_engine(engine: HostEngine) -> None:
     description = api.NodeDescription()
     await engine.executor.describe(description)
     plugins = [(plugin.type, plugin.name) for plugin in description.engine.plugins]
-    assert [("Engine", "supervisor")] == plugins
+    assert [("Engine", "supervisor")] == [item for item in plugins if item[0] == "Engine"]
     assert description.engine.engine_version
 
 

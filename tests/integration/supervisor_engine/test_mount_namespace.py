@@ -90,3 +90,21 @@ async def test_dns_is_restored_in_a_namespace_that_swarmd_created(engine, shared
 
     assert "127.0.0.99" in Path(f"/proc/{pid}/root/etc/resolv.conf").read_text()
     assert "127.0.0.99" not in resolver.RESOLV_CONF.read_text()
+
+
+async def test_volumes_and_restored_dns_work_in_a_sandbox(engine, shared):
+    script = f"touch {shared}/target/written && echo ready && sleep 1000"
+    task = host_task("sh", "-c", script, labels={"swarmd.sandbox": "true"})
+    controller, directory = with_volume(engine, task, shared)
+    await controller.prepare()
+    await controller.start()
+    assert b"ready\n" == await first_line(controller)
+    assert (shared / "volume/written").exists()
+    pid, dirs = await task_pid(controller), TaskDirs(engine.state_dir)
+
+    await asyncio.to_thread(resolver.write, dirs, directory.name, "127.0.0.99")
+    await task_network.remount(dirs, directory.name, pid)
+
+    restored = Path(f"/proc/{pid}/root/etc/resolv.conf")
+    assert "127.0.0.99" in restored.read_text()
+    assert not os.access(restored, os.W_OK)

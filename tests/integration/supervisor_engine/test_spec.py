@@ -200,7 +200,7 @@ async def test_mount_rejects_user_controlled_symlinks(engine: HostEngine, tmp_pa
     )
     await controller.prepare()
     with pytest.raises(
-        ExecutorError, match=r"cannot mount volume at .*: data is an unsafe symlink"
+        ExecutorError, match=r"cannot mount .*: data is a symbolic link that another user"
     ):
         await controller.start()
 

@@ -17,7 +17,7 @@ from workers.agent.executors.supervisor.leftovers import (
 )
 from workers.agent.executors.supervisor.messages import ProgramSettings, ProgramStatus
 from workers.agent.executors.supervisor.plugin.child import Child
-from workers.agent.executors.supervisor.plugin.mount_plan import host_path
+from workers.agent.executors.supervisor.plugin.mount_plan import enclosing
 from workers.agent.executors.supervisor.program import DEFAULT_PATH
 
 
@@ -28,9 +28,8 @@ def in_task(
 
     `supervisord` is the server URL of the task's supervisord.
     """
-    if host_path(task.path_rules, task.directory) == task.directory and not any(
-        rule.target == task.directory for rule in task.path_rules
-    ):
+    rule = enclosing(task.path_rules, f"{task.directory}/")
+    if rule is None or rule.target == "/":  # Otherwise the host may not have the directory.
         task = replace(task, directory=lookup.working_directory(task.directory, status.pid))
     return Child(
         settings=task,

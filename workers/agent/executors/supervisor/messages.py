@@ -53,7 +53,7 @@ class LogTarget:
 class RuleKind(StrEnum):
     """What a task finds at a path. The last three are the names of file systems."""
 
-    HOST = "host"  # the same as the host
+    HOST = "host"  # the host's path; without a `source`, what a bind mount above it shows
     BIND = "bind"  # the host's `source`
     HIDDEN = "hidden"
     PRIVATE = "private"  # a directory that is hidden, even behind a bind mount

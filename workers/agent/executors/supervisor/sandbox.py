@@ -65,7 +65,7 @@ def confine(
     """Add the protections and mounts that a task requests to its settings."""
     rules = [
         *_system_rules(container, options, paths),
-        *_own_rules(settings, paths, protects_release=options.sandbox or container.read_only),
+        *_own_rules(settings, paths, read_only=options.sandbox or container.read_only),
         *_named(RuleKind.HOST, options.writable_path, read_only=False),
         *_named(RuleKind.HOST, options.read_only_path, read_only=True),
         *_named(RuleKind.HIDDEN, options.hidden_path, read_only=True),
@@ -83,7 +83,7 @@ def confine(
 
 def for_setup(rules: list[PathRule], release: str) -> list[PathRule]:
     """Return the rules of a setup command, which also writes to its release."""
-    return [*rules, PathRule(RuleKind.HOST, release)] if rules else []
+    return [*rules, PathRule(RuleKind.HOST, release, release)] if rules else []
 
 
 def _system_rules(
@@ -93,7 +93,7 @@ def _system_rules(
         yield from _optional(RuleKind.PRIVATE, paths.private, read_only=True)
         yield from _optional(RuleKind.HIDDEN, _HOMES, read_only=True)
         yield from map(_empty_directory, _SERVICE_DATA)
-        yield from _optional(RuleKind.HOST, ["/", *_SYSTEM_DATA, paths.resolver], read_only=True)
+        yield from _optional(RuleKind.HOST, ["/", *_SYSTEM_DATA], read_only=True)
         yield PathRule(RuleKind.PROC, "/proc", read_only=True)
         yield PathRule(RuleKind.TMPFS, "/dev/shm", executable=True)
     else:
@@ -118,12 +118,13 @@ def _device_rules() -> Iterator[PathRule]:
         yield PathRule(RuleKind.LINK, f"/dev/{name}", destination)
 
 
-def _own_rules(
-    settings: ProgramSettings, paths: Paths, *, protects_release: bool
-) -> Iterator[PathRule]:
-    yield from _optional(RuleKind.HOST, [settings.credentials], read_only=True)
-    yield from _optional(RuleKind.HOST, [paths.release], read_only=protects_release)
-    yield from _optional(RuleKind.HOST, [*settings.runtime_directories, *paths.writable])
+def _own_rules(settings: ProgramSettings, paths: Paths, *, read_only: bool) -> list[PathRule]:
+    rules = [
+        *_optional(RuleKind.HOST, [settings.credentials], read_only=True),
+        *_optional(RuleKind.HOST, [paths.release, paths.resolver], read_only=read_only),
+        *_optional(RuleKind.HOST, [*settings.runtime_directories, *paths.writable]),
+    ]
+    return [rule._replace(source=rule.target) for rule in rules]  # also below a bind mount
 
 
 def _mount_rule(mount: api.Mount) -> PathRule:

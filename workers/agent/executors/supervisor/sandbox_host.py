@@ -33,18 +33,16 @@ class SandboxHost:
         self._private = [*map(Path, _PRIVATE), state_dir.root, self._apps]
         if config is not None:
             self._private += _configured_directories(config)
-        self._is_probed = False
-        self._host_obstacle: Obstacle | None = None
+        self._is_supported = False  # A failure is not cached: it may be a passing shortage.
 
     def describe(self, description: api.NodeDescription) -> None:
         """Advertise what this node can enforce."""
-        self._is_probed &= self._host_obstacle is None  # It may have been a passing shortage.
-        levels = [level for level in Level if not self._why_unsupported(level)]
-        confinement.describe(description, levels, self._why_unsupported(Level.SANDBOX))
+        confinement.describe(description, *self._support())
 
     def prepare(self, level: Level) -> None:
         """Raise RejectedError unless this node can enforce the level."""
-        if reason := self._why_unsupported(level):
+        levels, reason = self._support()
+        if level not in levels:
             raise RejectedError(f"sandbox: {reason}")
         if level is Level.SANDBOX:
             with contextlib.suppress(OSError):  # Only a directory that exists can be hidden.
@@ -60,11 +58,11 @@ class SandboxHost:
         private = [*self._private, *([supervisord] if supervisord.is_absolute() else [])]
         return Paths(sorted(set(map(os.path.realpath, private))), resolver.linked_path())
 
-    def _why_unsupported(self, level: Level) -> str:
-        obstacle = self._find_obstacle()
-        if obstacle is None or (obstacle.allows_mounts and level is Level.MOUNTS):
-            return ""
-        return f"{obstacle.cause}; {obstacle.fix}"
+    def _support(self) -> tuple[list[Level], str]:
+        """Return the available levels, and why the others are not."""
+        if (obstacle := self._find_obstacle()) is None:
+            return list(Level), ""
+        return [Level.MOUNTS] if obstacle.allows_mounts else [], f"{obstacle.cause}; {obstacle.fix}"
 
     def _find_obstacle(self) -> Obstacle | None:
         if self._link.info is not None and self._link.info.uid:
@@ -72,9 +70,10 @@ class SandboxHost:
         plugin = self._link.plugin
         if obstacle := sandbox_support.plugin_obstacle(plugin.version, plugin.settings):
             return obstacle
-        if not self._is_probed:
-            self._host_obstacle, self._is_probed = sandbox_support.find_obstacle(), True
-        return self._host_obstacle
+        if not self._is_supported:
+            obstacle = sandbox_support.find_obstacle()
+            self._is_supported = obstacle is None
+        return obstacle
 
 
 def _configured_directories(config: NodeConfig) -> list[Path]:

@@ -11,7 +11,7 @@ import click
 
 from swarmd import api
 from swarmd.api.releases.artifact_sources import normalize_inner_directory
-from swarmd.api.runtime import images, security_options
+from swarmd.api.runtime import confinement, images, security_options
 from swarmd.api.settings.options import OPTIONS, PREFIX, InvalidOptionError, of_service, set_option
 from swarmd.ctl.commands.service.flags.list_flags import (
     edit_map,
@@ -90,6 +90,7 @@ def _generate_name(image: str) -> str:
 def merge(spec: api.ServiceSpec, flags: Flags) -> None:
     """Apply the flags that were set. Raise UsageError or BadParameter for invalid flags."""
     flags = {name: value for name, value in flags.items() if value is not None and value != ()}
+    old = api.ServiceSpec(annotations=spec.annotations, task=spec.task)
     if flags.get("force"):
         spec.task.force_update += 1
     for step in (
@@ -112,6 +113,7 @@ def merge(spec: api.ServiceSpec, flags: Flags) -> None:
         merge_lists,
     ):
         step(spec, flags)
+    confinement.mark(spec, old)  # A Docker manager does not.
 
 
 def _merge_annotations(spec: api.ServiceSpec, flags: Flags) -> None:

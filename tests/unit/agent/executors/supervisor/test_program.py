@@ -34,7 +34,6 @@ def make_task(container: api.ContainerSpec, **spec: Any) -> api.Task:
         ("hosts", ["1.2.3.4 other"]),
         ("dns_config", Container.DNSConfig(nameservers=["1.2.3.4"])),
         ("tty", True),
-        ("read_only", True),
         ("isolation", Container.Isolation.ISOLATION_PROCESS),
         ("sysctls", {"net.core.somaxconn": "1"}),
         ("capability_add", ["CAP_NET_ADMN"]),

@@ -85,7 +85,10 @@ class _Builder:
                 namespaces.remount(mount, restrictions | READ_ONLY)
 
     def clone(self, path: str) -> int:
+        """Return a detached mount of a canonical path."""
         with _open(path) as source:
+            if os.readlink(f"/proc/self/fd/{source}") != path:  # noqa: PTH115 - avoids pathlib after fork
+                raise OSError(errno.EAGAIN, "its path changed while the task was starting")
             return self._keep(namespaces.clone_mount(source))
 
     def attach(self, mount: int, path: str) -> None:
