@@ -70,6 +70,8 @@ class Program:
     name: str
     argv: Sequence[str]
     replicas: int = 1
+    directory: str = ""
+    """What the program writes to, if it is sandboxed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +93,8 @@ ProcessManager = Callable[[Sequence[Program]], contextlib.AbstractContextManager
 @click.option(
     "--idle", type=click.IntRange(1), metavar="SECONDS", help="Measure only the idle cost."
 )
-def main(rounds: int, scale: int, idle: int | None) -> None:
+@click.option("--sandbox", is_flag=True, help="Run swarmd's programs in sandboxes.")
+def main(rounds: int, scale: int, idle: int | None, sandbox: bool) -> None:
     """Compare crash recovery, start-up time, output and idle cost with plain supervisord."""
     if idle:
         _compare_idle(idle)
@@ -101,7 +104,7 @@ def main(rounds: int, scale: int, idle: int | None) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
     samples: dict[tuple[str, float], tuple[list[float], ...]] = defaultdict(lambda: ([], []))
     for _ in range(rounds):
-        for column, manager in enumerate((_swarmd, _supervisord)):
+        for column, manager in enumerate((partial(_swarmd, sandbox=sandbox), _supervisord)):
             for case, target, seconds in _measure(manager, scale):
                 samples[case, target][column].append(seconds)
     load = f"load {os.getloadavg()[0]:.1f}"
@@ -176,11 +179,11 @@ def _measure(manager: ProcessManager, scale: int) -> Iterator[tuple[str, float, 
     with tempfile.TemporaryDirectory() as directory:
         pipe = Path(directory, "pids")
         os.mkfifo(pipe)
-        report = f"echo $$ >{shlex.quote(str(pipe))} && exec sleep 100000"
+        report = f"cd {shlex.quote(directory)} && echo $$ >{pipe.name} && exec sleep 100000"
         write = f"yes {_LINE} | head -c {_OUTPUT_MB * scale}MB"
-        single = Program("single", ["sh", "-c", report])
-        writer = Program("writer", ["sh", "-c", f"{write} && {report}"])
-        many = Program("many", single.argv, _PROGRAMS * scale)
+        single = Program("single", ["sh", "-c", report], 1, directory)
+        writer = Program("writer", ["sh", "-c", f"{write} && {report}"], 1, directory)
+        many = Program("many", single.argv, _PROGRAMS * scale, directory)
         with pipe.open("r+b", buffering=0) as pids, manager([single, writer, many]) as client:
             start = client.start
 
@@ -191,7 +194,9 @@ def _measure(manager: ProcessManager, scale: int) -> Iterator[tuple[str, float, 
                 return time.monotonic() - begin
 
             start(single)
-            (pid,) = _read_pids(pids.fileno(), 1)
+            _read_pids(pids.fileno(), 1)  # A sandbox has its own PIDs.
+            processes = psutil.process_iter(["cwd"])
+            (pid,) = (item.pid for item in processes if item.info["cwd"] == directory)
             time.sleep(restarts.HOST_STABLE_SECONDS + 0.5)
             yield "Crash to running again", 0.1, timed(lambda: os.kill(pid, signal.SIGKILL))
             yield f"Write {_OUTPUT_MB * scale:,} MB of output", 0.5, timed(lambda: start(writer))
@@ -212,7 +217,7 @@ def _read_pids(pipe: int, count: int) -> list[int]:
 
 
 @contextlib.contextmanager
-def _swarmd(_programs: Sequence[Program]) -> Iterator[Client]:
+def _swarmd(_programs: Sequence[Program], *, sandbox: bool = False) -> Iterator[Client]:
     with daemon() as node, asyncio.Runner() as runner:
         node.start()
         channel = runner.run(dial_control(node.socket))
@@ -224,6 +229,9 @@ def _swarmd(_programs: Sequence[Program]) -> Iterator[Client]:
             spec.replicated.replicas = program.replicas
             spec.task.container.image = "host"
             spec.task.container.command.extend(program.argv)
+            if sandbox:
+                spec.annotations.labels["swarmd.sandbox"] = "true"
+                spec.annotations.labels["swarmd.writable-path"] = program.directory
             response = await control.CreateService(api.CreateServiceRequest(spec=spec))
             service_ids[program.name] = response.service.id
 
@@ -237,8 +245,20 @@ def _swarmd(_programs: Sequence[Program]) -> Iterator[Client]:
                 lambda program: runner.run(count_running(program)),
                 partial(_own_processes, node),
             )
+            if sandbox:
+                _print_sandbox_memory(node)
         finally:
             runner.run(channel.close())
+
+
+def _print_sandbox_memory(node: Daemon) -> None:
+    processes = map(psutil.Process, _own_processes(node))
+    sizes = [process.memory_full_info() for process in processes if process.name() == "cat"]
+    rss, private = max(size.rss for size in sizes), max(size.uss for size in sizes)
+    click.echo(
+        f"Largest of {len(sizes)} sandbox processes: {rss / 2**20:.2f} MiB resident,"
+        f" {private / 2**20:.2f} MiB private. Target: 2 MiB."
+    )
 
 
 def _own_processes(node: Daemon) -> list[int]:

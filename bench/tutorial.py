@@ -128,7 +128,8 @@ def _ship_and_roll_back(node: Operator) -> None:
 def main() -> None:
     """Run the tutorial's releases and count failed requests."""
     with contextlib.ExitStack() as stack:
-        wheels = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        # A sandbox has its own /tmp.
+        wheels = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/srv")))
         wheels.chmod(0o755)
         download = ("python3", "-m", "pip", "download", "--quiet", f"--dest={wheels}")
         subprocess.run([*download, "flask", "gunicorn", "redis"], check=True)
