@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.state.state_dir import StateDir, make_directory
+from swarmd.system import trusted_paths
 from swarmd.system.trees import remove_tree
 
 RECORD_SUFFIX: Final = ".json"
@@ -44,7 +45,9 @@ class ArtifactDirs:
 
     def check_owner(self) -> None:
         """Raise OSError unless the root, which may be a link, exists and belongs to this user."""
-        link, target = self.root.lstat(), self.root.stat()
+        parent = self.root.parent.resolve()  # Its owner controls the state directory anyway.
+        path = trusted_paths.resolve(str(parent / self.root.name), owner=parent.stat().st_uid)
+        link, target = self.root.lstat(), os.lstat(path)
         if {link.st_uid, target.st_uid} != {os.getuid()} or target.st_mode & _OTHERS_WRITE:
             raise PermissionError("it must belong to the node's user and be writable only by it")
 

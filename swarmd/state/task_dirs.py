@@ -56,7 +56,7 @@ class TaskDirs:
                 ids.update(os.listdir(root.tasks))  # noqa: PTH208
         return ids
 
-    def remove(self, task_id: str) -> Future[None]:
+    def remove(self, task_id: str) -> Future[bool]:
         """Delete both of a task's directories, after any pending copies."""
         self.remove_volatile(task_id)
         return on_disk(partial(remove_tree, self.disk.tasks / task_id))

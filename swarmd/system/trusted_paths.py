@@ -12,11 +12,13 @@ import grp
 import os
 import pwd
 import stat
+from collections.abc import Iterator
 from typing import Final, Self
 
 _MAX_LINKS: Final = 40
 _DIRECTORY_MODE: Final = 0o755
 _LOOKUP: Final = os.O_PATH | os.O_NOFOLLOW
+_DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 # Ubuntu lets the syslog daemon's group write here. Its members still cannot create root's links.
 _SYSTEM_LOGS: Final = "/var/log"
 
@@ -34,6 +36,21 @@ def open_parent(path: str, *, create: bool) -> tuple[int, str]:
     with _Walk(path) as walk:
         name = walk.to_parent(create=create)
         return os.dup(walk.directory), name
+
+
+@contextlib.contextmanager
+def open_directory(path: str, *, create: bool) -> Iterator[int]:
+    """Open a directory in order to change it, or raise OSError if its path is not canonical."""
+    with _Walk(path) as walk:
+        walk.follows_links = False
+        name = walk.to_parent(create=create)
+        if create:
+            _make_directory(walk.directory, name)
+        directory = os.open(name, _DIRECTORY, dir_fd=walk.directory)
+    try:
+        yield directory
+    finally:
+        os.close(directory)
 
 
 def resolve(path: str, *, owner: int = 0) -> str:
@@ -92,6 +109,7 @@ class _Walk:
         self._administrators = (0, os.geteuid(), owner)
         self._remaining = _components(path)
         self._links = 0
+        self.follows_links = True
         self._ancestors: list[os.stat_result] = []
         self.directory = os.open("/", _LOOKUP)
         self.names: list[str] = []
@@ -173,6 +191,8 @@ class _Walk:
         if info.st_uid not in self._administrators or not self.protects(info):
             reason = f"{name} is a symbolic link that another user controls"
             raise UnsafePathError(errno.EPERM, reason)
+        if not self.follows_links:
+            raise UnsafePathError(errno.ELOOP, f"{name} is a symbolic link")
         self._links += 1
         if self._links > _MAX_LINKS:
             raise _error(errno.ELOOP)
@@ -213,7 +233,7 @@ def _make_directory(parent: int, name: str) -> None:
         os.mkdir(name, _DIRECTORY_MODE, dir_fd=parent)
     except FileExistsError:
         return
-    directory = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
+    directory = os.open(name, _DIRECTORY, dir_fd=parent)
     try:
         # Undo the umask, unless the parent's owner has swapped in another directory.
         info = os.fstat(directory)

@@ -4,6 +4,7 @@ import asyncio
 import os
 import resource
 import signal
+import tempfile
 import uuid
 from collections.abc import Callable
 from pathlib import Path
@@ -13,6 +14,7 @@ import pytest
 from swarmd import api
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
+from tests.support import builders
 from tests.support.disks import fill, tmpfs_mounts
 from tests.support.host_engine import (
     HostEngine,
@@ -147,6 +149,30 @@ async def test_deep_runtime_directory_is_deleted(engine: HostEngine):
     assert await eventually(lambda: not any(top.iterdir()))
     top.rmdir()
     assert is_alive(other)
+
+
+@requires_root
+async def test_stalled_deletion_delays_no_task_and_keeps_no_secret(state_dir, inject, tmp_path):
+    os.mkfifo(pipe := tmp_path / "pipe")
+    inject("swarmd.system.trees._empty_in_child", f"OSError(open('{pipe}').read())").touch()
+    secret = builders.secret(data=b"key")
+    script = 'mkdir "$RUNTIME_DIRECTORY/new" && echo "$CREDENTIALS_DIRECTORY"'
+    with tempfile.TemporaryDirectory(dir="/run") as top:
+        Path(top).chmod(0o755)
+        async with host_engine(state_dir) as engine:
+            for _ in range(2):
+                task = host_task("sh", "-c", script, user="nobody")
+                task.service_annotations.labels["swarmd.runtime-directory"] = f"{Path(top).name}/a"
+                task.spec.container.secrets.add(secret_id=secret.id, file={"name": "key"})
+                dependencies = Dependencies({secret.id: secret}, {})
+                controller = engine.executor.controller(task, dependencies, tmp_path / task.id)
+                for step in (controller.prepare, controller.start, controller.wait):
+                    await step()
+                assert not Path((await first_line(controller)).decode()).parent.exists()
+            assert 2 == len(list(Path(top).iterdir()))
+            (tmp_path / "failing").unlink()
+            pipe.write_text("")
+            assert await eventually(lambda: not any(Path(top).iterdir()))
 
 
 @requires_root

@@ -13,9 +13,11 @@ from swarmd.artifacts.limits import ArtifactError
 from swarmd.errors import UnavailableError
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
+from swarmd.system import trees
 from tests.fakes.clock import FakeClock
 from tests.support import builders
 from tests.support.artifact_server import artifact_server, pin
+from workers.agent.artifacts import installer
 from workers.agent.artifacts.cache import ArtifactCache, Request
 from workers.agent.artifacts.links import CurrentLinks
 
@@ -125,3 +127,38 @@ def test_directory_that_others_can_write_to_is_rejected(cache):
     cache.dirs.root.chmod(0o777)
     with pytest.raises(PermissionError, match="writable only by it"):
         cache.dirs.make()
+
+
+async def test_failed_deletion_does_not_block_an_installation(cache, release, leader, monkeypatch):
+    (cache.directory(release) / "stale").mkdir(parents=True)
+    with monkeypatch.context() as patch:
+        patch.setattr(trees, "_empty", lambda *_: None)
+        await cache.install(request(release))
+    assert ["run"] == [path.name for path in cache.directory(release).iterdir()]
+    leader.names = {release.name}
+    await cache.sweep(list, CurrentLinks(cache.dirs, list, FakeClock()))
+    assert {release.name} == {path.stem for path in cache.dirs.releases.iterdir()}
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="requires root")
+def test_release_is_private_to_root_until_it_is_unpacked(tmp_path, monkeypatch):
+    directory, seen = tmp_path / "release", []
+    (tmp_path / "archive").write_bytes(SCRIPT)
+    monkeypatch.setattr(installer, "_print", lambda _: seen.append(directory.stat()))
+    installer.install(
+        {"archive": tmp_path / "archive", "directory": directory, "name": "run", "owner": (7, 8)}
+    )
+    seen.append(directory.stat())
+    assert [(0, 0o40700), (7, 0o40750)] == [(info.st_uid, info.st_mode) for info in seen]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="requires root")
+def test_apps_directory_is_not_reached_through_another_users_link(tmp_path):
+    dirs = ArtifactDirs(StateDir(tmp_path / "state"))
+    (tmp_path / "disk").mkdir(0o711)
+    (tmp_path / "link").symlink_to("disk")
+    dirs.root.symlink_to("link")
+    dirs.make()
+    os.lchown(tmp_path / "link", 7, 7)
+    with pytest.raises(OSError, match="link that another user controls"):
+        dirs.make()

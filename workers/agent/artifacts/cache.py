@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 import json
 import os
+import secrets
 import sys
 import weakref
 from collections.abc import Awaitable, Callable, Hashable, Iterable
@@ -172,7 +173,7 @@ class ArtifactCache:
     async def _delete_release(self, name: str) -> None:
         with contextlib.suppress(OSError):
             self.dirs.record(name).unlink()  # before any await, so that no task starts to use it
-        await asyncio.to_thread(remove_tree, self.dirs.releases / name)
+        await asyncio.to_thread(_remove_release, self.dirs.releases / name)
 
     async def _install(self, request: Request, work: _Work) -> None:
         release, source = request.release, request.release.source
@@ -202,6 +203,14 @@ class ArtifactCache:
             replace_file(self.dirs.record(release.name), json.dumps(record).encode())
         except OSError as error:
             raise limits.disk_error(error, self.dirs.releases) from error
+
+
+def _remove_release(path: Path) -> None:
+    """Delete a release. Move what is left aside, where the next sweep finds it."""
+    if not remove_tree(path, of_task=True):
+        with contextlib.suppress(OSError):
+            path = path.rename(path.with_name(f"deleted-{secrets.token_hex(8)}"))
+        log.warning("cannot delete all files of a release: retrying later", extra=fields(path=path))
 
 
 def _names_in_use(live_tasks: Iterable[api.Task]) -> set[str]:

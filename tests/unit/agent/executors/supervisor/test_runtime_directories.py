@@ -1,22 +1,29 @@
 """Runtime directories exist while at least one task uses them."""
 
+import errno
 import os
 import stat
+import subprocess
 from types import SimpleNamespace
 
 import pytest
 
 from workers.agent.executors.supervisor.plugin.runtime_directories import (
+    Deletions,
     RuntimeDirectories,
-    discard_tree,
 )
 from workers.agent.executors.supervisor.plugin.work_queue import WorkQueue
 
 
 @pytest.fixture
-def deletions():
+def warnings():
+    return []
+
+
+@pytest.fixture
+def deletions(warnings):
     """A queue that runs nothing until `finish` is called."""
-    return WorkQueue("deletions", pytest.fail)
+    return Deletions(WorkQueue("deletions", pytest.fail), warnings.append, of_task=True)
 
 
 @pytest.fixture
@@ -25,16 +32,16 @@ def directories(deletions):
 
 
 def finish(deletions):
-    deletions.open()
-    deletions.close(None)
+    deletions.queue.open()
+    deletions.queue.close(None)
 
 
-def task(task_id, *paths, mode=0o755):
+def task(task_id, *paths, mode=0o755, uid=None):
     return SimpleNamespace(
         id=task_id,
         runtime_directories=list(map(str, paths)),
         runtime_directory_mode=mode,
-        uid=os.getuid(),
+        uid=uid or os.getuid(),
         gid=os.getgid(),
     )
 
@@ -105,14 +112,44 @@ def test_symbolic_link_in_the_path_is_not_followed(directories, tmp_path):
 
 
 def test_discarding_a_missing_directory_is_done_at_once(deletions, tmp_path):
-    assert deletions.is_done(discard_tree(tmp_path / "missing" / "app", deletions))
+    assert deletions.queue.is_done(deletions.discard(tmp_path / "missing" / "app"))
     assert [] == list(tmp_path.iterdir())
 
 
 def test_deletion_does_not_recreate_a_removed_parent(deletions, tmp_path):
     (path := tmp_path / "parent" / "app").mkdir(parents=True)
-    ticket = discard_tree(path, deletions)
-    assert not deletions.is_done(ticket)
+    ticket = deletions.discard(path)
+    assert not deletions.queue.is_done(ticket)
     path.parent.rename(tmp_path / "moved")
     finish(deletions)
     assert not path.parent.exists()
+
+
+def test_deletion_is_repeated_after_a_pid_shortage(deletions, warnings, tmp_path, monkeypatch):
+    def fail_once(*args, **kwargs):
+        monkeypatch.undo()
+        raise OSError(errno.EAGAIN, "no PIDs")
+
+    monkeypatch.setattr(subprocess, "run", fail_once)
+    for name in ("first", "second"):
+        (tmp_path / name / "inner").mkdir(parents=True)
+        deletions.discard(tmp_path / name)
+    finish(deletions)
+    (warning,) = warnings
+    assert f"cannot delete {tmp_path}/first" in warning
+    assert [] == list(tmp_path.iterdir())
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="requires root")
+def test_owner_of_a_parent_cannot_obtain_another_users_directory(directories, tmp_path):
+    app = tmp_path / "app"
+    directories.acquire(task("old", app, app / "own", uid=1))
+    (app / "own/pid").touch()
+    directories.acquire(task("updated", app, app / "own", uid=2))
+    directories.acquire(task("other", app / "other", uid=3))
+    (app / "other/key").touch()
+    (app / "own").rename(app / "aside")
+    (app / "other").rename(app / "own")
+    with pytest.raises(OSError, match="app/own: it has files of user 3"):
+        directories.acquire(task("restarted", app, app / "own", uid=2))
+    assert 3 == (app / "own").stat().st_uid

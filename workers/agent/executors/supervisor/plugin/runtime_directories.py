@@ -4,29 +4,70 @@ A task's user may own part of the path, so symbolic links are never followed. Ru
 supervisord.
 """
 
-import contextlib
+import errno
 import os
 import secrets
-from collections.abc import Iterator
+from collections import deque
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Final
 
 from swarmd.system.trees import remove_entry
+from swarmd.system.trusted_paths import is_protected, open_directory
 from workers.agent.executors.supervisor.messages import ProgramSettings
 from workers.agent.executors.supervisor.plugin.work_queue import WorkQueue
 
-_OPEN_FLAGS: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
-_PARENT_MODE: Final = 0o755
+
+class Deletions:
+    """Deletes directories in a queue's thread. One that fails is tried again after a later one."""
+
+    def __init__(self, queue: WorkQueue, warn: Callable[[str], None], *, of_task: bool) -> None:
+        self.queue = queue
+        self._warn = warn
+        self._of_task = of_task
+        self._failed: deque[Path] = deque()
+
+    def discard(self, path: Path) -> int:
+        """Free a directory's name now, and queue its deletion. Return the queue's ticket.
+
+        The directory is on a tmpfs, so renaming it does not block.
+        """
+        aside = path.with_name(f".deleted-{secrets.token_hex(8)}")
+        try:
+            with open_directory(str(path.parent), create=False) as parent:
+                os.rename(path.name, aside.name, src_dir_fd=parent, dst_dir_fd=parent)
+        except OSError:
+            return 0
+        return self.queue.submit(partial(self._run, path, aside))
+
+    def _run(self, path: Path, aside: Path) -> None:
+        if error := self._delete(aside):
+            self._warn(f"cannot delete {path}, which is now {aside}: {error.strerror}")
+            return
+        while self._failed and not self._delete(self._failed.popleft()):
+            pass
+
+    def _delete(self, path: Path) -> OSError | None:
+        try:
+            with open_directory(str(path.parent), create=False) as parent:
+                remove_entry(parent, path.name, of_task=self._of_task)
+        except FileNotFoundError as error:
+            if os.path.lexists(path):  # An upgrade has removed the interpreter.
+                return error
+        except OSError as error:
+            self._failed.append(path)
+            return error
+        return None
 
 
 class RuntimeDirectories:
     """Tracks which tasks use each directory, because replicas and their replacements share one."""
 
-    def __init__(self, deletions: WorkQueue) -> None:
+    def __init__(self, deletions: Deletions) -> None:
         self._deletions = deletions
         self._in_use: dict[str, list[Path]] = {}
         self._created: set[Path] = set()
+        self._owners: dict[Path, int] = {}
 
     def acquire(self, settings: ProgramSettings) -> None:
         """Create a task's directories and give them to its user, or raise OSError."""
@@ -35,9 +76,8 @@ class RuntimeDirectories:
             if not os.path.lexists(path):
                 self._created.add(path)
             try:
-                with _open_directory(path, create=True) as directory:
-                    os.fchown(directory, settings.uid, settings.gid)
-                    os.fchmod(directory, settings.runtime_directory_mode)
+                with open_directory(str(path), create=True) as directory:
+                    self._give(directory, path, settings)
             except OSError as error:
                 raise OSError(f"runtime directory {path}: {error.strerror}") from error
 
@@ -49,46 +89,20 @@ class RuntimeDirectories:
         parents = {parent for path in in_use for parent in path.parents}
         for path in sorted(self._created - in_use - parents):  # A parent includes its children.
             self._created.remove(path)
-            discard_tree(path, self._deletions)
+            self._owners.pop(path, None)
+            self._deletions.discard(path)
 
-
-def discard_tree(path: Path, deletions: WorkQueue) -> int:
-    """Free a directory's name now, and queue its deletion. Return the queue's ticket.
-
-    The directory is on a tmpfs, so renaming it does not block. A task controls the duration of the
-    deletion.
-    """
-    aside = f".deleted-{secrets.token_hex(8)}"
-    try:
-        with _open_directory(path.parent, create=False) as parent:
-            os.rename(path.name, aside, src_dir_fd=parent, dst_dir_fd=parent)
-    except OSError:
-        return 0
-    return deletions.submit(partial(_delete, path.parent, aside))
-
-
-def _delete(directory: Path, name: str) -> None:
-    with contextlib.suppress(OSError), _open_directory(directory, create=False) as parent:
-        remove_entry(parent, name)
-
-
-@contextlib.contextmanager
-def _open_directory(path: Path, *, create: bool) -> Iterator[int]:
-    with contextlib.ExitStack() as stack:
-        directory = os.open("/", _OPEN_FLAGS)
-        stack.callback(os.close, directory)
-        for name in path.parts[1:]:
-            is_new = create and _make_directory(name, directory)
-            directory = os.open(name, _OPEN_FLAGS, dir_fd=directory)
-            stack.callback(os.close, directory)
-            if is_new:
-                os.fchmod(directory, _PARENT_MODE)  # regardless of supervisord's umask
-        yield directory
-
-
-def _make_directory(name: str, parent: int) -> bool:
-    try:
-        os.mkdir(name, _PARENT_MODE, dir_fd=parent)
-    except FileExistsError:
-        return False
-    return True
+    def _give(self, directory: int, path: Path, settings: ProgramSettings) -> None:
+        """Change the owner, unless a parent's owner may have moved another user's files here."""
+        owner = os.fstat(directory).st_uid
+        if owner not in (settings.uid, self._owners.get(path)) and not is_protected(str(path)):
+            with os.scandir(directory) as entries:
+                if any(entries):
+                    raise OSError(
+                        errno.EPERM,
+                        f"it has files of user {owner}, and another user can change its path;"
+                        f" delete it, or run chown {settings.uid} on it",
+                    )
+        os.fchown(directory, settings.uid, settings.gid)
+        os.fchmod(directory, settings.runtime_directory_mode)
+        self._owners[path] = settings.uid

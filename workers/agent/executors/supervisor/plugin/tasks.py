@@ -32,8 +32,8 @@ from workers.agent.executors.supervisor.plugin.notifier import ChangeNotifier
 from workers.agent.executors.supervisor.plugin.own_logs import OwnLogs
 from workers.agent.executors.supervisor.plugin.process_scanner import ProcessScanner
 from workers.agent.executors.supervisor.plugin.runtime_directories import (
+    Deletions,
     RuntimeDirectories,
-    discard_tree,
 )
 from workers.agent.executors.supervisor.plugin.shortages import describe_shortage
 from workers.agent.executors.supervisor.plugin.shutdown import stop_node_first
@@ -58,7 +58,7 @@ class Tasks:
         self._wakeup = Wakeup(self._run_pending, self._log)
         self._queues: list[WorkQueue] = []
         self.log_queue = self._add_queue("logs")
-        self._deletions = self._add_queue("deletions")
+        self._credentials = Deletions(self._add_queue("credentials"), self._log.warn, of_task=False)
         self.own_logs = OwnLogs(self._log, self.log_queue)
         self.log_forwarder = LogForwarder(
             self._add_queue("log drivers"), self._wakeup.within, self._log.warn
@@ -67,7 +67,9 @@ class Tasks:
         self.boot = secrets.token_hex(8)
         self.tree = CgroupTree.detect(instance)
         self.zygote = Zygote()
-        self.runtime_directories = RuntimeDirectories(self._deletions)
+        # A separate queue, because tasks wait for their credentials to be deleted.
+        deletions = Deletions(self._add_queue("deletions"), self._log.warn, of_task=True)
+        self.runtime_directories = RuntimeDirectories(deletions)
         self.processes: dict[str, TaskProcess] = {}
         self.notifier = ChangeNotifier()
         self.shortage = ""
@@ -289,13 +291,13 @@ class Tasks:
         self.runtime_directories.release(task_id)
         if process.settings.credentials:
             ticket = self._discard_credentials(process)
-            process.queued_work.append((self._deletions, ticket))
+            process.queued_work.append((self._credentials.queue, ticket))
         self._ending[task_id] = process
         self._end_after_queued_work(process)
 
     def _discard_credentials(self, process: TaskProcess) -> int:
         path = Path(process.settings.credentials)
-        return discard_tree(path.parent.resolve() / path.name, self._deletions)
+        return self._credentials.discard(path.parent.resolve() / path.name)
 
     def _end_after_queued_work(self, process: TaskProcess) -> None:
         """End a task once its output is written and its secrets are deleted, unless that lags."""
