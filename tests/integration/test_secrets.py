@@ -117,7 +117,7 @@ def test_files_are_readable_only_by_task_user(node: RealNode):
     )
     directory = credentials_dir(node, service)
     assert [
-        f"500 {user.pw_uid} {directory}",
+        f"550 0 {directory}",  # The group's bits are the mask of the ACL.
         f"400 {user.pw_uid} {directory}/key",
         f"444 {user.pw_uid} {directory}/loose",
     ] == read_output(node, service, 3)

@@ -4,14 +4,16 @@ As with systemd credentials, the files are stored only in memory and are private
 The supervisord plugin removes them when the task exits, even if no agent is running.
 
     /run/swarmd-<node>/    0711, owned by the agent's user
-        <task id>/         0500, owned by the task's user
+        <task id>/         0500, owned by the agent's user, with an ACL for the task's user
             <target>       the mode of the reference, or 0400 by default
 """
 
 import asyncio
 import contextlib
+import errno
 import hashlib
 import os
+import struct
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -19,6 +21,7 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
+from swarmd.system import trusted_paths
 from swarmd.system.memory_directory import MemoryDirectory, NoTmpfsError
 from swarmd.system.trees import remove_tree
 from workers.agent.executors.errors import RejectedError
@@ -32,6 +35,9 @@ _READ_ONLY_DIR_MODE: Final = 0o500
 _WRITABLE_DIR_MODE: Final = 0o700
 _DEFAULT_FILE_MODE: Final = 0o400
 _PERMISSIONS: Final = 0o777
+_ACL_VERSION: Final = struct.pack("<I", 2)
+_ACL_ENTRY: Final = struct.Struct("<HHI")  # tag, permissions, ID
+_ACL_OWNER, _ACL_USER, _ACL_GROUP, _ACL_MASK, _ACL_OTHER = 0x01, 0x02, 0x04, 0x10, 0x20
 
 
 @dataclass(frozen=True, slots=True)
@@ -225,7 +231,8 @@ def _populate(directory: Path, files: Iterable[Credential], account: Account) ->
     directory.mkdir(mode=_WRITABLE_DIR_MODE)
     for file in files:
         _write(directory, file)
-    _transfer_ownership(directory, account)
+    for path, _, _ in os.walk(directory, topdown=False):
+        _grant_access(Path(path), account)
 
 
 def _replace_files(directory: Path, files: Sequence[Credential]) -> None:
@@ -238,24 +245,20 @@ def _replace_files(directory: Path, files: Sequence[Credential]) -> None:
             _write(staging, file)
         for file in files:
             target = Path(file.target)
-            with _writable(directory, target.parent) as parent:
+            with _writable(directory.parent.resolve() / directory.name / target.parent) as parent:
                 os.rename(staging / target, target.name, dst_dir_fd=parent)
     finally:
         remove_tree(staging)
 
 
 @contextlib.contextmanager
-def _writable(directory: Path, relative: Path) -> Iterator[int]:
-    """Open a subdirectory for changes, without following links that the task may have created."""
-    flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+def _writable(directory: Path) -> Iterator[int]:
+    """Open a directory for changes. It belongs to the task's user if it has no ACL."""
     with contextlib.ExitStack() as stack:
-        descriptor = os.open(directory, flags)
-        stack.callback(os.close, descriptor)
-        for name in relative.parts:
-            descriptor = os.open(name, flags, dir_fd=descriptor)
-            stack.callback(os.close, descriptor)
-        os.fchmod(descriptor, _WRITABLE_DIR_MODE)
-        stack.callback(os.fchmod, descriptor, _READ_ONLY_DIR_MODE)
+        descriptor = stack.enter_context(trusted_paths.open_directory(str(directory), create=False))
+        if os.geteuid():
+            os.fchmod(descriptor, _WRITABLE_DIR_MODE)
+            stack.callback(os.fchmod, descriptor, _READ_ONLY_DIR_MODE)
         yield descriptor
 
 
@@ -269,11 +272,20 @@ def _write(directory: Path, file: Credential) -> None:
         out.write(file.data)
 
 
-def _transfer_ownership(directory: Path, account: Account) -> None:
-    """Make the directories readable by the task's user, deepest first."""
-    for path, _, _ in os.walk(directory, topdown=False):
-        os.chown(path, account.uid, account.gid)
-        Path(path).chmod(_READ_ONLY_DIR_MODE)
+def _grant_access(directory: Path, account: Account) -> None:
+    """Let the task's user read a directory but not change it, if the file system has ACLs."""
+    directory.chmod(_READ_ONLY_DIR_MODE)
+    if account.uid == os.geteuid():
+        return
+    read = os.R_OK | os.X_OK
+    entries = {_ACL_OWNER: read, _ACL_USER: read, _ACL_GROUP: 0, _ACL_MASK: read, _ACL_OTHER: 0}
+    acl = b"".join(_ACL_ENTRY.pack(tag, access, account.uid) for tag, access in entries.items())
+    try:
+        os.setxattr(directory, "system.posix_acl_access", _ACL_VERSION + acl)
+    except OSError as error:
+        if error.errno != errno.ENOTSUP:
+            raise
+        os.chown(directory, account.uid, account.gid)
 
 
 def _entries(base: Path) -> Iterator[Path]:

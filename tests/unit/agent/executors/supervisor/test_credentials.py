@@ -1,5 +1,6 @@
 """Tests for the location, names and ownership of secret and config files."""
 
+import errno
 import os
 from pathlib import Path
 
@@ -185,3 +186,22 @@ def test_replace_does_not_follow_a_link_that_the_task_created(store, tmpfs):
     with pytest.raises(RejectedError, match="cannot write"):
         store.replace("t1", [nested_file(b"new")])
     assert [] == list(elsewhere.iterdir())
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="requires root")
+@pytest.mark.parametrize("has_acls", [True, False], ids=["acl", "owned-as-in-0.3.0"])
+def test_replace_keeps_the_directory_and_its_permissions(store, tmpfs, monkeypatch, has_acls):
+    def unsupported(*args):
+        raise OSError(errno.ENOTSUP, "no ACLs")
+
+    if not has_acls:
+        monkeypatch.setattr(os, "setxattr", unsupported)
+    store.write("t", [FILE], Account(uid=7, gid=8, groups=(), name="x", home="/"))
+    directory = store.directory("t")
+    inode = directory.stat().st_ino
+    store.replace("t", [Credential("key", b"new", 0o400, 7, 8)])
+    info = directory.stat()
+    assert (inode, b"new") == (info.st_ino, (directory / "key").read_bytes())
+    assert ((0, 0o40550) if has_acls else (7, 0o40500)) == (info.st_uid, info.st_mode)
+    store.discard("t")
+    assert [] == list(tmpfs.iterdir())
