@@ -3,6 +3,9 @@
 Both directions use constant memory. Below the path that the user named, no symbolic link is
 followed, even if another process replaces a directory during the copy. Owners and the setuid,
 setgid and sticky bits are not copied.
+
+In the named path itself, root follows only trusted links, unless `is_local` marks it as a path on
+the client.
 """
 
 import contextlib
@@ -12,6 +15,8 @@ import stat
 import tarfile
 from collections.abc import Callable, Iterator
 from typing import IO, Final, NamedTuple, cast
+
+from swarmd.system import trusted_paths
 
 CHUNK_BYTES: Final = 256 << 10
 CONTENTS: Final = "."
@@ -47,11 +52,13 @@ def destination(path: str, name: str, *, is_directory: bool) -> tuple[str, str]:
 # Packing.
 
 
-def pack(path: str, name: str, warn: Callable[[str], None]) -> Iterator[bytes]:
+def pack(
+    path: str, name: str, warn: Callable[[str], None], *, is_local: bool = False
+) -> Iterator[bytes]:
     """Yield an archive that contains `path` as `name`. `warn` reports skipped special files."""
     directory, entry = split(path)
     buffer = bytearray()
-    with _explain("read", path), _opened(directory, _DIRECTORY) as parent:
+    with _explain("read", path), _open_named(directory, is_local) as parent:
         for data in _pack_entry(parent, entry, name, path.rstrip("/") or "/", warn):
             buffer += data
             while len(buffer) >= CHUNK_BYTES:
@@ -134,6 +141,7 @@ def unpack(
     name: str = CONTENTS,
     new_name: str = CONTENTS,
     confine: bool = False,
+    is_local: bool = False,
 ) -> None:
     """Extract an archive that contains only `name` into `directory`, as `new_name`.
 
@@ -144,7 +152,7 @@ def unpack(
     try:
         with (
             _explain("write to", directory),
-            _opened(directory, _DIRECTORY) as root,
+            _open_named(directory, is_local) as root,
             tarfile.open(
                 fileobj=cast("IO[bytes]", source), mode="r|", bufsize=_READ_AHEAD_BYTES
             ) as archive,
@@ -258,6 +266,17 @@ def _check_replaceable(parent: int, name: str) -> None:
             raise OSError(errno.EEXIST, "it is a socket, pipe or device")
 
 
+def _open_named(directory: str, is_local: bool) -> contextlib.AbstractContextManager[int]:
+    if is_local or os.geteuid():
+        return _opened(directory, _DIRECTORY)
+    real = trusted_paths.resolve(directory)
+    if not os.path.samefile(real, directory):  # noqa: PTH121 - pathlib is slow to import
+        raise trusted_paths.UnsafePathError(errno.EXDEV, "it leads into another mount namespace")
+    if real == "/":
+        return _opened(real, _DIRECTORY)
+    return trusted_paths.open_directory(real, create=False)
+
+
 @contextlib.contextmanager
 def _open_parent(root: int, parts: list[str]) -> Iterator[int]:
     directory = os.dup(root)
@@ -285,4 +304,5 @@ def _explain(action: str, path: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise ArchiveError(f"cannot {action} {path}: {error.strerror}") from error
+        fix = "; specify the real path" if isinstance(error, trusted_paths.UnsafePathError) else ""
+        raise ArchiveError(f"cannot {action} {path}: {error.strerror}{fix}") from error

@@ -19,6 +19,7 @@ from tests.support.exec_client import run_ctl, spawn_ctl
 
 USER = "nobody" if os.getuid() == 0 else pwd.getpwuid(os.getuid()).pw_name
 SECONDS = 90
+needs_root = pytest.mark.skipif(os.getuid() != 0, reason="switching users requires root")
 
 
 @pytest.fixture(scope="module")
@@ -216,3 +217,56 @@ def test_exec_can_be_disabled_on_a_node():
         result = run_ctl(node, "exec", service_id, "id")
     assert (1, b"") == (result.returncode, result.stdout)
     assert b"disabled on node" in result.stderr
+
+
+@needs_root
+def test_task_cannot_change_its_credentials_directory(node):
+    script = "cd $CREDENTIALS_DIRECTORY; chmod 700 .; mkdir new; mv token moved; ls; cat token"
+    assert "token\ns3cret" == shell(node, script)
+
+
+@needs_root
+@pytest.mark.parametrize(
+    "options", [["-u", "root"], ["-u", "daemon"], ["-u", "nobody:0"], ["--one-off", "-u", "root"]]
+)
+def test_other_user_inherits_only_harmless_variables(node, shared, options):
+    (shared / "env").write_text("#!/bin/sh\necho from the task")
+    (shared / "env").chmod(0o755)
+    paths = ("LD_LIBRARY_PATH", "PYTHONPATH", "BASH_ENV", "ANY_HOME", "LC_TIME", "TZ", "HOME")
+    variables = [f"PATH={shared}:/usr/bin:/bin", "LANG=C", *(f"{name}={shared}" for name in paths)]
+    service = node.create_service("sleep", "1000", user=USER, env=variables)
+    node.wait_running(service, 1)
+    assert b"from the task\n" == run_ctl(node, "exec", "-u", USER, service, "env").stdout
+    output = run_ctl(node, "exec", *options, "-e", "PERL5LIB=/a", service, "env").stdout.decode()
+    assert {"LANG=C", "PERL5LIB=/a"} <= set(output.split())
+    assert str(shared) not in output
+    node.remove_service(service)
+
+
+@needs_root
+def test_other_user_inherits_all_variables_of_a_root_task(node):
+    service = node.create_service("sleep", "1000", env=["COLOR=red"])
+    node.wait_running(service, 1)
+    assert "red nobody\n" == shell(node, "echo $COLOR $USER", "-u", "nobody", target=service)
+    node.remove_service(service)
+
+
+@needs_root
+def test_copy_as_root_does_not_follow_a_link_of_the_task(node, shared, tmp_path):
+    (shared / "marker").mkdir()
+    (shared / "marker/private").touch(0o600)
+    (tmp_path / "file").touch()
+    shell(node, f"ln -s marker {shared}/link")
+    service = node.create_service("sleep", "1000", user=USER, dir=f"{shared}/link")
+    node.wait_running(service, 1)
+    for paths in (
+        (f"{tmp_path}/file", f"web:{shared}/link"),
+        (f"{tmp_path}/file", f"{service}:file"),
+        (f"web:{shared}/link/private", f"{tmp_path}/copy"),
+    ):
+        result = run_ctl(node, "cp", "-u", "root", *paths)
+        assert b"link that another user controls; specify the real path" in result.stderr
+    assert ["private"] == [path.name for path in (shared / "marker").iterdir()]
+    real = run_ctl(node, "cp", "-u", "root", f"{tmp_path}/file", f"web:{shared}/marker")
+    assert 0 == real.returncode
+    node.remove_service(service)

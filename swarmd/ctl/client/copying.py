@@ -34,7 +34,13 @@ class Transfer:
             name, is_directory = archives.split(source)[1], os.path.isdir(target)  # noqa: PTH112 - Path("") is a directory
             directory, new_name = archives.destination(target, name, is_directory=is_directory)
             archives.unpack(
-                next_chunk, directory, _warn, name=name, new_name=new_name, confine=True
+                next_chunk,
+                directory,
+                _warn,
+                name=name,
+                new_name=new_name,
+                confine=True,
+                is_local=True,
             )
 
         await asyncio.to_thread(extract)
@@ -46,7 +52,7 @@ class Transfer:
         _, name = archives.destination(target, archives.split(source)[1], is_directory=is_directory)
         finishing = asyncio.create_task(self._finish())
         try:
-            for chunk in archives.pack(source, name, _warn):
+            for chunk in archives.pack(source, name, _warn, is_local=True):
                 if finishing.done():  # The task has failed, for example because its disk is full.
                     break
                 await self._command.write(chunk)

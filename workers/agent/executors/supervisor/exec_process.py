@@ -5,6 +5,7 @@ import errno
 import fcntl
 import json
 import os
+import re
 import signal
 import sys
 import termios
@@ -18,7 +19,8 @@ from swarmd.api.runtime import exec_requests
 from swarmd.errors import FailedPreconditionError, UnavailableError
 from swarmd.system import libc
 from workers.agent.executors.exec import HANGUP_GRACE_SECONDS
-from workers.agent.executors.supervisor import account, exec_runner, private_supervisord
+from workers.agent.executors.supervisor import account, exec_runner, private_supervisord, program
+from workers.agent.executors.supervisor.messages import ProgramSettings
 from workers.agent.executors.supervisor.plugin.child import Child
 
 _PIPE_BYTES: Final = 256 << 10
@@ -27,6 +29,13 @@ _MAX_FINAL_BYTES: Final = 4 << 20
 _MAX_TERMINAL_SIZE: Final = 0xFFFF
 _SIGNAL_BASE: Final = 128
 _NO_SUCH_FILE: Final = os.strerror(errno.ENOENT).encode()
+# The variables that a command with other privileges inherits. No locale or terminal is a path.
+_INHERITED: Final = re.compile(
+    r"(LANG|LANGUAGE|LC_[A-Z]+|TERM|COLORTERM|LOCALDOMAIN|PORT)=[\w.@:+ -]*"
+    r"|TZ=\w[\w/:,+-]*"
+    r"|(ARTIFACT|CACHE|CREDENTIALS|DATA|LOGS|RUNTIME|STATE)_DIRECTORY=/.*",
+    re.ASCII,
+)
 
 
 async def start(task: Child, request: ExecRequest, main_pid: int, host_uid: int) -> "HostCommand":
@@ -58,17 +67,33 @@ def _apply_request(task: Child, request: ExecRequest, host_uid: int) -> tuple[st
         argv = list(request.command)
     settings = task.settings
     environment = dict(settings.environment)
-    if request.HasField("terminal"):
-        environment.setdefault("TERM", "xterm")
     if request.user:
         user = account.resolve(request.user, (), host_uid)
-        if user.uid != settings.uid:
-            environment |= {"HOME": user.home, "USER": user.name, "LOGNAME": user.name}
+        environment = _environment_for(user, settings)
         settings = replace(settings, uid=user.uid, gid=user.gid, groups=list(user.groups))
+    if request.HasField("terminal"):
+        environment.setdefault("TERM", "xterm")
     environment |= dict(entry.partition("=")[::2] for entry in request.env)
     directory = request.directory or settings.directory
     settings = replace(settings, argv=argv, environment=environment, directory=directory)
     return mode, replace(task, settings=settings, parent=os.getpid())
+
+
+def _environment_for(user: account.Account, task: ProgramSettings) -> dict[str, str]:
+    """Return the task's variables, or as in sudo only a few if `user` has privileges that it lacks.
+
+    Even a variable from the spec can name a file that the task controls, as in PATH or BASH_ENV.
+    """
+    is_same_user = user.uid == task.uid
+    identity = {"HOME": user.home, "USER": user.name, "LOGNAME": user.name}
+    if task.uid == 0 or (is_same_user and {user.gid, *user.groups} <= {task.gid, *task.groups}):
+        return task.environment | ({} if is_same_user else identity)
+    inherited = {
+        name: value
+        for name, value in task.environment.items()
+        if _INHERITED.fullmatch(f"{name}={value}")
+    }
+    return inherited | identity | {"PATH": program.DEFAULT_PATH}
 
 
 class HostCommand:

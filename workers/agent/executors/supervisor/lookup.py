@@ -5,9 +5,12 @@ field name at the start of its message (`tasks.lacks_prerequisite`).
 """
 
 import contextlib
+import errno
 import os
+import struct
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Final
 
 from swarmd import api
 from swarmd.api.runtime import capabilities, env_files
@@ -18,6 +21,8 @@ from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor import account
 from workers.agent.executors.supervisor.account import Account
 from workers.agent.executors.supervisor.messages import HostInfo
+
+_AT_UID: Final = 11  # In the auxiliary vector, the real user at the time of exec.
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,25 +68,29 @@ def for_running_task(
     """
     try:
         user = account.resolve(container.user, container.groups, host.uid)
-    except RejectedError:
+    except RejectedError as error:
         status = _process_status(pid)
         uid, gid = status["Uid"][0], status["Gid"][0]
+        if uid == "0" and container.user.partition(":")[0] not in ("", "0", "root"):
+            # Any user's process is root while a setuid program asks for a password.
+            raise PermissionError(errno.EPERM, f"it has become root, and {error}") from error
         user = Account(int(uid), int(gid), tuple(map(int, status["Groups"])), name=uid, home="/")
     variables: dict[str, str] = {}
     for pattern in options.node_env_file:
         try:
             variables |= env_files.load([pattern])
         except (OSError, InvalidArgumentError):
-            variables |= _process_environment(pid)
+            variables |= _process_environment(pid, user.uid)
     directories = _runtime_directories(options, host)
     return TaskContext(user, variables, directories, _capabilities(container, host))
 
 
 def working_directory(configured: str, pid: int) -> str:
     """Return the directory for a running task's health check, even if its own was moved."""
-    for candidate in (configured, f"/proc/{pid}/cwd"):
-        with contextlib.suppress(OSError):
-            return os.path.realpath(candidate, strict=True)
+    if os.path.exists(configured):  # noqa: PTH110 - never raises
+        return configured  # Unresolved, so that a copy as root can check the links in it.
+    with contextlib.suppress(OSError):
+        return os.path.realpath(f"/proc/{pid}/cwd", strict=True)
     return "/"
 
 
@@ -111,9 +120,16 @@ def _process_status(pid: int) -> dict[str, list[str]]:
     return {name: value.split() for name, _, value in (line.partition(":") for line in lines)}
 
 
-def _process_environment(pid: int) -> dict[str, str]:
+def _process_environment(pid: int, uid: int) -> dict[str, str]:
+    """Return a process's variables, unless a user other than `uid` could have set them."""
     try:
-        entries = Path(f"/proc/{pid}/environ").read_bytes().decode(errors="replace").split("\0")
+        # The open file belongs to the current program, and is empty after another exec.
+        with Path(f"/proc/{pid}/environ").open("rb") as file:
+            vector = Path(f"/proc/{pid}/auxv").read_bytes()
+            was_started_by_user = struct.pack("LL", _AT_UID, uid) in vector
+            if not was_started_by_user or set(_process_status(pid)["Uid"]) != {str(uid)}:
+                return {}
+            entries = file.read().decode(errors="replace").split("\0")
     except PermissionError:
         return {}
     pairs = (entry.partition("=") for entry in entries)
