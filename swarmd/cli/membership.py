@@ -285,7 +285,7 @@ def _leave(state_dir: StateDir, member: Identity | None, deadline: float, *, for
     remove_networks(state_dir, deadline)
     for path in state_dir.cluster_state_paths():
         if path.is_dir():
-            shutil.rmtree(path)
+            shutil.rmtree(path)  # noqa: TID251 - the node's own files; errors must be raised
         else:
             path.unlink()
     ArtifactDirs(state_dir).remove_artifacts()

@@ -5,7 +5,6 @@ is never mistaken for an initialized node.
 """
 
 import asyncio
-import shutil
 from typing import Final
 
 from swarmd import api
@@ -16,6 +15,7 @@ from swarmd.state.state_dir import PRIVATE_DIR, StateDir
 from swarmd.store import SqliteBackend
 from swarmd.store.recovery import install_staged
 from swarmd.store.snapshot import import_snapshot
+from swarmd.system.trees import remove_tree
 
 _STAGING: Final = "importing"
 _IGNORED: Final = (_STAGING, "log", "lost+found")
@@ -40,7 +40,7 @@ async def create_state_dir(
 ) -> None:
     """Write the state directory. On an I/O error, clean up and raise CannotBootError."""
     staging = StateDir(state_dir.root / _STAGING)
-    shutil.rmtree(staging.root, ignore_errors=True)  # left by an import that was killed
+    remove_tree(staging.root)  # left by an import that was killed
     is_new = not state_dir.root.exists()
     try:
         for path in (staging.store.parent, staging.root_ca.parent):
@@ -52,7 +52,7 @@ async def create_state_dir(
         await import_snapshot(backend, store)
         await asyncio.to_thread(install_staged, staging, state_dir)
     except BaseException as error:
-        shutil.rmtree(state_dir.root if is_new else staging.root, ignore_errors=True)
+        remove_tree(state_dir.root if is_new else staging.root)
         if isinstance(error, OSError):
             raise CannotBootError(f"cannot write to {state_dir.root}: {error.strerror}") from error
         raise

@@ -11,7 +11,6 @@ import contextlib
 import fcntl
 import json
 import os
-import shutil
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from itertools import count
@@ -20,6 +19,7 @@ from typing import Any, Final, Self
 
 from swarmd.errors import CorruptStateError
 from swarmd.state.state_dir import replace_file
+from swarmd.system.trees import remove_tree
 
 MOVING: Final = "moving"  # the first member, while the store is being migrated into etcd
 EXISTING: Final = "existing"  # a member of an existing cluster
@@ -145,4 +145,4 @@ def discard(directory: Path) -> None:
 def sweep(directory: Path) -> None:
     """Delete discarded directories. A later call removes any files that etcd is still writing."""
     for leftover in directory.parent.glob(f"{directory.name}.gone.*"):
-        shutil.rmtree(leftover, ignore_errors=True)
+        remove_tree(leftover)

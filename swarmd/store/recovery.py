@@ -32,6 +32,7 @@ from swarmd.store.backup import unpack
 from swarmd.store.backup_uploads import write_uploads
 from swarmd.store.sqlite import SqliteBackend
 from swarmd.store.takeover import Takeover, take_over
+from swarmd.system.trees import remove_tree
 
 
 class RestorePlan(NamedTuple):
@@ -68,14 +69,14 @@ async def stage(plan: RestorePlan, state_dir: StateDir) -> StateDir:
     """
     staging = StateDir(state_dir.root / "restoring")
     try:
-        shutil.rmtree(staging.root, ignore_errors=True)  # left by an interrupted restore
+        remove_tree(staging.root)  # left by an interrupted restore
         for path in (staging.store.parent, staging.root_ca.parent):
             path.mkdir(mode=PRIVATE_DIR, parents=True)
         await _write_store(plan.takeover.store, staging)
         plan.certificates.save(staging)
         write_uploads(plan.uploads, ArtifactDirs(staging).uploads)
     except BaseException as error:
-        shutil.rmtree(staging.root, ignore_errors=True)
+        remove_tree(staging.root)
         if isinstance(error, OSError | SwarmError) and not isinstance(error, CorruptStateError):
             reason = error.strerror if isinstance(error, OSError) else error
             raise UnavailableError(f"nothing in {state_dir.root} was changed: {reason}") from error
@@ -108,7 +109,7 @@ def _install_uploads(staged: Path, directory: Path) -> None:
         for path in list(staged.iterdir()):
             shutil.move(path, directory / path.name)  # the directory may be on its own disk
         fsync_path(directory)
-        shutil.rmtree(staged.parent)
+        shutil.rmtree(staged.parent)  # noqa: TID251 - the node's own files; errors must be raised
 
 
 async def _write_store(snapshot: Snapshot, staging: StateDir) -> None:

@@ -22,6 +22,7 @@ from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.state.task_dirs import on_disk
+from swarmd.system.trees import remove_tree
 from workers.agent.executors import Controller
 from workers.agent.executors.supervisor import log_files
 from workers.agent.task_logs import archive_files
@@ -132,7 +133,7 @@ class LogArchive:
                 finally:  # A partial copy is better than none.
                     await self._add(task, copy, max_bytes)
             finally:
-                await asyncio.to_thread(shutil.rmtree, copy, ignore_errors=True)
+                await asyncio.to_thread(remove_tree, copy)
 
     async def _add(self, task: api.Task, directory: Path, max_bytes: int) -> None:
         measured = await asyncio.wrap_future(

@@ -10,7 +10,6 @@ An entry appears with a single rename, so a crash leaves it either complete or a
 import contextlib
 import json
 import os
-import shutil
 from collections.abc import Iterable
 from dataclasses import asdict
 from pathlib import Path
@@ -18,6 +17,7 @@ from typing import Final
 
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import PRIVATE_DIR, swap_file
+from swarmd.system.trees import remove_tree
 from workers.agent.executors.supervisor import line_times, log_files
 from workers.agent.task_logs.retention import Entry, Index, Policy
 
@@ -37,7 +37,7 @@ def load(root: Path) -> Index:
     for path in root.iterdir():
         if path.name != VERSION:
             log.warning("ignoring retained logs in an unknown format", extra=fields(directory=path))
-    shutil.rmtree(root / VERSION / COPIES, ignore_errors=True)
+    remove_tree(root / VERSION / COPIES)
     for service in (root / VERSION).glob("*/"):
         entries = [Entry.parse(service.name, name) for name in os.listdir(service)]  # noqa: PTH208
         for entry in sorted(filter(None, entries), key=lambda entry: entry.removed_ms):
@@ -47,7 +47,7 @@ def load(root: Path) -> Index:
         if service.name in index.services:
             index.services[service.name].policy = _load_policy(service / _LIMITS)
         else:
-            shutil.rmtree(service, ignore_errors=True)
+            remove_tree(service)
     return index
 
 
@@ -113,7 +113,7 @@ def move_in(root: Path, source: Path, entry: Entry) -> None:
         if log_files.FILE_NAME.fullmatch(other.name):
             continue
         if other.is_dir(follow_symlinks=False):
-            shutil.rmtree(other, ignore_errors=True)
+            remove_tree(Path(other))
         else:
             with contextlib.suppress(OSError):
                 Path(other).unlink()
@@ -122,6 +122,6 @@ def move_in(root: Path, source: Path, entry: Entry) -> None:
 def delete(root: Path, entries: Iterable[Entry], service_ids: Iterable[str]) -> None:
     """Delete entries, and the directories of services that have none left."""
     for entry in entries:
-        shutil.rmtree(entry_path(root, entry), ignore_errors=True)
+        remove_tree(entry_path(root, entry))
     for service_id in service_ids:
-        shutil.rmtree(root / VERSION / service_id, ignore_errors=True)
+        remove_tree(root / VERSION / service_id)

@@ -6,7 +6,6 @@ bind-mounted separately, with the mode and owner that its reference specifies.
 
 import errno
 import os
-import shutil
 import stat
 import threading
 from collections.abc import Iterable, Mapping, Sequence
@@ -16,6 +15,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.system.memory_directory import MemoryDirectory, NoTmpfsError
+from swarmd.system.trees import remove_tree
 from workers.agent.executors.docker import mounts
 from workers.agent.executors.errors import RejectedError
 from workers.agent.tasks.payloads import Payloads
@@ -49,12 +49,12 @@ class TaskFiles:
             return []
         with self._lock:
             directory = self._directory() / task_id
-            shutil.rmtree(directory, ignore_errors=True)
+            remove_tree(directory)
             directory.mkdir(mode=_PRIVATE_MODE)
         try:
             return [_write(directory / str(index), file, root) for index, file in enumerate(files)]
         except BaseException:
-            shutil.rmtree(directory, ignore_errors=True)
+            remove_tree(directory)
             raise
 
     def replace(
@@ -94,7 +94,7 @@ class TaskFiles:
         """Delete the task's files."""
         with self._lock:
             for base in self._memory.existing():
-                shutil.rmtree(base / task_id, ignore_errors=True)
+                remove_tree(base / task_id)
             self._memory.close()  # Removes the parent directory after the last task.
 
     def task_ids(self) -> set[str]:
