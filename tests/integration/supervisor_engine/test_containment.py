@@ -170,8 +170,8 @@ async def test_stalled_deletion_delays_no_task_and_keeps_no_secret(state_dir, in
                     await step()
                 assert not Path((await first_line(controller)).decode()).parent.exists()
             assert 2 == len(list(Path(top).iterdir()))
-            (tmp_path / "failing").unlink()
-            pipe.write_text("")
+            with pipe.open("w"):  # Waits until the deletion has stalled.
+                (tmp_path / "failing").unlink()
             assert await eventually(lambda: not any(Path(top).iterdir()))
 
 

@@ -7,15 +7,19 @@ supervisord.
 import errno
 import os
 import secrets
+import time
 from collections import deque
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 from swarmd.system.trees import remove_entry
 from swarmd.system.trusted_paths import is_protected, open_directory
 from workers.agent.executors.supervisor.messages import ProgramSettings
 from workers.agent.executors.supervisor.plugin.work_queue import WorkQueue
+
+_DELAY_SECONDS: Final = 0.1  # The deleting child must not compete with the task's restart.
 
 
 class Deletions:
@@ -38,9 +42,11 @@ class Deletions:
                 os.rename(path.name, aside.name, src_dir_fd=parent, dst_dir_fd=parent)
         except OSError:
             return 0
-        return self.queue.submit(partial(self._run, path, aside))
+        due = time.monotonic() + (_DELAY_SECONDS if self._of_task else 0.0)
+        return self.queue.submit(partial(self._run, path, aside, due))
 
-    def _run(self, path: Path, aside: Path) -> None:
+    def _run(self, path: Path, aside: Path, due: float) -> None:
+        time.sleep(max(0.0, due - time.monotonic()))
         if error := self._delete(aside):
             self._warn(f"cannot delete {path}, which is now {aside}: {error.strerror}")
             return
