@@ -127,6 +127,7 @@ def test_only_the_setup_command_writes_to_the_artifact(create, area):
     (app / "probe").write_text(PROBE)
     setup = f"sh probe . {shared} $HOME $CREDENTIALS_DIRECTORY/token > built"
     flags = ("--user=nobody", "--secret=token", f"--runtime-directory={area.name}")
+    flags += (f"--writable-path=/run/{area.name}",)  # It does not exist during the setup.
     service = create("--sandbox", *flags, f"--artifact={app}", f"--artifact-setup={setup}")
     assert ["rw", "r-", "-w", "r-"] == service.shell("cat built").split()
     expected = {".": "r-", f"/run/{area.name}": "-w"}

@@ -83,6 +83,8 @@ def confine(
 
 def for_setup(rules: list[PathRule], release: str) -> list[PathRule]:
     """Return the rules of a setup command, which also writes to its release."""
+    named = (RuleKind.HOST, RuleKind.HIDDEN)  # They may be in a volume or runtime directory.
+    rules = [rule._replace(optional=True) if rule.kind in named else rule for rule in rules]
     return [*rules, PathRule(RuleKind.HOST, release, release)] if rules else []
 
 
