@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.fakes.running_node import is_alive
 from swarmd import api
 from tests.support.cluster import RealNode, wait
 from tests.support.paths import ROOT
@@ -55,7 +56,12 @@ def test_older_release_never_starts_the_task(area, tmp_path):
         assert reason in " ".join(node.swarmd("doctor").stdout.split())
 
         switch(new, "--tasks")
-        assert service.pid
+        pid = service.pid
+
+        switch(old)
+        result = node.ctl("exec", service.id, "touch", f"{area}/x")
+        assert "confined task needs swarmd 0.4.0" in result.stderr
+        assert is_alive(pid)
 
         switch(old, "--tasks")
 

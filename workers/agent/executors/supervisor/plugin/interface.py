@@ -123,7 +123,13 @@ class SwarmdInterface:
         @param string notify_path The datagram socket to notify, or an empty string
         @return string result     JSON
         """
-        return self._changes(boot, number, notify_path).to_json()
+        changes = self._changes(boot, number, notify_path)
+        # Only agents before 0.4.0 call this. They would run health checks and commands outside a
+        # sandbox, unless joining the task's cgroup fails.
+        for status in changes.programs:
+            if self._tasks.processes[status.id].settings.path_rules:
+                status.cgroups[:] = ["/dev/null/a command in a confined task needs swarmd 0.4.0"]
+        return changes.to_json()
 
     def getChanges(self, boot: str, number: int, notify_path: str) -> str:
         """Like `changes`, but also return the reason if no task can start at present.
