@@ -16,6 +16,10 @@ from swarmd import api
 _T = TypeVar("_T")
 _LOCAL_RESTARTS: Final = re.compile(r" ?\(local restarts: ([0-9]{1,9})\)")
 _RESTART_NOTICE: Final = ": restart "
+_BEFORE_OUTPUT: Final = re.compile(
+    r"(?:health checks failed in a row|unhealthy container)(?=: )|(?=; last status: )"
+    r'|expanding (?:env "[^="]*|map entry "[^"]*")(?==)'  # releases before 0.4.0 quote the value
+)
 _PREREQUISITES: Final = ("command", "dir", "user", "groups", "env-file", "path", "sandbox")
 
 
@@ -126,6 +130,12 @@ def waits_for_node(status: api.TaskStatus) -> bool:
     return bool(status.err) and (
         TaskCondition.PINNED.holds(status) or TaskCondition.KEPT.holds(status)
     )
+
+
+def split_output(text: str) -> tuple[str, str]:
+    """Split a task's error, or a message that quotes one, before the text that the task wrote."""
+    match = _BEFORE_OUTPUT.search(text)
+    return (text[: match.end()], text[match.end() :]) if match else (text, "")
 
 
 def local_restarts(status: api.TaskStatus) -> int:

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from swarmd import masking
 from swarmd.errors import CannotBootError, CorruptStateError, ExitStatus, SwarmError
 
 
@@ -20,6 +21,6 @@ def report_failures(source: str | Path | None) -> Iterator[None]:
     except OSError as error:
         raise click.ClickException(f"{error.filename or source}: {error.strerror}") from error
     except SwarmError as error:
-        click.echo(f"Error: {error}", err=True)
+        click.echo(f"Error: {masking.hide_credentials(str(error))}", err=True)
         permanent = isinstance(error, CannotBootError | CorruptStateError)
         raise SystemExit(ExitStatus.CANNOT_BOOT if permanent else ExitStatus.FAILED) from error

@@ -23,6 +23,7 @@ from swarmd.cli.options import (
 )
 from swarmd.config import NodeConfig
 from swarmd.errors import InvalidArgumentError
+from swarmd.masked_group import MaskedGroup
 from swarmd.shell_completion import completion_command
 from swarmd.state.state_dir import StateDir
 from swarmd.system.stdio import guard_stdio
@@ -48,7 +49,7 @@ _LAZY_COMMANDS: Final = {
 _FUNCTIONS: Final = {"import": "import_swarm", "supervisord-config": "supervisord_config"}
 
 
-class LazyGroup(click.Group):
+class LazyGroup(MaskedGroup):
     """A group that imports its commands on demand.
 
     This program is also the node's long-lived parent process. The other commands' dependencies

@@ -14,6 +14,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from swarmd.ctl import ignored_flags
+from swarmd.masked_group import MaskedGroup
 from swarmd.system.stdio import guard_stdio
 
 _DEFAULT_SECTION: Final = "Commands"
@@ -157,7 +158,7 @@ def _help_text(option: click.Option, text: str) -> str:
     return f"{text} [{choices}]" if choices else text
 
 
-class AliasedGroup(click.Group):
+class AliasedGroup(MaskedGroup):
     """A command group with aliases, lazy imports and suggestions for unknown commands.
 
     `lazy_commands` are imported on first use, because importing all commands would double the

@@ -21,6 +21,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.x509.oid import NameOID
 
+from swarmd import masking
 from swarmd.errors import UnavailableError
 from swarmd.security.certificates import BadCertificateError, NodeCertificates, parse_chain
 from swarmd.security.identity import CA, MANAGER, Identity
@@ -85,9 +86,9 @@ class ExternalCA:
                 chain = _parse_response(*_post(url, body, self._make_tls_context()))
                 parse_chain(chain)
             except BadCertificateError as error:
-                refusals.append(f"{url}: {error}")
+                refusals.append(f"{masking.hide_credentials(url)}: {error}")
             except (OSError, http.client.HTTPException, ValueError) as error:
-                failures.append(f"{url}: {error}")
+                failures.append(f"{masking.hide_credentials(url)}: {error}")
             else:
                 return chain
         if not failures:

@@ -94,10 +94,16 @@ def normalize_inner_directory(working_directory: str) -> str:
 
 
 def _check_url(url: str) -> None:
-    parts = urlsplit(url)
+    try:
+        parts = urlsplit(url)
+        port = parts.port
+    except ValueError:  # its message can quote a password
+        raise ValueError(
+            "has an invalid host or port; for credentials, use --artifact-secret"
+        ) from None
     if "@" in parts.netloc:
         raise ValueError("must not contain credentials; use --artifact-secret")
-    if not parts.hostname or parts.port == 0:
+    if not parts.hostname or port == 0:
         raise ValueError("must name a host")
     if not url.isascii() or " " in url:
         raise ValueError("spaces and non-ASCII characters in a URL must be percent-encoded")

@@ -1,7 +1,7 @@
 """Compare two service specs, setting by setting.
 
 A default that is written out equals one that is omitted, because Docker clients send both forms.
-The values of environment variables and registry credentials never appear in the result.
+The values of environment variables and recognizable credentials never appear in the result.
 """
 
 import shlex
@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from google.protobuf import text_format
 from google.protobuf.message import Message
 
-from swarmd import api
+from swarmd import api, masking
 from swarmd.api import defaults, times
 from swarmd.api.settings import options
 
@@ -19,6 +19,7 @@ HIDDEN: Final = "(hidden)"
 _UNNAMED: Final = frozenset({"task", "container", "annotations", "replicated", "pull_options"})
 """Fields that add nothing to the name of a setting."""
 _ORDERED: Final = frozenset({"command", "args", "test", "preferences", "nameservers", "search"})
+_FREE_TEXT: Final = ("command", "args", "test", "label", "options", "mounts", "setup", "on_failure")
 _IMAGE_LABEL: Final = "com.docker.stack.image"  # repeats the image
 _WELL_KNOWN: Final = "google.protobuf."
 
@@ -36,6 +37,11 @@ class Difference(NamedTuple):
     def name(self) -> str:
         return f"{self.setting} {self.key}".rstrip()
 
+    @property
+    def is_free_text(self) -> bool:
+        """Whether the setting is passed to another program, and so can contain a credential."""
+        return self.setting.endswith(_FREE_TEXT)
+
 
 def compare(old: api.ServiceSpec, new: api.ServiceSpec) -> list[Difference]:
     """Return the differences between two specs."""
@@ -45,7 +51,21 @@ def compare(old: api.ServiceSpec, new: api.ServiceSpec) -> list[Difference]:
     if not any(spec.task.restart.HasField("delay") for spec in (old, new)):
         after.task.restart.ClearField("delay")  # its default depends on the image
         before.task.restart.ClearField("delay")
-    return list(_compare_messages("", before, after))
+    environment = [*old.task.container.env, *new.task.container.env]
+    return [_mask(change, environment) for change in _compare_messages("", before, after)]
+
+
+def _mask(change: Difference, environment: list[str]) -> Difference:
+    def hide(text: str) -> str:
+        if change.is_free_text:
+            if masking.is_sensitive(change.key):
+                return HIDDEN
+            text = masking.hide_values(text, environment)
+        return masking.hide_credentials(text)
+
+    if change.setting == "env":
+        return change._replace(key=masking.variable_name(change.key))
+    return change._replace(old=change.old and hide(change.old), new=change.new and hide(change.new))
 
 
 def _compare_messages(path: str, old: Message, new: Message) -> Iterator[Difference]:

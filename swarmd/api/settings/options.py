@@ -15,7 +15,7 @@ from datetime import UTC, tzinfo
 from enum import Enum, StrEnum
 from typing import Any, Final
 
-from swarmd import api
+from swarmd import api, masking
 from swarmd.api import labels
 from swarmd.api.networking import listening
 from swarmd.api.releases.artifact_sources import Source, is_inner_directory
@@ -54,7 +54,8 @@ class InvalidOptionError(InvalidArgumentError):
     """An option has an invalid value, or conflicts with the rest of the spec."""
 
     def __init__(self, label: str, text: str, reason: object) -> None:
-        super().__init__(f'invalid {label} "{text[:_MAX_QUOTED_CHARS]}": {reason}')
+        quoted = masking.hide_credentials(text)[:_MAX_QUOTED_CHARS]
+        super().__init__(f'invalid {label} "{quoted}": {reason}')
         self.label = label
         self.reason = str(reason)
 

@@ -5,17 +5,23 @@ arguments and working directory. All fields of a spec share one budget.
 """
 
 import json
+import re
 from collections.abc import Callable, Iterator, MutableMapping, MutableSequence
 from contextlib import contextmanager
 from functools import partial
+from typing import Final
 
-from swarmd import api
+from swarmd import api, masking
 from swarmd.api.templates.budget import Budget
 from swarmd.api.templates.errors import TemplateError
 from swarmd.api.templates.run import expand
 from swarmd.api.templates.values import Struct, raw
 
 _Renderer = Callable[[str], str]
+_CAUSE: Final = re.compile(
+    r"unclosed \w+$|can't evaluate field|undefined variable|\w+ more than [0-9]+ \w+$"
+)
+_ESCAPE_HINT: Final = 'correct the template, or write {{"{{"}} for a literal {{'
 
 
 def expand_container(
@@ -49,8 +55,17 @@ def _render(text: str, values: Struct, budget: Budget) -> str:
 
 def _expand_env(entry: str, render: _Renderer) -> str:
     name, equals, value = entry.partition("=")
-    with _error_context(f"expanding env {_quote(entry)}"):
-        return name + equals + render(value)
+    with _error_context(f"expanding env {_quote(masking.variable_name(name))}"):
+        return name + equals + _render_private(value, render)
+
+
+def _render_private(value: str, render: _Renderer) -> str:
+    """Expand a value that may be a password. Template errors quote parts of their input."""
+    try:
+        return render(value)
+    except TemplateError as error:
+        cause = match[0] if (match := _CAUSE.search(str(error))) else "invalid action"
+        raise TemplateError(f"template: {cause}; {_ESCAPE_HINT}") from None
 
 
 def _expand_mount(mount: api.Mount, render: _Renderer) -> None:
@@ -66,8 +81,8 @@ def _expand_mount(mount: api.Mount, render: _Renderer) -> None:
 
 def _expand_map(entries: MutableMapping[str, str], render: _Renderer) -> None:
     for key, value in list(entries.items()):
-        with _error_context(f"expanding map entry {_quote(key)}={_quote(value)}"):
-            entries[key] = render(value)
+        with _error_context(f"expanding map entry {_quote(key)}"):
+            entries[key] = _render_private(value, render)
 
 
 def _expand_process(container: api.ContainerSpec, render: _Renderer) -> None:

@@ -12,7 +12,7 @@ from typing import Final, Self
 
 import click
 
-from swarmd import api
+from swarmd import api, masking
 from swarmd.api.releases import artifacts
 from swarmd.api.releases.artifact_sources import UPLOAD, Source, parse_directory
 from swarmd.api.settings import option_support, options
@@ -88,7 +88,9 @@ def _name_errors(source: Source) -> Iterator[None]:
             reason = "the manager is too old for artifacts: upgrade it to 0.3.0 or later"
         elif isinstance(cause, OSError):
             reason = f"cannot read {cause.filename}: {cause.strerror}"
-        raise SwarmError(f"artifact {source.location}: {reason}") from error
+        raise SwarmError(
+            f"artifact {masking.hide_credentials(source.location)}: {reason}"
+        ) from error
 
 
 async def _pin(
@@ -112,7 +114,10 @@ async def _pin(
 
 
 def _warn(source: Source, text: str) -> None:
-    click.echo(printable(f"Warning: artifact {source.location}: {text}"), err=True)
+    click.echo(
+        printable(f"Warning: artifact {masking.hide_credentials(source.location)}: {text}"),
+        err=True,
+    )
 
 
 async def _resolve(control: Control, source: Source, secret_id: str) -> str:

@@ -6,7 +6,7 @@ environment if it is set there.
 
 from collections.abc import Mapping
 
-from swarmd.ctl.compose.errors import ComposeError, excerpt
+from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.text import decode
 
 
@@ -37,5 +37,5 @@ def _validate_line(key: str, text: str) -> str:
     if not key:
         return "missing variable name before ="
     if " " in key or "\t" in key:
-        return f"{excerpt(key)!r} is not a variable name: it contains whitespace; use NAME=VALUE"
+        return "the variable name contains whitespace; use NAME=VALUE, without `export`"
     return "contains a NUL byte" if "\0" in text else ""

@@ -1,13 +1,16 @@
 """Errors that identify a position in a Compose file."""
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
+from swarmd import masking
 from swarmd.errors import InvalidArgumentError
 
 KeyPath = tuple[str | int, ...]
 """The keys and list indexes from the root of a file to a value."""
 _MAX_EXCERPT_LENGTH: Final = 60
+_VARIABLE: Final = re.compile(r"\b([A-Z_][A-Z0-9_]*)=(?!=).+", re.DOTALL)
 
 
 class ComposeError(InvalidArgumentError):
@@ -37,5 +40,6 @@ def format_path(key_path: Sequence[str | int]) -> str:
 
 def excerpt(text: str) -> str:
     """Escape and truncate text from a file for use in a one-line message."""
+    text = _VARIABLE.sub(rf"\1={masking.MASK}", masking.hide_credentials(text))
     line = text if text.isprintable() else ascii(text)[1:-1]
     return line if len(line) <= _MAX_EXCERPT_LENGTH else line[: _MAX_EXCERPT_LENGTH - 1] + "…"

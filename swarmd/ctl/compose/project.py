@@ -80,6 +80,14 @@ class Project:
     notices: tuple[str, ...] = ()
     unset: variables.Unset = field(default_factory=list)
     """The unset variables, with the key path of each use."""
+    environment: Mapping[str, str] = field(default_factory=dict, repr=False)
+
+    def placeholders(self, key_path: KeyPath = ()) -> dict[str, str]:
+        """Map the values that were substituted at or below a key path to their `${NAME}`."""
+        result: dict[str, str] = {}
+        for source in self.sources:
+            result |= variables.placeholders(source.value, key_path, self.environment)
+        return result
 
     def section(self, name: str) -> dict[str, dict[str, Any]]:
         section: dict[str, dict[str, Any]] = self.value.get(name, {})
@@ -91,18 +99,21 @@ class Project:
         if len(self.sources) > 1:  # indexes in a merged list do not correspond to any one file
             key_path = tuple(itertools.takewhile(lambda key: isinstance(key, str), key_path))
         source = max(reversed(self.sources), key=lambda document: len(document.nearest(key_path)))
-        return _with_location(
-            error, source.name, source.line(key_path) if key_path else 0, self.unset
-        )
+        line = source.line(key_path) if key_path else 0
+        return _with_location(error, source.name, line, self.unset, self.placeholders(key_path))
 
 
 def _with_location(
-    error: ComposeError, file: str, line: int, unset: variables.Unset
+    error: ComposeError,
+    file: str,
+    line: int,
+    unset: variables.Unset,
+    placeholders: Mapping[str, str],
 ) -> ComposeError:
     """Copy the error, adding its location and any unset variables used in the value."""
     names = dict.fromkeys(name for name, location in unset if location == error.key_path)
     reason = "; ".join([error.reason, *(f"{name} is not set" for name in names)])
-    return ComposeError(reason, error.key_path, file=file, line=line)
+    return ComposeError(variables.hide(reason, placeholders), error.key_path, file=file, line=line)
 
 
 def load(
@@ -124,7 +135,9 @@ def load(
     for other in values[1:]:
         merged = merge(merged, other)
     hints = filter(None, [dotenv_hint(context, diagnostics.unset)])
-    return Project(merged, sources, (*_format_warnings(diagnostics), *hints), unset)
+    return Project(
+        merged, sources, (*_format_warnings(diagnostics), *hints), unset, context.environment
+    )
 
 
 def _load_document(
@@ -149,7 +162,10 @@ def _load_document(
     except ComposeError as error:
         if error.file:
             raise
-        raise _with_location(error, source.name, source.line(error.key_path), unset) from error
+        used = variables.placeholders(source.value, error.key_path, context.environment)
+        raise _with_location(
+            error, source.name, source.line(error.key_path), unset, used
+        ) from error
     version = "" if canonical.get("version") == "3" else canonical.get("version")
     return {**canonical, "version": version or LATEST_VERSION}
 

@@ -28,7 +28,7 @@ def split_command(text: str) -> list[str]:
     while position < len(text):
         match = _WORD.match(text, position)
         if match is None:
-            raise ComposeError(f"unterminated quote in {excerpt(text)!r}")
+            raise ComposeError("unterminated quote: close it, or use a list of arguments")
         if match["word"]:
             arguments.append(_PIECE.sub(_unquote, match["word"]))
         position = match.end()

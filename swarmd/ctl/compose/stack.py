@@ -1,7 +1,7 @@
 """Convert a Compose project to the objects of a stack, with warnings about its settings."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from swarmd import api
@@ -41,6 +41,8 @@ class Stack:
     restarted_with: dict[str, set[str]]
     """For each service, the dependencies whose update restarts it."""
     notices: tuple[str, ...]
+    placeholders: dict[str, str] = field(default_factory=dict, repr=False)
+    """The `${NAME}` reference for each substituted value."""
 
 
 def build_stack(name: str, project: Project, context: LoadContext) -> Stack:
@@ -89,6 +91,7 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
             f"{name}_{key}": {f"{name}_{other}" for other in others}
             for key, others in graph.restarted_with.items()
         },
+        placeholders=project.placeholders(),
         notices=(
             *project.notices,
             *graph.notices,

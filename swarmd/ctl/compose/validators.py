@@ -55,6 +55,9 @@ class Validator(Protocol):
 
 def type_error(validator: Validator, value: Any, key_path: KeyPath) -> ComposeError:
     """Build an error that names the expected type and the actual value."""
+    if isinstance(value, str) and (isinstance(validator, Pairs) or not key_path):
+        # It probably assigns variables.
+        return ComposeError(f"must be {validator.expected}, not a string", key_path)
     hint = ""
     if validator.expected.startswith("a string") and isinstance(value, bool | int | float):
         hint = ": put it in quotes"

@@ -16,11 +16,13 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
+from swarmd import masking
+from swarmd.ctl.compose.errors import ComposeError, KeyPath
 
 _NAME: Final = "[_a-zA-Z][_a-zA-Z0-9]*"
 _VARIABLE: Final = re.compile(rf"\$(?:(\$)|({_NAME})|\{{({_NAME})(?:\}}|(:?[-?+])))?", re.ASCII)
 _BRACE: Final = re.compile(r"\$\{|\}")
+_QUOTED: Final = re.compile(r"""(?<!\w)(['"])((?:\\.|[^\\])*?)\1""")
 _MAX_DEPTH: Final = 16
 
 
@@ -70,10 +72,8 @@ def substitute(
             end = _find_closing_brace(text, position, key_path)
             operand, position = text[position:end], end + 1
         if not escaped and (not name or position > len(text)):
-            snippet = excerpt(text[match.start() : match.start() + 30])
-            raise ComposeError(
-                f"invalid variable syntax at {snippet!r}; write $$ for a literal $", key_path
-            )
+            reason = f"invalid variable syntax at character {match.start() + 1}"
+            raise ComposeError(f"{reason}; write $$ for a literal $", key_path)
         if escaped:
             parts.append("$")
         elif _uses_operand(operator, environment.get(name)):
@@ -88,6 +88,32 @@ def substitute(
                 unset.append((name, key_path))
             parts.append(environment.get(name, ""))
     return "".join((*parts, text[position:]))
+
+
+def placeholders(
+    document: Any, key_path: KeyPath, environment: Mapping[str, str]
+) -> dict[str, str]:
+    """Map the value of each variable that is used at or below a key path to its `${NAME}`."""
+    for key in key_path:
+        if not isinstance(document, dict) or key not in document:
+            break  # the short syntax and merged lists have other paths than the canonical form
+        document = document[key]
+    names = (match[2] or match[3] or "" for match in _VARIABLE.finditer(str(document)))
+    return {environment[name]: f"${{{name}}}" for name in names if name in environment}
+
+
+def hide(message: str, references: Mapping[str, str]) -> str:
+    """Replace substituted values in a message, which may quote only a part of one."""
+
+    def hide_part(quoted: re.Match[str]) -> str:
+        size, text = masking.MIN_VALUE_CHARS, quoted[2]
+        parts = [text[start : start + size] for start in range(len(text) - size + 1)]
+        for value, reference in references.items():
+            if any(part in value for part in parts):
+                return f"{quoted[1]}{reference}{quoted[1]}"
+        return quoted[0]
+
+    return _QUOTED.sub(hide_part, masking.replace_values(message, references))
 
 
 def _find_closing_brace(text: str, start: int, key_path: KeyPath) -> int:

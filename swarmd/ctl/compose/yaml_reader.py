@@ -23,6 +23,8 @@ _CORE_TAG_PREFIX: Final = "tag:yaml.org,2002:"
 _ESCAPE: Final = re.compile(
     r"\\u(?P<high>[dD][89abAB][0-9a-fA-F]{2})\\u(?P<low>[dD][c-fC-F][0-9a-fA-F]{2})|\\."
 )
+_KNOWN_TAG: Final = re.compile(r"!(?:reset|override)|!!(?:binary|map|omap|seq|set|str|timestamp)")
+"""The tags that an error can name. Any other may be an unquoted password."""
 _Parser: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 _NULL: Final = frozenset({"", "~", "null", "Null", "NULL"})
@@ -179,7 +181,9 @@ class _Composer:
 
     def _resolve_alias(self, anchor: str | None, line: int) -> _Node:
         if anchor is None or anchor not in self._anchors:
-            raise _DocumentError(f"undefined anchor &{excerpt(anchor or '')}", line)
+            raise _DocumentError(
+                "undefined anchor: define it, or quote a value that starts with *", line
+            )
         return self._anchors[anchor]
 
     def _read_collection(self, event: Any, node: _Node) -> None:
@@ -214,14 +218,15 @@ def _read_scalar(event: Any, line: int) -> Any:
     value = resolve_scalar(event.value)
     kinds = {"int": int, "float": float, "bool": bool, "null": type(None)}
     if tag and type(value) is not kinds[tag]:
-        raise _DocumentError(f"{excerpt(event.value)!r} does not match its tag !!{tag}", line)
+        raise _DocumentError(f"the value does not match its tag !!{tag}", line)
     return value
 
 
 def _check_tag(event: Any, allowed: tuple[str, ...]) -> None:
     if event.tag not in (None, "!", *(_CORE_TAG_PREFIX + name for name in allowed)):
         tag = event.tag.replace(_CORE_TAG_PREFIX, "!!")
-        raise _DocumentError(f"unsupported tag {excerpt(tag)}", event.start_mark.line + 1)
+        name = f" {tag}" if _KNOWN_TAG.fullmatch(tag) else ": quote a value that starts with !"
+        raise _DocumentError(f"unsupported tag{name}", event.start_mark.line + 1)
 
 
 class Octal(int):

@@ -5,11 +5,17 @@ from typing import Any
 import pytest
 
 from swarmd import api
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.api.protos.journal_pb2 import JournalPage
+from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.store.redaction import redact
 from tests.support import builders
 
 SECRET = b"s3cr3t"
 TEXT = SECRET.decode()
+URL = f"https://u:{TEXT}@example.com/a?sig={TEXT}"
+ERROR = f"task: unhealthy container: {TEXT}"
 
 
 def container() -> api.ContainerSpec:
@@ -33,6 +39,14 @@ def make_sensitive_objects() -> list[Any]:
     info = api.VolumeInfo(volume_context={"password": TEXT})
     return [
         cluster,
+        Revision(spec={"annotations": {"labels": {"swarmd.artifact": URL}}}),
+        Deployment(cause=f"cannot fetch {URL}", failures=[{"message": ERROR}]),
+        JournalPage(entries=[{"why": ERROR}]),
+        Breaker(reason=f"no READY=1; last status: {TEXT}"),
+        api.Task(status={"err": ERROR}, service_annotations={"labels": {"a": URL}}),
+        api.Task(status={"err": f'expanding env "A={TEXT}": unclosed action'}),
+        api.Task(spec={"log_driver": {"options": {"splunk-token": TEXT}}}),
+        api.Task(spec={"container": {"env": [f"A={TEXT}"], "args": [f"-p{TEXT}"]}}),
         builders.secret(data=SECRET),
         builders.config(data=SECRET),
         service,
@@ -42,7 +56,9 @@ def make_sensitive_objects() -> list[Any]:
 
 
 @pytest.mark.parametrize(
-    "obj", make_sensitive_objects(), ids=lambda obj: type(obj).__name__.lower()
+    "obj",
+    make_sensitive_objects(),
+    ids=[f"{type(obj).__name__}-{n}" for n, obj in enumerate(make_sensitive_objects())],
 )
 def test_secrets_are_removed_without_modifying_original(obj: Any) -> None:
     before = obj.SerializeToString()

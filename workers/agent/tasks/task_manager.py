@@ -11,7 +11,7 @@ from typing import Final
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from swarmd import api
+from swarmd import api, masking
 from swarmd.api import conditions, equality, tasks, times
 from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.lifecycle import reloads
@@ -470,8 +470,11 @@ class TaskManager:
             self._in_backoff = False
 
     async def _fail(self, error: Exception) -> None:
+        cause, output = conditions.split_output(str(error) or type(error).__name__)
+        output = masking.hide_values(output, self._task.spec.container.env)
+        message = masking.hide_credentials(cause + output)
         if isinstance(error, ExecutorError):
-            log.warning("task failed", extra=self._fields(reason=error))
+            log.warning("task failed", extra=self._fields(reason=message))
         else:
             log.error("unexpected executor error", extra=self._fields(), exc_info=error)
         state = task_steps.after_failure(self._status.state)
@@ -479,7 +482,6 @@ class TaskManager:
         if isinstance(error, ExitError):
             container = container or api.ContainerStatus()
             container.exit_code = error.code
-        message = str(error) or type(error).__name__
         ports = await self._port_status()
         self._set_status(state, self._status.message, container, ports, err=message)
 

@@ -16,13 +16,13 @@ from swarmd.logs import fields, get_logger
 from swarmd.store import Created, ReadTx, Select, Store, Watcher, WriteTx, get_cluster
 from workers.manager import cluster_settings
 from workers.manager.alerts.targets import SENDERS, DeliveryError, Message
+from workers.manager.alerts.text import sanitize, single_line
 from workers.manager.guard import Guard
 
 log = get_logger(__name__)
 
 MAX_QUEUED: Final = 1000
 MAX_AGE_SECONDS: Final = 24 * 3600.0
-_MAX_FIELD_LENGTH: Final = 4096
 _FIRST_RETRY_SECONDS: Final = 2.0
 _MAX_RETRY_SECONDS: Final = 120.0
 
@@ -66,7 +66,7 @@ def encode(tx: ReadTx, alert: Alert) -> Message:
         "event": alert.event,
         "status": "resolved" if alert.resolved else "firing",
         "time": at.ToDatetime().strftime("%Y-%m-%dT%H:%M:%SZ"),
-        "text": alert.message + (f" ({alert.count} times)" if alert.count > 1 else ""),
+        "text": sanitize(alert.message) + (f" ({alert.count} times)" if alert.count > 1 else ""),
         "count": alert.count,
         "cluster_id": cluster.id if cluster else "",
         "service": alert.service_name,
@@ -74,14 +74,9 @@ def encode(tx: ReadTx, alert: Alert) -> Message:
         "node": alert.node_name,
         "node_id": alert.node_id,
     }
-    values |= {name: _clean(value) for name, value in values.items() if isinstance(value, str)}
+    values |= {name: single_line(value) for name, value in values.items() if isinstance(value, str)}
     environment = {f"SWARMD_ALERT_{name.upper()}": str(value) for name, value in values.items()}
     return Message(json.dumps(values).encode() + b"\n", environment)
-
-
-def _clean(text: str) -> str:
-    """Return text that fits in an environment variable, whichever release stored it."""
-    return "".join(char if char.isprintable() else " " for char in text[:_MAX_FIELD_LENGTH])
 
 
 class AlertSender:

@@ -14,6 +14,7 @@ from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.store import ReadTx, by
+from workers.manager.alerts.text import sanitize
 
 HEALTH: Final = "service"
 """The name of the topic for crash loops."""
@@ -217,8 +218,5 @@ def _observation(
     topic: str, occurrence: str, alert: Alert, event: str, message: str
 ) -> Observation:
     alert.event, alert.resolved = event, occurrence == _RESOLVED
-    # Errors can contain a program's output, and an environment variable cannot contain NUL.
-    alert.message = "".join(
-        character if character.isprintable() else " " for character in message[:_MAX_MESSAGE_CHARS]
-    )
+    alert.message = sanitize(message)[:_MAX_MESSAGE_CHARS]
     return Observation(topic, occurrence, alert)

@@ -18,7 +18,7 @@ from http import HTTPStatus
 from typing import Final
 from urllib.parse import SplitResult, unquote_to_bytes, urlsplit
 
-from swarmd import __version__
+from swarmd import __version__, masking
 from swarmd.clock import time_limit
 from swarmd.errors import SwarmError
 
@@ -131,7 +131,7 @@ async def run_command(command: str, message: Message) -> None:
             threading.Thread(target=process.wait, daemon=True).start()
     if code := process.returncode:
         reason = f"exit code {code}" if code > 0 else f"killed by signal {-code}"
-        text = " ".join(output.decode(errors="replace").split())
+        text = masking.hide_credentials(" ".join(output.decode(errors="replace").split()))
         raise DeliveryError(f"{reason}: {text}" if text else reason, _COMMAND_ATTEMPTS)
 
 

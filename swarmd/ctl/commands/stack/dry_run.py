@@ -4,7 +4,7 @@ import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from swarmd import api
+from swarmd import api, masking
 from swarmd.api import services
 from swarmd.api.display.words import counted
 from swarmd.api.jobs import runs
@@ -58,7 +58,10 @@ async def describe_deployment(
     for name, spec in desired.items():
         current = existing.get(name)
         if current is None:
-            lines += [f"Would create service {name}", *_diff(_blank(spec), spec, network_names)]
+            lines += [
+                f"Would create service {name}",
+                *_diff(_blank(spec), spec, network_names, stack),
+            ]
         elif current.spec == spec:
             lines.append(f"Unchanged service {name}")
         else:
@@ -67,7 +70,10 @@ async def describe_deployment(
                 for task in all_tasks
                 if task.id in outdated and task.service_id == current.id
             ]
-            lines += [f"Would update service {name}", *_diff(current.spec, spec, network_names)]
+            lines += [
+                f"Would update service {name}",
+                *_diff(current.spec, spec, network_names, stack),
+            ]
             lines += (f"  {effect}" for effect in _describe_effects(current, spec, replaced))
     return lines
 
@@ -112,7 +118,7 @@ def _blank(spec: api.ServiceSpec) -> api.ServiceSpec:
 
 
 def _diff(
-    old: api.ServiceSpec, new: api.ServiceSpec, network_names: Mapping[str, str]
+    old: api.ServiceSpec, new: api.ServiceSpec, network_names: Mapping[str, str], stack: Stack
 ) -> Iterator[str]:
     named = [api.ServiceSpec(), api.ServiceSpec()]
     for copy, spec in zip(named, (old, new), strict=True):
@@ -120,7 +126,17 @@ def _diff(
         copy.task.force_update = 0
         for network in copy.task.networks:
             network.target = network_names.get(network.target, network.target.removeprefix(_NEW))
-    return format_differences(spec_diff.compare(*named))
+    return format_differences(
+        _hide_variables(change, stack) for change in spec_diff.compare(*named)
+    )
+
+
+def _hide_variables(change: spec_diff.Difference, stack: Stack) -> spec_diff.Difference:
+    """Undo substitutions. The old setting probably has an earlier value of the same variable."""
+    new = change.new and masking.replace_values(change.new, stack.placeholders)
+    if new == change.new or not change.is_free_text:
+        return change
+    return change._replace(old=change.old and spec_diff.HIDDEN, new=new)
 
 
 def _task_name(service_name: str, task: api.Task, hostnames: Mapping[str, str]) -> str:

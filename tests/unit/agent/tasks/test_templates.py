@@ -39,4 +39,4 @@ def test_command_is_expanded_only_for_host_processes():
 def test_invalid_template_error_names_the_field():
     with pytest.raises(RejectedError) as caught:
         expand(env=["A={{.Nope}}"])
-    assert str(caught.value).startswith('expanding env failed: expanding env "A={{.Nope}}": ')
+    assert str(caught.value).startswith('expanding env failed: expanding env "A": ')

@@ -59,7 +59,7 @@ VOLUME = "expanding mounts failed: expanding volume"
 @pytest.mark.parametrize(
     ("container", "prefix"),
     [
-        ({"env": ["A={{.X}}"]}, 'expanding env failed: expanding env "A={{.X}}": template: '),
+        ({"env": ["A={{.X}}"]}, 'expanding env failed: expanding env "A": template: '),
         ({"hostname": "{{.X}}"}, "expanding hostname failed: template: "),
         (
             {"mounts": [{"source": "{{.X}}"}]},
@@ -71,7 +71,7 @@ VOLUME = "expanding mounts failed: expanding volume"
         ),
         (
             {"mounts": [{"volume_options": {"labels": {"k": "{{.X}}"}}}]},
-            f'{VOLUME} labels: expanding map entry "k"="{{{{.X}}}}": ',
+            f'{VOLUME} labels: expanding map entry "k": ',
         ),
         (
             {"mounts": [{"volume_options": {"driver_config": {"options": {"k": "{{.X}}"}}}}]},

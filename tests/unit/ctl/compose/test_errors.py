@@ -30,7 +30,7 @@ from tests.support.compose import make_context, project, service_error, stack_er
         ),
         ("environment: {A: [1]}", "environment.A: must be a string or a number, not a list"),
         ("tty: 'yes'", "services.web.tty: must be true or false, not the string 'yes'"),
-        ('command: "a \'b"', "services.web.command: unterminated quote in"),
+        ('command: "a \'b"', "services.web.command: unterminated quote: close it"),
         ("deploy: {mode: swarm}", "must be one of replicated, global, replicated-job, global-job"),
         ("deploy: {replicas: -1}", "services.web.deploy.replicas: must be between 0 and"),
         ("deploy: {replicas: 'x'}", "deploy.replicas: must be an integer, not the string 'x'"),

@@ -70,7 +70,7 @@ one: {<<: *a, user: bob}
 two: {<<: [*a, *b]}
 three: {<<: *one}
 """
-    with pytest.raises(ComposeError, match="undefined anchor &one"):
+    with pytest.raises(ComposeError, match="undefined anchor: define it"):
         read(text)
     document = read(text.replace("one: {", "one: &one {"))
     assert {"image": "host", "user": "bob"} == document["one"]
@@ -96,9 +96,9 @@ def test_line_numbers_are_recorded():
         ("[a]: b\n", "a list or mapping is not a valid key"),
         ("a: !reset x\n", "f.yml:1: unsupported tag !reset"),
         ("a: !!binary x\n", "unsupported tag !!binary"),
-        ("a: !!int x\n", "'x' does not match its tag !!int"),
-        ("a: *b\n", "f.yml:1: undefined anchor &b"),
-        ("a: &a [*a]\n", "undefined anchor &a"),
+        ("a: !!int x\n", "the value does not match its tag !!int"),
+        ("a: *b\n", "f.yml:1: undefined anchor: define it"),
+        ("a: &a [*a]\n", "undefined anchor: define it"),
         ("a: {<<: 1}\n", "<< takes a mapping, or a list of mappings"),
         ("a:\xa0b\nc: d\n", "invalid YAML: line 1, column 3: found a no-break space"),
         ("a: \x01\n", "invalid YAML: unacceptable character #x0001"),

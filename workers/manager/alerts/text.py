@@ -1,0 +1,22 @@
+"""Prepare an alert's text to leave the cluster."""
+
+import re
+from typing import Final
+
+from swarmd import masking
+from swarmd.api import conditions
+
+_MAX_CHARS: Final = 4096
+_BRACKETS: Final = str.maketrans("<>", "\u2039\u203a")
+_MENTION_OR_LINK: Final = re.compile(r"(?<![A-Za-z0-9])@(?=[A-Za-z])|\](?=\()")
+
+
+def sanitize(message: str) -> str:
+    """Remove task output and credentials, and disable the mentions and links of chat services."""
+    text = masking.hide_credentials(conditions.split_output(message)[0])
+    return _MENTION_OR_LINK.sub(r"\g<0> ", single_line(text).translate(_BRACKETS))
+
+
+def single_line(text: str) -> str:
+    """Return text that fits in an environment variable, whichever release stored it."""
+    return "".join(char if char.isprintable() else " " for char in text[:_MAX_CHARS])
