@@ -9,6 +9,7 @@ import pytest
 
 from swarmd import api
 from tests.support.sandbox import ctl, open_directory
+from workers.agent.executors.supervisor import directories
 
 NOBODY = pwd.getpwnam("nobody")
 MODES = pytest.mark.parametrize("mode", ["--sandbox", "--read-only"])
@@ -111,3 +112,11 @@ def test_second_deployment_changes_nothing(node, area):
     assert versions[0] == versions[1]
     assert "isolation" not in ctl(node, "stack", "deploy", "--dry-run", "-c", str(file), "shop")
     ctl(node, "stack", "rm", "shop")
+
+
+def test_mode_of_a_directory_that_a_user_moved_into_place_is_kept(area):
+    (area / "private").mkdir(0o700)
+    (area / "private/key").touch()
+    os.chown(area, NOBODY.pw_uid, -1)
+    directories.provide("state-directory", f"{area}/private", (0, 0), 0o777, resets_mode=True)
+    assert 0o700 == (area / "private").stat().st_mode & 0o777

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.fakes.running_node import is_alive
 from swarmd import api
+from tests.fakes.running_node import is_alive
 from tests.support.cluster import RealNode, wait
 from tests.support.paths import ROOT
 from tests.support.releases import UpgradableNode, check_out, install_release

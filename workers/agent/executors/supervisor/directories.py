@@ -81,7 +81,10 @@ def provide(
                     os.mkdir(name, mode, dir_fd=parent)
             directory = os.open(name, os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
             stack.callback(os.close, directory)
-            has_entries = os.fstat(directory).st_uid == os.getuid() != uid and os.listdir(directory)  # noqa: PTH208
+            if not is_new and not resets_mode and uid in (0, os.fstat(directory).st_uid):
+                return
+            with os.scandir(directory) as entries:
+                has_entries = any(entries)
             info = os.fstat(directory)  # Another replica may have claimed it in the meantime.
             if uid not in (0, info.st_uid):
                 if info.st_uid != os.getuid() or has_entries:
@@ -90,7 +93,9 @@ def provide(
                         f" {uid}; run chown -R {uid}:{gid} on it"
                     )
                 os.fchown(directory, uid, gid)
-            if (is_new or resets_mode) and stat.S_IMODE(info.st_mode) != mode:
+            # A parent's owner may have moved another directory here.
+            is_own = uid or not has_entries or trusted_paths.is_protected(path)
+            if (is_new or resets_mode) and is_own and stat.S_IMODE(info.st_mode) != mode:
                 os.fchmod(directory, mode)
     except OSError as error:
         raise RejectedError(f"{field}: cannot use {path}: {error.strerror}") from error
