@@ -87,7 +87,7 @@ class SupervisorController:
         clock: Clock,
         *,
         expand: Expand,
-        log_targets: Callable[[api.Task, ProgramSettings], list[LogTarget]],
+        log_targets: Callable[[api.Task], list[LogTarget]],
         dirs: TaskDirs,
         credentials: TaskCredentials,
         checks: Checks,
@@ -280,7 +280,7 @@ class SupervisorController:
         context = lookup.for_new_task(container, options.of_task(self._task), host)
         settings = self._settings(container, context, host.unavailable)
         directories.prepare(container, options.of_task(self._task), settings)
-        if targets := self._log_targets(self._task, settings):
+        if targets := self._log_targets(self._task):
             settings = replace(settings, log_targets=targets)
         return _Plan(container, settings, context)
 

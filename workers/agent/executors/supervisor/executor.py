@@ -142,7 +142,7 @@ class SupervisorExecutor:
             self._link,
             self._clock,
             expand=self._expand,
-            log_targets=lambda task, settings: log_targets.resolve(task, self._node, settings),
+            log_targets=lambda task: log_targets.resolve(task, self._node),
             dirs=self._dirs,
             credentials=TaskCredentials(self._credentials, task, payloads),
             checks=self._checks,

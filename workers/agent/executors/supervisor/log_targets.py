@@ -13,14 +13,14 @@ from swarmd.errors import InvalidArgumentError
 from swarmd.system import trusted_paths
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor import log_paths, program
-from workers.agent.executors.supervisor.messages import LogTarget, ProgramSettings
+from workers.agent.executors.supervisor.messages import LogTarget
 
 _DISK_ERRORS: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO})
 _CHECK_SECONDS: Final = 1.0
 _CHECKS: Final = ThreadPoolExecutor(1, thread_name_prefix="log file check")
 
 
-def resolve(task: api.Task, node: api.Node, _settings: ProgramSettings) -> list[LogTarget]:
+def resolve(task: api.Task, node: api.Node) -> list[LogTarget]:
     """Return the task's targets, or raise RejectedError. Blocks, which supervisord must not do."""
     driver = program.log_driver(task)
     if driver.name not in log_drivers.FORWARDING:

@@ -43,7 +43,7 @@ def resolve(name: str, options: dict[str, object]) -> list[LogTarget]:
     task.service_annotations.name = "web"
     task.spec.log_driver.name = name
     task.spec.log_driver.options.update({key: str(value) for key, value in options.items()})
-    return log_targets.resolve(task, NODE, SETTINGS)
+    return log_targets.resolve(task, NODE)
 
 
 class Plugin:
