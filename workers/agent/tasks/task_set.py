@@ -8,6 +8,7 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Iterator
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -401,5 +402,6 @@ class TaskSet:
                 networks=self._networks.task_networks(task) if self._networks else (),
             )
         if self._networks is not None:
-            dependencies = replace(dependencies, update_filter=self._networks.update_filter)
+            update_filter = partial(self._networks.update_filter, task)
+            dependencies = replace(dependencies, update_filter=update_filter)
         return self._engines.controller(task, dependencies, self._directory / task.id)

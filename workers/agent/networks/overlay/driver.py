@@ -24,8 +24,9 @@ from workers.agent.executors import AttachedNetwork
 from workers.agent.executors.errors import NotReadyError, RejectedError, TemporaryError
 from workers.agent.networks import cache_files
 from workers.agent.networks.discovery import Discovery
-from workers.agent.networks.isolation.bound_ports import BoundPorts
+from workers.agent.networks.isolation.bound_ports import BoundPorts, task_rules
 from workers.agent.networks.isolation.packet_filter import PacketFilter
+from workers.agent.networks.isolation.processes import is_isolated
 from workers.agent.networks.isolation.ruleset import Policy, node_sources
 from workers.agent.networks.overlay import arp, desired, firewall, host_description, plan, wireguard
 from workers.agent.networks.overlay.desired import HostNetwork, is_managed
@@ -168,8 +169,11 @@ class OverlayDriver:
         """
         return [self._join(task, attachment) for attachment in filter(is_managed, task.networks)]
 
-    async def update_filter(self) -> None:
+    async def update_filter(self, task: api.Task) -> None:
         """Install the rules for a host process that is about to start. Raises TemporaryError."""
+        service = self._discovery.services.get(task.service_id)
+        if not (is_isolated(task) or task_rules(task, service)):
+            return  # its restart must not wait for a reconciliation
         try:
             async with self._reconciling:
                 await self._restrict_ports()
