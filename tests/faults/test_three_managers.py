@@ -39,7 +39,10 @@ from tests.support.registers import Services
 from tests.support.shop import SHOP
 
 PAGE = DocPage(
-    "operations/high-availability.md", "operations/upgrading.md", "operations/security.md"
+    "operations/high-availability.md",
+    "operations/upgrading.md",
+    "operations/security.md",
+    "operations/root-ca.md",
 )
 TESTED_ELSEWHERE = {"swarmctl node inspect"}
 """Commands that the page only mentions. Other tests run them."""

@@ -35,12 +35,24 @@ def test_reference_page_is_up_to_date(name: str):
 def test_links_resolve():
     broken = []
     for page in [*ROOT.glob("*.md"), INDEX, *PAGES]:
-        for link in re.findall(r"\]\((?!https?:)([^)]+)\)", prose(page)):
+        for link in re.findall(r"\]\((?!https?:)([^) ]+)[^)]*\)", prose(page)):
             path, _, anchor = link.partition("#")
             target = page.parent / path if path else page
             if not target.exists() or (anchor and anchor not in anchors(target)):
                 broken.append(f"{page.relative_to(ROOT)}: {link}")
     assert broken == []
+
+
+def test_each_security_promise_names_existing_tests():
+    page = ROOT / "docs/operations/security.md"
+    model = page.read_text().partition("## Security model")[2].partition("\n## ")[0]
+    promises = re.findall(r"^\| .* \| (?!Tests)(.*)\|$", model, re.MULTILINE)
+    assert promises
+    for promise in promises:
+        tests = re.findall(r'\((\S+) "(test_\w+)"\)', promise)
+        assert tests, promise
+        for path, name in tests:
+            assert f"def {name}(" in (page.parent / path).read_text(), name
 
 
 def test_index_lists_every_page():

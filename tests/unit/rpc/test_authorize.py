@@ -140,3 +140,21 @@ def test_forwarded_call_uses_original_caller(authorizer):
     original = Caller("w", WORKER, "c1", "10.0.0.1:1", local=False)
     caller = authorizer.authorize(NODES, peer("m", MANAGER), encode_caller(original))
     assert ("w", WORKER, "m") == (caller.node_id, caller.role, caller.forwarded_by)
+
+
+def test_workers_can_call_only_agent_methods():
+    allowed = {
+        service.name: " ".join(sorted(names))
+        for service in iter_services()
+        if (names := [m.name for m in service.methods if WORKER in get_rule(m).roles])
+    }
+    assert allowed == {
+        "Artifacts": "Download",
+        "ArtifactRetention": "ListRetained",
+        "Discovery": "Follow",
+        "Dispatcher": "Assignments Heartbeat Session Tasks UpdateTaskStatus UpdateVolumeStatus",
+        "LogBroker": "ListenSubscriptions PublishLogs",
+        "NodeCalls": "AnswerCall WatchCalls",
+        "NodeLoss": "FollowProbes RenewLeases ReportProbes",
+        "ResourceAllocator": "AttachNetwork DetachNetwork",
+    }
