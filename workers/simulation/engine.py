@@ -13,6 +13,7 @@ from typing import Any, Final, Protocol
 
 from swarmd import api
 from swarmd.api import tasks
+from swarmd.api.runtime import confinement
 from swarmd.api.settings import kinds
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import (
@@ -193,6 +194,7 @@ class Engine:
         ):
             description.engine.plugins.add(type=kind, name=name)
         kinds.describe(description)
+        confinement.describe(description, list(confinement.Level), "")
 
     async def configure(self, node: api.Node) -> None:
         """Ignore node updates."""
