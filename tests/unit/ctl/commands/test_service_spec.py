@@ -341,3 +341,14 @@ def test_relative_workdir_is_resolved_only_for_host_processes(
 def test_sysctl_is_removed_by_key_with_or_without_a_value(entry: str):
     spec = create_spec("--sysctl", "net.a=1", "--sysctl", "net.b=1", "nginx")
     assert {"net.b": "1"} == dict(update_spec(spec, "--sysctl-rm", entry).task.container.sysctls)
+
+
+def test_tmpfs_accepts_the_options_that_always_apply():
+    (mount,) = create_host_spec("--tmpfs", "/a:rw,noexec,nosuid,nodev").task.container.mounts
+    assert mount.tmpfs_options.options == "noexec"
+
+
+def test_relative_bind_source_starts_at_the_current_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (mount,) = create_host_spec("--bind", "./a:/b").task.container.mounts
+    assert mount.source == str(tmp_path / "a")

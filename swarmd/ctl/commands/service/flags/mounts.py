@@ -161,7 +161,9 @@ def _parse_source_and_target(text: str, kind: api.Mount.Type.ValueType, flag: st
     target = re.sub(":r[ow]$", "", target)
     if not separator or not source or not target or (target.startswith("/") and ":" in target):
         raise click.BadParameter(f"{text!r} is not source:target[:ro]", param_hint=flag)
-    return api.Mount(type=kind, source=source, target=target, readonly=readonly)
+    mount = api.Mount(type=kind, target=target, readonly=readonly)
+    _set_source(mount, source)
+    return mount
 
 
 def _parse_volume(text: str) -> api.Mount:
@@ -188,6 +190,6 @@ def parse_tmpfs(text: str) -> api.Mount:
             mount.readonly = option == "ro"
         elif option in ("exec", "noexec"):
             mount.tmpfs_options.options = option
-        else:
+        elif option not in ("nosuid", "nodev"):  # These always apply.
             raise click.BadParameter(f"{option!r} is not a tmpfs option", param_hint="--tmpfs")
     return mount
