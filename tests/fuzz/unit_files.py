@@ -11,6 +11,8 @@ SEEDS = [
     b"[Service]\nType=notify\nExecStart=a\nRestart=always\nRestartSec=1min 2s\nTimeoutSec=5\n",
     b"[Service]\nExecStart=a\nCapabilityBoundingSet=~CAP_KILL\nRuntimeDirectory=a/b\nUMask=07\n",
     b"[Service]\nExecStart=a\nWorkingDirectory=/a\nSupplementaryGroups=a b\nKillSignal=INT\n",
+    b"[Service]\nExecStart=a\nProtectHome=tmpfs\nReadOnlyPaths=-/a '/b,c'\nStateDirectory=a:b\n",
+    b"[Service]\nExecStart=a\nBindPaths=/a:/b/c -/d\nTemporaryFileSystem=/b:ro,size=1M,mode=700\n",
     b"[Unit]\nAfter=b\nConditionPathExists=|!/a\n[Service]\nType=oneshot\nExecStart=a ; b\n",
     b"[Service]\nExecStart=a\nSuccessExitStatus=2\n[Timer]\nOnCalendar=Mon *-*-1..7 0/2:05 UTC\n",
 ]

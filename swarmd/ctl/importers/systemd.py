@@ -16,6 +16,7 @@ from swarmd.ctl.importers.draft import Draft, Service, duration, service_name
 from swarmd.ctl.importers.owners import ROOT
 from swarmd.ctl.importers.sources import ConversionError
 from swarmd.ctl.importers.systemd_file import Unit
+from swarmd.ctl.importers.systemd_filesystem import FileSystem
 from swarmd.errors import InvalidArgumentError
 
 _DEFAULT_STOP_SECONDS: Final = 90
@@ -42,6 +43,12 @@ _RESTART: Final = {
     "on-abort": ("on-failure", "becomes on-failure, which includes non-zero exit codes"),
     "on-watchdog": ("none", "is not converted: use a healthcheck and on-failure"),
 }
+# ExecStop= commands that only signal the main process and wait.
+# After SIGTERM, PostgreSQL would wait until all its clients disconnect.
+_STOP_COMMANDS: Final = {
+    r"pg_ctl(cluster)?(?!.* (-m ?|--mode[ =])[si])( .*)? stop( .*)?": "SIGINT",
+    r"start-stop-daemon(?=.* --stop\b).* --(retry|signal)[ =]QUIT\b.*": "SIGQUIT",
+}
 _DEPENDENCY_CONDITIONS: Final = {
     "oneshot": "service_completed_successfully",
     "notify": "service_healthy",
@@ -60,14 +67,14 @@ _DEFAULT_VALUES: Final = {
 }
 _SANDBOX_SWITCHES: Final = "Private* Protect* Restrict* LockPersonality MemoryDenyWriteExecute"
 _HINTS: Final = {
-    f"{_SANDBOX_SWITCHES} SystemCall* *Paths *Directories Device* IPAddress* Root* ProcSubset"
-    " SecureBits RemoveIPC AppArmorProfile SELinuxContext TemporaryFileSystem": (
+    f"{_SANDBOX_SWITCHES} SystemCall* *Paths Device* IPAddress* Root* ProcSubset"
+    " SecureBits RemoveIPC AppArmorProfile SELinuxContext": (
         "the service runs without this protection"
     ),
     "ExecReload": "use `swarmctl service restart`",
     "ExecStop": "the service is stopped with its stop signal",
     "ExecStartPost ExecStopPost": "this command is not run",
-    "PermissionsStartOnly": "all commands run as the service's user",
+    "PermissionsStartOnly": "all commands run with the service's user and protections",
     "WatchdogSec": "use a healthcheck",
     "PIDFile GuessMainPID": "swarmd tracks processes without a PID file",
     "Standard[OE]* Syslog*": "the output goes to one log driver and to `swarmctl service logs`",
@@ -100,38 +107,48 @@ def convert(units: Sequence[Unit], zone: str) -> Draft:
 def _definition(unit: Unit, zone: str) -> dict[str, Any]:
     section, kind = unit.service, _type(unit)
     user = systemd_process.user(unit)
+    is_root = (user or "root").partition(":")[0] in ROOT
+    file_system = FileSystem(unit)
     directory, setup = systemd_process.working_directory(unit)
     success_codes = sorted(set(_success_codes(unit)) - {0})
     restart_policy, repeat_after = _restart_policy(unit)
     is_job = kind == "oneshot" or bool(unit.timers)
+    kill_signal, stop_signal = section.parse(_signal, "KillSignal"), _stop_command_signal(section)
     stop_timeout = section.parse(_timeout, "TimeoutStopSec", "TimeoutSec")
     return {
         "command": systemd_command.convert(
             unit,
             is_oneshot=kind == "oneshot",
-            is_root=(user or "root").partition(":")[0] in ROOT,
+            is_root=is_root,
+            is_hidden=file_system.hides,
             success_codes=success_codes,
             setup=setup,
             repeat_after=repeat_after,
         ),
         "working_dir": directory,
         "user": user,
-        **systemd_process.privileges(unit),
-        "environment": systemd_process.environment(unit),
+        **systemd_process.privileges(unit, is_root=is_root),
+        **file_system.compose_keys(),
+        "environment": systemd_process.environment(unit, file_system.environment),
         "labels": {
             **systemd_process.options(unit),
+            **file_system.labels(),
             **_readiness(unit),
-            labels.STOP_AS_GROUP: "true" if _stops_as_group(section) else None,
+            labels.STOP_AS_GROUP: "true" if _stops_as_group(section) and not stop_signal else None,
             labels.EXIT_CODES: ",".join(map(str, [0, *success_codes])) if success_codes else None,
         },
-        "stop_signal": section.parse(_signal, "KillSignal"),
+        "stop_signal": stop_signal or kill_signal,
         "stop_grace_period": duration(stop_timeout or _DEFAULT_STOP_SECONDS),
         "oom_score_adj": systemd_process.oom_score(unit),
         "ulimits": systemd_process.ulimits(section),
         "logging": systemd_logging.logging(unit),
         "deploy": {
             "mode": "replicated-job" if is_job else None,
-            "labels": _schedule(unit, zone),
+            "labels": {
+                **_schedule(unit, zone),
+                # On another node, the service would start with an empty state directory.
+                OPTIONS["pin"].label: "true" if file_system.has_state and not is_job else None,
+            },
             "resources": {"limits": systemd_process.resource_limits(section)},
             "restart_policy": restart_policy,
         },
@@ -162,6 +179,16 @@ def _signal(name: str) -> str:
     except InvalidArgumentError as error:
         raise ValueError(f"unknown signal {name!r}") from error
     return name
+
+
+def _stop_command_signal(section: Section) -> str | None:
+    """Return the signal that the last ExecStop= command sends, if it is a known command."""
+    for directive in section.peek("ExecStop")[-1:]:
+        for pattern, name in _STOP_COMMANDS.items():
+            if re.fullmatch(rf"-?(\S*/)?{pattern}", directive.value):
+                section.warn(directive, f"is not run: the main process receives {name} instead")
+                return name
+    return None
 
 
 def _stops_as_group(section: Section) -> bool:

@@ -7,7 +7,7 @@ follows systemd.service(5). It finds its own tools with `command -p`, since unit
 import itertools
 import re
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -111,6 +111,7 @@ def convert(
     *,
     is_oneshot: bool,
     is_root: bool,
+    is_hidden: Callable[[str], bool],
     success_codes: Sequence[int],
     setup: Sequence[str],
     repeat_after: float | None,
@@ -133,8 +134,8 @@ def convert(
     accepted = "|".join(map(str, success_codes))
     on_main_error = accepted and f" || case $? in {accepted}) ;; *) exit {failure};; esac"
     lines = [
-        *_conditions(unit, "Condition", 0, is_root=is_root),
-        *_conditions(unit, "Assert", failure, is_root=is_root),
+        *_conditions(unit, "Condition", 0, is_hidden, is_root=is_root),
+        *_conditions(unit, "Assert", failure, is_hidden, is_root=is_root),
         *setup,
         *_steps(checks, f" || exit $(($? == 255 ? {failure} : 0))"),
         *_steps(before, on_error),
@@ -165,21 +166,25 @@ def _take_commands(unit: Unit, key: str) -> list[Command]:
             for command in parse_commands(unit, directive.value):
                 commands.append(command)
                 if "+" in command.prefix or command.prefix.count("!") == 1:
-                    text = "runs with the service's user and privileges, despite its + or ! prefix"
+                    text = "runs with the service's user and protections, despite its + or ! prefix"
                     unit.service.warn(directive, text)
                 if "@" in command.prefix:
                     unit.service.warn(directive, "runs without the custom argv[0] of its @ prefix")
     return commands
 
 
-def _conditions(unit: Unit, kind: str, exit_code: int, *, is_root: bool) -> Iterator[str]:
+def _conditions(
+    unit: Unit, kind: str, exit_code: int, is_hidden: Callable[[str], bool], *, is_root: bool
+) -> Iterator[str]:
     """Yield shell lines that exit unless all tests, and one of those marked `|`, succeed."""
     section = unit.sections["Unit"]
     required: list[tuple[str, str]] = []
     alternatives: list[str] = []
     for directive in section.take_list(f"{kind}*"):
         with section.converting(directive):
-            test = _path_test(unit, directive, kind)
+            path, test = _path_test(unit, directive, kind)
+            if is_hidden(path):
+                raise UnsupportedValueError("the unit's protections hide this path from the check")
             if directive.value.startswith("|"):
                 alternatives.append(test)
             else:
@@ -192,7 +197,8 @@ def _conditions(unit: Unit, kind: str, exit_code: int, *, is_root: bool) -> Iter
         yield f"{test} || {{ echo 'not started: {name} is not met' >&2; exit {exit_code}; }}"
 
 
-def _path_test(unit: Unit, directive: Directive, kind: str) -> str:
+def _path_test(unit: Unit, directive: Directive, kind: str) -> tuple[str, str]:
+    """Return the path of a condition, and the shell command that tests it."""
     test = _PATH_TESTS.get(directive.key.removeprefix(kind))
     if test is None:
         raise UnsupportedValueError("the service starts without this check")
@@ -200,4 +206,4 @@ def _path_test(unit: Unit, directive: Directive, kind: str) -> str:
     path = unit.expand(value.removeprefix("!").lstrip(), templated=True)
     if not path.startswith("/"):
         raise ValueError(f"{value!r} is not an absolute path")
-    return ("! " if value.startswith("!") else "") + test.format(shlex.quote(path))
+    return path, ("! " if value.startswith("!") else "") + test.format(shlex.quote(path))

@@ -6,7 +6,7 @@ import pwd
 import re
 import socket
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -95,11 +95,13 @@ class Unit:
     def warn(self, text: str) -> None:
         self.notices.append(Notice(self.location, text))
 
-    def take_words(self, key: str) -> Iterator[tuple[Directive, str]]:
+    def take_words(
+        self, *keys: str, split: Callable[[str], list[str]] = systemd_syntax.words
+    ) -> Iterator[tuple[Directive, str]]:
         """Consume a list in [Service], and yield each expanded item with its directive."""
-        for directive in self.service.take_list(key):
+        for directive in self.service.take_list(*keys):
             with self.service.converting(directive):
-                items = [self.expand(word) for word in systemd_syntax.words(directive.value)]
+                items = [self.expand(word) for word in split(directive.value)]
             yield from ((directive, item) for item in items)
 
     def expand(self, text: str, *, templated: bool = False) -> str:

@@ -4,7 +4,7 @@ import math
 import os
 import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any, Final
 
@@ -18,16 +18,15 @@ from swarmd.ctl.importers.placeholders import render_templates
 from swarmd.ctl.importers.systemd_command import VARIABLE_NAME
 from swarmd.ctl.importers.systemd_file import Unit
 
-_DIRECTORY_ROOTS: Final = {"State": "%S", "Cache": "%C", "Logs": "%L", "Configuration": "%E"}
 _SIZE_LIMITS: Final = ("FSIZE", "DATA", "STACK", "CORE", "RSS", "AS", "MEMLOCK", "MSGQUEUE")
 _OTHER_LIMITS: Final = ("NOFILE", "NPROC", "SIGPENDING", "RTPRIO", "NICE", "CPU", "RTTIME")
 _ALL_CAPABILITIES: Final = frozenset(capabilities.NAMES)
 _IMPLIED_DROPS: Final = {
-    "PrivateDevices": {"CAP_MKNOD", "CAP_SYS_RAWIO"},
     "ProtectClock": {"CAP_SYS_TIME", "CAP_WAKE_ALARM"},
     "ProtectKernelLogs": {"CAP_SYSLOG"},
     "ProtectKernelModules": {"CAP_SYS_MODULE"},
 }
+_IMPLY_NO_NEW_PRIVILEGES: Final = ("PrivateDevices", "ProtectKernelTunables")
 _UNLIMITED: Final = -1
 
 
@@ -39,7 +38,9 @@ def user(unit: Unit) -> str | None:
     name, group = (section.parse(partial(_account_name, unit), key) for key in ("User", "Group"))
     if section.parse(syntax.boolean, "DynamicUser"):
         name = name or "nobody"
-        text = f"is not converted: the service runs as {name}, who must exist, without a sandbox"
+        text = f"is not converted: the service runs as {name}, who must exist"
+        if section.peek("StateDirectory", "CacheDirectory", "LogsDirectory"):
+            text += "; move its existing directories out of /var/*/private and change their owner"
         section.warn(section.peek("DynamicUser")[-1], text)
     return f"{name or 'root'}:{group}" if group else name
 
@@ -51,7 +52,7 @@ def _account_name(unit: Unit, text: str) -> str:
     return name
 
 
-def privileges(unit: Unit) -> dict[str, Any]:
+def privileges(unit: Unit, *, is_root: bool) -> dict[str, Any]:
     """Return the Compose keys for groups, capabilities and no-new-privileges."""
     section = unit.service
     bounding = _capability_set(section, "CapabilityBoundingSet", _ALL_CAPABILITIES)
@@ -60,12 +61,16 @@ def privileges(unit: Unit) -> dict[str, Any]:
             bounding -= dropped
             text = f"is partly converted: it only drops {' and '.join(sorted(dropped))}"
             section.warn(section.peek(key)[-1], text)
+    if section.parse(syntax.boolean, "PrivateDevices"):
+        bounding -= {"CAP_MKNOD", "CAP_SYS_RAWIO"}
     ambient, groups = frozenset[str](), []
     no_new_privileges = section.parse(syntax.boolean, "NoNewPrivileges")
     if not unit.account:  # a user's systemd instance cannot grant anything
         ambient = _capability_set(section, "AmbientCapabilities", frozenset()) & bounding
         groups = [group for _, group in unit.take_words("SupplementaryGroups")]
         no_new_privileges = section.parse(syntax.boolean, "DynamicUser") or no_new_privileges
+    if not is_root and any(section.parse(syntax.boolean, key) for key in _IMPLY_NO_NEW_PRIVILEGES):
+        no_new_privileges = True
     return {
         "group_add": list(dict.fromkeys(groups)),
         "security_opt": ["no-new-privileges:true"] if no_new_privileges else None,
@@ -105,8 +110,8 @@ def working_directory(unit: Unit) -> tuple[str | None, list[str]]:
     return None, [line if path == value else f"{line} 2>/dev/null || :"]
 
 
-def environment(unit: Unit) -> dict[str, str]:
-    variables = dict(_directory_variables(unit))
+def environment(unit: Unit, defaults: Mapping[str, str]) -> dict[str, str]:
+    variables = dict(defaults)
     for directive in unit.service.take_list("Environment"):
         with unit.service.converting(directive):
             for word in syntax.raw_words(directive.value):
@@ -124,31 +129,15 @@ def environment(unit: Unit) -> dict[str, str]:
     return {name: render_templates(value) for name, value in variables.items()}
 
 
-def _directory_variables(unit: Unit) -> Iterator[tuple[str, str]]:
-    """Yield STATE_DIRECTORY and similar variables. The directories persist but are not created."""
-    for kind, root in _DIRECTORY_ROOTS.items():
-        paths = []
-        for directive, name in unit.take_words(f"{kind}Directory"):
-            paths.append(f"{unit.expand(root)}/{name.partition(':')[0]}")
-            text = f"is not created: make sure that the service's user can access {paths[-1]}"
-            unit.service.warn(directive, text)
-        if paths:
-            yield f"{kind.upper()}_DIRECTORY", ":".join(paths)
-
-
 def options(unit: Unit) -> dict[str, str | None]:
-    """Return the labels for the umask, priority, environment files and runtime directories."""
+    """Return the labels for the umask, priority and environment files."""
     section = unit.service
     umask = section.parse(syntax.mode, "UMask")
     nice = section.parse(partial(_adjustment, unit, -20, 19), "Nice")
-    directories = ",".join(_runtime_directories(unit))
-    mode = section.parse(syntax.mode, "RuntimeDirectoryMode") if directories else None
     return {
         labels.UMASK: None if umask is None else f"{umask & 0o777:03o}",
         OPTIONS["nice"].label: None if nice is None else str(nice),
         OPTIONS["node_env_file"].label: ",".join(_environment_files(unit)) or None,
-        OPTIONS["runtime_directory"].label: directories or None,
-        OPTIONS["runtime_directory_mode"].label: None if mode is None else f"{mode:04o}",
     }
 
 
@@ -176,18 +165,6 @@ def _environment_files(unit: Unit) -> Iterator[str]:
                 section.warn(directive, "is read only once, before ExecStartPre runs")
             OPTIONS["node_env_file"].type.parse(path)
             yield path
-
-
-def _runtime_directories(unit: Unit) -> Iterator[str]:
-    if unit.account:
-        return
-    for directive, item in unit.take_words("RuntimeDirectory"):
-        name = item.rstrip("/")
-        is_plain = name.isprintable() and not re.search("[,: ]", name)
-        if not is_plain or {"", ".", ".."} & set(name.split("/")):
-            unit.service.warn(directive, f"is not converted: {item!r} is not a plain relative path")
-        else:
-            yield name
 
 
 def ulimits(section: Section) -> dict[str, Any]:

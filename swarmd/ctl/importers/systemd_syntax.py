@@ -81,11 +81,14 @@ def raw_words(text: str) -> list[str]:
 
 def unquote(word: str) -> str:
     """Remove quotes and decode C escapes. Unknown escapes are kept."""
-    pieces = (piece[1:-1] if piece[0] in "\"'" else piece for piece in _PIECE.findall(word))
     try:
-        return b"".join(_ESCAPE.sub(_unescape, piece.encode()) for piece in pieces).decode()
+        return b"".join(_ESCAPE.sub(_unescape, piece.encode()) for piece in _pieces(word)).decode()
     except UnicodeError as error:
         raise ValueError(f"the escapes in {word} are not valid UTF-8") from error
+
+
+def _pieces(word: str) -> Iterator[str]:
+    return (piece[1:-1] if piece[0] in "\"'" else piece for piece in _PIECE.findall(word))
 
 
 def has_unknown_escape(word: str) -> bool:
@@ -105,6 +108,11 @@ def _unescape(match: re.Match[bytes]) -> bytes:
 
 def words(text: str) -> list[str]:
     return [unquote(word) for word in raw_words(text)]
+
+
+def paths(text: str) -> list[str]:
+    """Split a list of paths, in which a backslash only quotes the next character."""
+    return [re.sub(r"\\(.)", r"\1", "".join(_pieces(word))) for word in raw_words(text)]
 
 
 def boolean(text: str) -> bool:

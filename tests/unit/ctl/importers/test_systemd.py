@@ -164,14 +164,14 @@ def test_variable_is_split_at_unquoted_spaces_and_never_evaluated(convert):
 @pytest.mark.parametrize(
     "lines",
     [
-        "PrivateTmp=yes",
+        "SystemCallFilter=@system-service",
         "SettingFromTheFuture=no",
         "user=bob",
         "DynamicUser=yes",
         "Type=forking",
         "ExecReload=kill -HUP $MAINPID",
         "ExecStartPre=+/bin/true",
-        "StateDirectory=web",
+        "ConfigurationDirectory=web",
         "StandardOutput=tty",
         "SendSIGKILL=no",
         "KillMode=process",
@@ -181,7 +181,7 @@ def test_variable_is_split_at_unquoted_spaces_and_never_evaluated(convert):
         "TimeoutStartSec=5",
         "Environment=A=1 2",
         r"Environment=A=\d",
-        "PrivateDevices=yes",
+        "ProtectClock=yes",
         "[Unit]\nUser=bob",
         "[Unit]\nRequires=web.socket",
         "[Unit]\nRequiresMountsFor=/srv",
@@ -352,3 +352,21 @@ def test_quoted_words_round_trip():
 def test_mutated_units_are_rejected_or_deployable():
     for data in (*unit_files.SEEDS, *mutations(unit_files.SEEDS, 2000)):
         unit_files.check(data)
+
+
+@pytest.mark.parametrize(
+    ("command", "signal"),
+    [
+        ("/usr/bin/pg_ctlcluster -m fast 15-main stop", "SIGINT"),
+        ("pg_ctl stop -D /srv/db", "SIGINT"),
+        ("pg_ctl stop -m smart", ""),
+        ("pg_ctl stop\nExecStop=", ""),
+        ("-/sbin/start-stop-daemon --stop --retry QUIT/5 --pidfile /run/a", "SIGQUIT"),
+        ("/bin/web stop", ""),
+    ],
+)
+def test_known_stop_command_becomes_a_signal_for_the_main_process(convert, command, signal):
+    result = convert(f"{START}ExecStop={command}")
+    assert result.container().stop_signal == signal
+    assert options.of_service(result.spec).stop_as_group == (not signal)
+    assert "ExecStop is not" in result.warnings[0]
