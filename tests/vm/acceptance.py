@@ -4,20 +4,14 @@ The tests share one guest and run in order. The file name keeps them out of the 
 """
 
 import json
-import os
-from pathlib import Path
 
 import pytest
 
 from swarmd import __version__
-from tests.support.paths import ROOT
-from tests.vm import image
-from tests.vm.guest import Guest
 
 PREVIOUS_COMMIT = "824e1bbc"
 PREVIOUS_VERSION = "0.3.0"
 WEB_REQUEST = "busybox wget -qO- http://127.0.0.1:8000/"
-DIAGNOSTICS = "journalctl -n 40 -u swarmd; tail -n 60 /var/lib/swarmd/log/swarmd.log; swarmctl ps"
 
 
 class Workload:
@@ -67,23 +61,13 @@ class Workload:
 
 
 @pytest.fixture(scope="module")
-def guest(tmp_path_factory, request):
-    cache = Path(os.environ.get("VM_IMAGE_CACHE", ROOT / "build/vm"))
-    with Guest(image.build(cache), tmp_path_factory.mktemp("guest")) as guest:
-        guest.copy_source(PREVIOUS_COMMIT, "/srv/previous")
-        guest.copy_source("HEAD", "/srv/current")
-        yield guest
-        if request.session.testsfailed:
-            pytest.fail(guest.run(DIAGNOSTICS)[1], pytrace=False)
-
-
-@pytest.fixture(scope="module")
 def workload(guest):
     return Workload(guest)
 
 
 def test_install_previous_release(guest, workload):
     assert guest.check("stat -fc %T /sys/fs/cgroup") == "cgroup2fs"
+    guest.copy_source(PREVIOUS_COMMIT, "/srv/previous")
     guest.check("PIP_COMPILE=false /srv/previous/deploy/install; systemctl enable --now swarmd")
     workload.deploy()
     workload.assert_intact()

@@ -16,7 +16,10 @@ _INSTALLED = (
     "systemd-sysv,udev,dbus,libpam-systemd,kmod,procps,tiny-initramfs,"
     "linux-image-cloud-amd64,busybox,redis-tools"
 )
-_AVAILABLE = "python3 python3-venv iproute2 nftables etcd-server wireguard-tools needrestart"
+_AVAILABLE = (
+    "python3 python3-venv iproute2 nftables etcd-server wireguard-tools needrestart"
+    " redis-server memcached nginx-light postgresql"
+)
 
 # Reads one base64-encoded script per line and replies with its exit status and output.
 _COMMAND_SERVER = """#!/bin/bash

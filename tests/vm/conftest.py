@@ -1,0 +1,21 @@
+import os
+from pathlib import Path
+
+import pytest
+
+from tests.support.paths import ROOT
+from tests.vm import image
+from tests.vm.guest import Guest
+
+DIAGNOSTICS = "journalctl -n 40 -u swarmd; tail -n 60 /var/lib/swarmd/log/swarmd.log; swarmctl ps"
+
+
+@pytest.fixture(scope="module")
+def guest(tmp_path_factory, request):
+    """A new guest with the current commit's source in /srv/current."""
+    cache = Path(os.environ.get("VM_IMAGE_CACHE", ROOT / "build/vm"))
+    with Guest(image.build(cache), tmp_path_factory.mktemp("guest")) as guest:
+        guest.copy_source("HEAD", "/srv/current")
+        yield guest
+        if request.session.testsfailed:
+            pytest.fail(guest.run(DIAGNOSTICS)[1], pytrace=False)
