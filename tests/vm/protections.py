@@ -43,6 +43,8 @@ CASES = {
     "InaccessibleDirectories=/opt/x\\ y '/opt/a/b'",
     "directories": "ProtectSystem=strict\nRuntimeDirectory=%N\nStateDirectory=%N/a\n"
     "LogsDirectory=%N\nCacheDirectory=%N\nCacheDirectoryMode=0500\nConfigurationDirectory=p",
+    "below-bind": "BindReadOnlyPaths=/opt/a:/opt/a/b\nReadWritePaths=/opt/a/b/file\n"
+    "BindPaths=/usr/p:/etc/p\nInaccessiblePaths=/etc/p/file",
     "mounts": "TemporaryFileSystem=/var/lib:ro /etc/p /usr/p:mode=1777\nStateDirectory=%N\n"
     "BindReadOnlyPaths=/opt/a:/var/lib/p\nBindPaths=/run/p /boot/p\nReadOnlyPaths=/run/p",
 }

@@ -74,7 +74,7 @@ _DYNAMIC_USER: Final = {"ProtectSystem": "strict", "ProtectHome": "read-only", "
 _TMPFS_DEFAULTS: Final = ("mode=755", "exec")
 # In a mount spec, mode 0 means the default, 1777.
 _TMPFS_OPTION: Final = re.compile(
-    r"r[ow]|(no)?exec|mode=(?!0+$)[0-7]{1,4}|size=[0-9]{1,9}[kKmMgG]?"
+    r"r[ow]|(no)?exec|mode=(?!0+$)[0-7]{1,4}|size=[0-9]{1,9}[kKmMgG]?|[ug]id=[0-9]{1,9}"
 )
 
 
@@ -235,10 +235,10 @@ class FileSystem:
                     raise UnsupportedValueError(f"{conflict} and stays writable")
                 self._rules[self._rules.index(parent)] = replace(parent, is_read_only=True)
             return True
-        elif not parent.replaces_content or rule.real_path in self._mount_points:
+        elif (
+            parent.kind not in (_Kind.PRIVATE, _Kind.TMPFS) or rule.real_path in self._mount_points
+        ):
             return False
-        elif parent.kind == _Kind.BIND:
-            raise UnsupportedValueError(conflict)
         if rule.kind != _Kind.HIDDEN and rule.directive.key not in _PRESETS:
             self._unit.service.warn(rule.directive, f"has no effect: {conflict}")
         return True

@@ -62,6 +62,7 @@ def settings(result) -> set[str]:
         ("InaccessiblePaths=/a /a/b; ReadOnlyPaths=/ab", {"hidden-path=/a", "read-only-path=/ab"}),
         ("ReadOnlyPaths=/a,b; ReadWritePaths=/a,b/c", {"/a,b:/a,b:ro", "/a,b/c:/a,b/c"}),
         ("BindPaths=/a; BindReadOnlyPaths=; BindReadOnlyPaths=/{{:/c:rbind", {"/{{:/c:ro"}),
+        ("BindPaths=/a:/b; InaccessiblePaths=/b/c", {"/a:/b", "hidden-path=/b/c"}),
         ("BindPaths=/a:/b; ReadOnlyPaths=/b", {"/a:/b:ro"}),
         ("TemporaryFileSystem=/a:ro; BindPaths=-/a/b", {"tmpfs:/a:ro", "writable-path=-/a/b"}),
         (
@@ -106,7 +107,6 @@ def test_path_below_a_hidden_directory_is_not_exposed(convert, protection, excep
         ("TemporaryFileSystem=/a:mode=000", "without the option 'mode=000'"),
         ("BindPaths=-/a:/b", "requires /a to exist"),
         ("BindPaths=/a:/b:norbind", "without the option 'norbind'"),
-        ("BindPaths=/a:/b; ReadOnlyPaths=/b/c", "not converted: /b/c is covered by BindPaths"),
         ("PrivateTmp=yes; ReadOnlyPaths=/tmp", "stays writable"),
         ("InaccessiblePaths=/var; StateDirectory=a", "/var/lib/a stays accessible"),
         ("StateDirectory=a:b", "without the symlink"),

@@ -180,6 +180,7 @@ def parse_tmpfs(text: str) -> api.Mount:
             f"{text!r} does not start with an absolute path", param_hint="--tmpfs"
         )
     mount = api.Mount(type=_Type.TMPFS, target=target)
+    others = {}
     for option in filter(None, options.split(",")):
         name, _, value = option.partition("=")
         if name == "size":
@@ -189,7 +190,11 @@ def parse_tmpfs(text: str) -> api.Mount:
         elif option in ("ro", "rw"):
             mount.readonly = option == "ro"
         elif option in ("exec", "noexec"):
-            mount.tmpfs_options.options = option
+            others["exec"] = option
+        elif re.fullmatch("(uid|gid|nr_inodes)=[0-9]+", option):
+            others[name] = option
         elif option not in ("nosuid", "nodev"):  # These always apply.
             raise click.BadParameter(f"{option!r} is not a tmpfs option", param_hint="--tmpfs")
+    if others:
+        mount.tmpfs_options.options = ",".join(others.values())
     return mount

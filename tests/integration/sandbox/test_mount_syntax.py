@@ -5,8 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import RealNode
-
 pytestmark = pytest.mark.skipif(os.getuid() != 0, reason="mounting requires root")
 
 COMPOSE_SHORT = """
@@ -24,13 +22,6 @@ FLAGS_LONG = (
     "--mount type=tmpfs,dst={0}/memory,tmpfs-size=1m,tmpfs-mode=750"
     " --mount type=bind,src=./source,dst={0}/rw --mount type=bind,src=./source,dst={0}/ro,ro"
 )
-
-
-@pytest.fixture(scope="module")
-def node():
-    with RealNode() as node:
-        node.run()
-        yield node
 
 
 @pytest.mark.parametrize(
@@ -66,3 +57,11 @@ def test_mounts_apply_to_the_process(node, tmp_path, monkeypatch, syntax):
     assert memory.f_flag & flags == flags
     assert (view / "memory").stat().st_mode & 0o7777 == 0o750
     node.remove_service(node.tasks()[0].service_id)
+
+
+def test_tmpfs_can_belong_to_a_user(node, create, area):
+    service = create(f"--tmpfs={area}:uid=1,noexec,gid=2,exec")
+    (pid,) = node.wait_running(service.id, 1).values()
+    view = Path(f"/proc/{pid}/root{area}")
+    assert (view.stat().st_uid, view.stat().st_gid) == (1, 2)
+    assert not os.statvfs(view).f_flag & os.ST_NOEXEC
