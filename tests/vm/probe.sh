@@ -7,7 +7,8 @@ for path; do
     [ -r "$path" ] && read=r
     true >"$path/probe.$$" && write=w
   elif [ -e "$path" ]; then
-    true <"$path" && read=r
+    # systemd hides a file behind an empty one, which root can open.
+    { [ ! -f "$path" ] || read -r _; } <"$path" && read=r
     true >>"$path" && write=w
   fi 2>/dev/null
   echo "$path $read$write"

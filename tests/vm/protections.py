@@ -68,7 +68,7 @@ def installation(guest):
         mount --mkdir -t tmpfs none /opt/a/mount
         for directory in {shlex.join(DIRECTORIES)}; do
           install -d -m 777 "$directory"
-          install -m 666 /dev/null "$directory/file"
+          install -m 666 /etc/hostname "$directory/file"
         done
     """)
 
@@ -123,7 +123,8 @@ def test_debian_unit_runs_with_its_protections(guest, unit):
         guest.wait(request, seconds=90)
         return guest.check(f"""
             pid=$(pgrep -ox {program})
-            nsenter -m -t $pid sh {PROBE} {shlex.join(PATHS)} /var/lib/redis /etc/redis
+            cd /proc/$pid/root
+            sh {PROBE} {shlex.join(f".{path}" for path in PATHS)} var/lib/redis etc/redis
             grep -E '^(Uid|Gid|Umask|CapEff|CapBnd|NoNewPrivs)' /proc/$pid/status
             cat /proc/$pid/oom_score_adj
         """).splitlines()
