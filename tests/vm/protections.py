@@ -48,6 +48,9 @@ CASES = {
     "mounts": "TemporaryFileSystem=/var/lib:ro /etc/p /usr/p:mode=1777\nStateDirectory=%N\n"
     "BindReadOnlyPaths=/opt/a:/var/lib/p\nBindPaths=/run/p /boot/p\nReadOnlyPaths=/run/p",
 }
+# systemd 252 leaves these writable, contrary to its manual: the mounts of ProtectHome=tmpfs, and
+# /run if ProtectSystem=strict is combined with ProtectKernelTunables= or ProtectProc=.
+STRICTER = {"home-tmpfs": {"/home": "r-"}, "redis-server": {"./run/p": "r-", "./run/p/file": "r-"}}
 # Each unit, its program, and a request that it must answer.
 PACKAGES = {
     "redis-server": ("redis-server", "redis-cli -e save"),
@@ -74,7 +77,7 @@ def installation(guest):
 
 
 def answers(output):
-    return dict(line.rsplit(" ", 1) for line in output.splitlines())
+    return dict(line.rsplit(maxsplit=1) for line in output.splitlines())
 
 
 @pytest.fixture(scope="module")
@@ -112,7 +115,8 @@ def test_probe_gets_the_same_answers(guest, case, user):
     assert {unprotected[path] for path in DIRECTORIES} == {"rw"}
     if user == "root" and case != "none":
         assert any(expected[path] != unprotected[path] for path in PATHS)
-    assert answers(guest.check(f"cat /srv/out/probe-{case}-{user}")) == expected
+    found = answers(guest.check(f"cat /srv/out/probe-{case}-{user}"))
+    assert found == expected | STRICTER.get(case, {})
 
 
 @pytest.mark.parametrize("unit", PACKAGES)
@@ -121,22 +125,23 @@ def test_debian_unit_runs_with_its_protections(guest, unit):
 
     def protections():
         guest.wait(request, seconds=90)
-        return guest.check(f"""
+        output = guest.check(f"""
             pid=$(pgrep -ox {program})
             cd /proc/$pid/root
             sh {PROBE} {shlex.join(f".{path}" for path in PATHS)} var/lib/redis etc/redis
             grep -E '^(Uid|Gid|Umask|CapEff|CapBnd|NoNewPrivs)' /proc/$pid/status
-            cat /proc/$pid/oom_score_adj
-        """).splitlines()
+            echo oom_score_adj $(cat /proc/$pid/oom_score_adj)
+        """)
+        return answers(output)
 
-    guest.check(f"systemctl start {unit}")
+    guest.check(f"systemctl restart {unit}")
     expected = protections()
     guest.check(f"""
         systemctl stop {unit}
         swarmctl stack from-systemd {unit}.service >/srv/{program}.yml
         swarmctl stack deploy --detach -c /srv/{program}.yml {program}
     """)
-    assert protections() == expected
+    assert protections() == expected | STRICTER.get(unit, {})
     guest.check(f"swarmctl stack rm {program}")
     guest.wait(f"! pgrep -x {program}", seconds=30)
 
