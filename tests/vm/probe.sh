@@ -8,7 +8,7 @@ for path; do
     true >"$path/probe.$$" && write=w
   elif [ -e "$path" ]; then
     # systemd hides a file behind an empty one, which root can open.
-    { [ ! -f "$path" ] || read -r _; } <"$path" && read=r
+    if [ -f "$path" ]; then read -r _ <"$path"; else true <"$path"; fi && read=r
     true >>"$path" && write=w
   fi 2>/dev/null
   echo "$path $read$write"
