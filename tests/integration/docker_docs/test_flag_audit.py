@@ -269,11 +269,10 @@ ERRORS = {
         for flag in (
             "--hostname x",
             "--tty",
-            "--read-only",
             "--dns 10.0.0.1",
             "--host x:10.0.0.1",
             "--sysctl x=1",
-            "--tmpfs /x",
+            "--volume /x",
             "--mount type=cluster,src=v,dst=/x,volume-subpath=a",
             "--isolation process",
             "--credential-spec file://x",

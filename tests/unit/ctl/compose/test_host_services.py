@@ -24,8 +24,11 @@ def check(service: str) -> None:
             ),
         ),
         (
-            "image: host\n    command: a\n    volumes: ['/a:/b']",
-            "0.yml:5: services.web.volumes: a host process uses the host's file system directly",
+            "image: host\n    command: a\n    volumes: ['/b']",
+            (
+                "0.yml:5: services.web.volumes: /b: a host process cannot use a Docker volume; use"
+                " a bind mount or --data-directory"
+            ),
         ),
         (
             "image: host\n    command: a\n    hostname: b",
