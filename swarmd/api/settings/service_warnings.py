@@ -160,6 +160,8 @@ def _setup_variables(spec: api.ServiceSpec) -> Iterator[str]:
 
 
 def _host_process(spec: api.ServiceSpec) -> Iterator[str]:
+    if options.of_service(spec).sandbox and not spec.task.container.user:
+        yield "the sandboxed task runs as root and can read root's files in /etc; set its user"
     if spec.task.container.init.value:
         yield "init is ignored: it only applies to containers"
     driver = spec.task.log_driver

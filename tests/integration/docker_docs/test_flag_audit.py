@@ -228,6 +228,7 @@ WARNINGS = {
     "service create -l swarmd.pin host true": "its value is empty",
     "service create --notify-timeout 5s host true": "ignored without swarmd.notify",
     "service create --listen 90/tcp=lo nginx": "does not publish",
+    "service create --sandbox host true": "runs as root",
     "service create --init host true": "init is ignored",
     "service create --with-registry-auth host true": "has no image",
     "service create --log-opt tag=x host true": "log option tag is ignored",
