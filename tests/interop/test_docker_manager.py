@@ -13,6 +13,7 @@ from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
 from swarmd.state.state_dir import StateDir
 from swarmd.system.etcd_program import find_etcd
+from swarmd.system.sandbox_support import find_obstacle
 from tests.interop.docker_hosts import DockerHost, docker_host
 from tests.support.cluster import wait
 from tests.support.etcd import skip_reason
@@ -69,7 +70,15 @@ def test_docker_lists_worker_as_ready(docker, worker):
     assert {"rack": "7"} == info["Description"]["Engine"]["Labels"]
     plugins = [{"Type": "Engine", "Name": "supervisor"}]
     reported = info["Description"]["Engine"]["Plugins"]
-    if not skip_reason():  # a type that Docker does not know
+    # Docker does not know the remaining types, but keeps them.
+    obstacle = find_obstacle()
+    if obstacle is None or obstacle.allows_mounts:
+        plugins.append({"Type": "Confinement", "Name": "mounts"})
+    if obstacle is None:
+        plugins.append({"Type": "Confinement", "Name": "sandbox"})
+    else:
+        plugins.append({"Type": "NoConfinement", "Name": f"{obstacle.cause}; {obstacle.fix}"})
+    if not skip_reason():
         plugins.append({"Type": "Quorum", "Name": f"etcd-{find_etcd().version}"})
     assert plugins == [plugin for plugin in reported if plugin["Type"] != kinds.PLUGIN]
     assert worker.host.address == info["Status"]["Addr"]
