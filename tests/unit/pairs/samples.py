@@ -40,6 +40,8 @@ def spec_without(option):
         spec.update.parallelism = spec.rollback.parallelism = 1
         spec.update.monitor.seconds = spec.rollback.monitor.seconds = 2
         spec.update.delay.seconds = 2
+    if option.name == "sandbox":
+        container.user = "nobody"
     if option.name == "listen":
         spec.endpoint.ports.add(published_port=8080, target_port=80)
     required = option
