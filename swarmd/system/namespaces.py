@@ -28,6 +28,7 @@ _MS_RECURSIVE_SLAVE: Final = 16384 | 1 << 19
 _AT_WHOLE_TREE: Final = 0x1000 | 0x8000  # AT_EMPTY_PATH, AT_RECURSIVE
 _OPEN_TREE_CLONE: Final = 1
 _MOVE_MOUNT_EMPTY_PATHS: Final = 0x44
+_DETACH_NOFOLLOW: Final = 2 | 8  # MNT_DETACH, UMOUNT_NOFOLLOW
 _FS_CLOEXEC: Final = 1
 _FSCONFIG_SET_STRING: Final = 1
 _FSCONFIG_CREATE: Final = 6
@@ -88,6 +89,12 @@ def new_mount(filesystem: str, options: str, restrictions: int) -> int:
 def attach(mount: int, target: int) -> None:
     """Attach a detached mount."""
     check(LIBC.syscall(_MOVE_MOUNT, mount, b"", target, b"", _MOVE_MOUNT_EMPTY_PATHS))
+
+
+def detach(directory: int, name: str) -> None:
+    """Unmount an entry of a directory, which becomes the working directory."""
+    os.fchdir(directory)
+    check(LIBC.umount2(os.fsencode(name), _DETACH_NOFOLLOW))
 
 
 def restrict_tree(mount: int, restrictions: int) -> None:

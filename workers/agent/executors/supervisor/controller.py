@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import os
 import signal
-from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
 from functools import partial
@@ -42,6 +42,7 @@ from workers.agent.executors.supervisor import (
     lookup,
     output,
     program,
+    replaced_paths,
     sandbox,
 )
 from workers.agent.executors.supervisor.checks import Checks, build_child, in_task
@@ -150,9 +151,10 @@ class SupervisorController:
 
     async def wait(self) -> None:
         """Wait for the process to exit. Stop it and raise if it becomes unhealthy."""
-        if not (await self._require_status()).ended:
-            await self._watch_health(Health(HealthState.HEALTHY), {HealthState.UNHEALTHY})
-        await self._raise_for_exit(await self._wait_exited())
+        with self._following_paths():
+            if not (await self._require_status()).ended:
+                await self._watch_health(Health(HealthState.HEALTHY), {HealthState.UNHEALTHY})
+            await self._raise_for_exit(await self._wait_exited())
 
     async def shutdown(self) -> None:
         """Send the stop signal, then SIGKILL after the grace period; wait for all processes."""
@@ -335,6 +337,17 @@ class SupervisorController:
             writable=[*writable, files.data_path] if files else writable,
         )
         return sandbox.confine(settings, container, service, paths)
+
+    @contextlib.contextmanager
+    def _following_paths(self) -> Iterator[None]:
+        async def describe() -> Child:
+            return await self._context(await self._require_status())
+
+        with contextlib.ExitStack() as stack:
+            if options.of_task(self._task).sandbox:
+                follower = asyncio.create_task(replaced_paths.follow(describe, self._clock))
+                stack.callback(follower.cancel)
+            yield
 
     async def _raise_for_exit(self, status: ProgramStatus) -> None:
         """Raise unless the process finished successfully. An interrupted process never has."""

@@ -7,7 +7,7 @@ through `trusted_paths`, and each mount uses the resulting descriptor.
 import errno
 import os
 import stat
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Final
 
@@ -61,6 +61,43 @@ def bind_files(pid: int, files: Sequence[tuple[str, str]]) -> None:
         for target, mount in mounts.items():
             builder.attach(mount, target)
             _make_read_only(mount)
+
+
+def refresh(pid: int, settings: ProgramSettings, paths: Iterable[str]) -> None:
+    """Replace a task's mounts at the given paths if the host has replaced their sources.
+
+    A mount with another rule inside it is kept, because its replacement would lack that rule. This
+    thread remains in the task's namespace.
+    """
+    rules = [rule._replace(optional=True) for rule in settings.path_rules]
+    plan = mount_plan.plan(rules, _resolve)
+    selected = {_resolve(path)[0] for path in paths}
+    targets = [rule.target for rule in (*rules, *plan)]
+    with _step("cannot update the task's mounts"), ExitStack() as descriptors:
+        namespaces.create(namespaces.MOUNT)  # Unmounting a clone must not propagate to the host.
+        builder = _Builder([], descriptors, is_sandbox=False)
+        clones = {
+            rule: builder.clone(rule.source)
+            for rule in plan
+            if rule.kind in (RuleKind.HOST, RuleKind.BIND)
+            and rule.target in selected
+            and not any(mount_plan.is_inside(target, rule.target) for target in targets)
+        }
+        namespaces.enter(pid, namespaces.MOUNT)
+        for rule, mount in clones.items():
+            with _step(f"cannot mount {rule.target}"), suppress(FileNotFoundError):
+                _replace_mount(rule, mount)
+
+
+def _replace_mount(rule: PathRule, mount: int) -> None:
+    with _parent(rule.target, create=False) as (directory, name):
+        if os.path.samestat(os.lstat(name, dir_fd=directory), os.fstat(mount)):
+            return
+        if rule.read_only:
+            namespaces.restrict_tree(mount, READ_ONLY)
+        namespaces.detach(directory, name)
+    with _open(rule.target) as target:
+        namespaces.attach(mount, target)
 
 
 class _Builder:

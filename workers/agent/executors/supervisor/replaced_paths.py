@@ -1,0 +1,65 @@
+"""Mount a sandbox's paths in /run again after the host has replaced them.
+
+A server's socket and runtime directory are created again each time it restarts, but a mount keeps
+showing the deleted ones. Without this, a sandboxed client could never connect again.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Final
+
+from swarmd.clock import Clock
+from swarmd.logs import fields, get_logger
+from workers.agent.executors.errors import ExecutorError
+from workers.agent.executors.supervisor.messages import PathRule, RuleKind
+from workers.agent.executors.supervisor.plugin import mounts
+from workers.agent.executors.supervisor.plugin.child import Child
+from workers.agent.executors.supervisor.plugin.mount_plan import MountError
+
+log = get_logger(__name__)
+_POLL_SECONDS: Final = 1.0
+
+
+async def follow(describe_task: Callable[[], Awaitable[Child]], clock: Clock) -> None:
+    """Keep a running task's paths current until cancelled. Return if it has none."""
+    rules: list[PathRule] | None = None
+    applied = None
+    while rules != []:
+        await clock.sleep(_POLL_SECONDS)
+        with contextlib.suppress(ExecutorError):  # If supervisord is down, retry on the next poll.
+            rules = rules or _added_rules((await describe_task()).settings.path_rules)
+            if rules and (current := await asyncio.to_thread(_identify, rules)) != applied:
+                await asyncio.to_thread(_remount, await describe_task(), rules)
+                applied = current
+
+
+def _added_rules(rules: Iterable[PathRule]) -> list[PathRule]:
+    """Return the rules with which the spec adds a host's path to /run."""
+    return [
+        rule
+        for rule in rules
+        if rule.target.startswith(("/run/", "/var/run/"))
+        and (rule.kind == RuleKind.BIND or (rule.kind == RuleKind.HOST and not rule.source))
+    ]
+
+
+def _identify(rules: Iterable[PathRule]) -> set[tuple[str, int, int]]:
+    identities = set()
+    for rule in rules:
+        with contextlib.suppress(OSError):
+            info = Path(rule.source or rule.target).stat()
+            identities.add((rule.target, info.st_dev, info.st_ino))
+    return identities
+
+
+def _remount(task: Child, rules: Iterable[PathRule]) -> None:
+    paths = [rule.target for rule in rules]
+    try:
+        with ThreadPoolExecutor(1) as thread:  # The thread stays in the namespace until it exits.
+            thread.submit(mounts.refresh, task.sees_mounts_of, task.settings, paths).result()
+    except MountError as error:
+        extra = fields(task=task.settings.id, reason=error)
+        log.warning("failed to mount a replaced path; restart the task", extra=extra)
