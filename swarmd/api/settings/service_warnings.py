@@ -1,4 +1,4 @@
-"""Warnings about settings that are valid but have no effect on a service or its networks.
+"""Warnings about valid settings of a service or its networks that have no effect or are unsafe.
 
 swarmctl, Compose files and the Engine API all report them.
 """
@@ -25,10 +25,10 @@ _NETWORK_OPTIONS: Final = (
 
 
 def of_spec(spec: api.ServiceSpec) -> list[str]:
-    """Return one message for each setting that is ignored."""
+    """Return one message for each setting that is ignored or unsafe."""
     checks = [_labels, _options, _bind_addresses, _placement, _restart, _rollback, _container]
     if images.is_host(spec.task.container.image):
-        checks += [_host_process, _setup_variables]
+        checks += [_host_process, _sandbox, _setup_variables]
     return [warning for check in checks for warning in check(spec)]
 
 
@@ -159,9 +159,21 @@ def _setup_variables(spec: api.ServiceSpec) -> Iterator[str]:
             yield f"the setup command does not get {name}: the service does not set that variable"
 
 
-def _host_process(spec: api.ServiceSpec) -> Iterator[str]:
-    if options.of_service(spec).sandbox and not spec.task.container.user:
+def _sandbox(spec: api.ServiceSpec) -> Iterator[str]:
+    values = options.of_service(spec)
+    if not values.sandbox:
+        return
+    if not spec.task.container.user:
         yield "the sandboxed task runs as root and can read root's files in /etc; set its user"
+    starts_first = api.UpdateConfig.START_FIRST in (spec.update.order, spec.rollback.order)
+    if starts_first and (values.data_directory or values.state_directory):
+        yield (
+            "with start-first, two sandboxes use the same data, and a lock file with a PID, such as"
+            " PostgreSQL's, does not prevent that; use stop-first for a database"
+        )
+
+
+def _host_process(spec: api.ServiceSpec) -> Iterator[str]:
     if spec.task.container.init.value:
         yield "init is ignored: it only applies to containers"
     driver = spec.task.log_driver
