@@ -39,7 +39,7 @@ def wait_replaced(service, directory):
 )
 def test_client_reaches_a_restarted_server(node, create, run, flag):
     if not shutil.which("redis-server"):
-        pytest.skip("requires redis-server")
+        pytest.skip("not installed: redis-server")
     path = run / "redis.sock"
     listen = ("--port", "0", "--unixsocket", str(path), "--unixsocketperm", "777")
     server = create(

@@ -4,6 +4,7 @@ import hashlib
 import io
 import os
 import random
+import shutil
 import subprocess
 import tarfile
 from pathlib import Path
@@ -66,6 +67,8 @@ def test_checksum_is_the_same_as_in_earlier_releases(tmp_path):
 
 
 def git(root: Path, *args: str) -> str:
+    if shutil.which("git") is None:
+        pytest.skip("not installed: git")
     return os.fsdecode(subprocess.check_output(["git", "-C", root, *args]))
 
 

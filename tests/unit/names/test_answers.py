@@ -1,6 +1,7 @@
 """DNS answers for each form of name and each kind of client."""
 
 import socket
+from pathlib import Path
 from random import Random
 
 import pytest
@@ -133,6 +134,8 @@ def test_aaaa_query_returns_no_records_and_no_error():
 
 @pytest.mark.parametrize("name", ["_web._tcp.web", "_http._tcp.web.shop.swarm", "_80._tcp.web"])
 def test_srv_matches_port_name_service_name_or_number(name):
+    if name.startswith("_http.") and not Path("/etc/services").exists():
+        pytest.skip("not installed: netbase")
     answer = look_up(name, kind=Type.SRV)
     ports = {
         read_name(record.data, 6)[0]: int.from_bytes(record.data[4:6]) for record in answer.records
