@@ -5,6 +5,7 @@ import contextlib
 import docker
 import pytest
 
+from tests.interop.migration.servers import Server
 from tests.interop.migration.shop import IMAGE, Site, docker_site
 from tests.support.cluster import wait
 
@@ -32,12 +33,23 @@ def assert_migrated(site: Site) -> None:
     assert "Ready to accept connections" in site.manager.sh("swarmctl service logs shop_db")
 
 
+def leave_vxlan_device(host: Server) -> None:
+    """Put a network's device on the host, as Docker does if it exits while removing the network."""
+    host.sh(f"""
+        for namespace in {host.engine.root}/exec/netns/1-*; do
+          nsenter --net="$namespace" ip link delete vxlan0 || true
+        done
+        ip link add vx-001001-stale type vxlan id 4097 dstport 4789
+    """)
+
+
 def test_one_host():
     with docker_site(1) as site:
         guide, manager = site.guide, site.manager
         assert "shop_proxy: 1 to start on host1\n" in guide.preview()
         guide.replace_manager()
         assert_migrated(site)
+        leave_vxlan_device(manager)
         guide.restore_manager()
         site.wait_serving()
 
