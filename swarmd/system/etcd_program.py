@@ -10,11 +10,23 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.errors import CannotBootError
+from swarmd.system.distribution import ETCD_RELEASES, install_hint
 
 MIN_VERSION: Final = (3, 4)  # the first with learners, which let a manager join safely
 _VERSION: Final = re.compile(r"etcd Version: (\d+)\.(\d+)\.(\d+)")
 _TIMEOUT_SECONDS: Final = 10
+# Not a package, because the unusable program may have come from one.
+_REPLACE: Final = f"replace it with a release from {ETCD_RELEASES}"
 _version_lock = threading.Lock()
+
+
+class NoUsableEtcdError(CannotBootError):
+    """etcd is missing, broken or too old. The message includes the fix for this host."""
+
+    def __init__(self, problem: str, fix: str) -> None:
+        super().__init__(f"{problem}. Fix: {fix}")
+        self.problem = problem
+        self.fix = fix
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,27 +38,25 @@ class EtcdProgram:
 
 
 def find_etcd() -> EtcdProgram:
-    """Find a supported etcd, or raise CannotBootError with installation instructions.
+    """Find a supported etcd, or raise NoUsableEtcdError with installation instructions.
 
     This blocks while `etcd --version` runs. The result is cached until the file changes.
     """
     path = shutil.which("etcd")
     if path is None:
-        message = (
-            "a cluster with several managers needs etcd, which is not on PATH: "
-            "install it (Debian: apt install etcd-server)"
-        )
-        raise CannotBootError(message)
+        problem = "a cluster with several managers needs etcd, which is not on PATH"
+        raise NoUsableEtcdError(problem, install_hint("etcd"))
     try:
         info = Path(path).stat()
         with _version_lock:
             version = _read_version(path, info.st_mtime_ns, info.st_size)
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise CannotBootError(f"{path} does not report its version: {error}") from error
+        raise NoUsableEtcdError(f"{path} does not report its version: {error}", _REPLACE) from error
     if not version or tuple(map(int, version.split(".")[:2])) < MIN_VERSION:
         minimum = ".".join(map(str, MIN_VERSION))
         description = version or "of an unknown version"
-        raise CannotBootError(f"{path} is etcd {description}: {minimum} or newer is needed")
+        problem = f"{path} is etcd {description}: {minimum} or newer is needed"
+        raise NoUsableEtcdError(problem, _REPLACE)
     return EtcdProgram(path, version)
 
 

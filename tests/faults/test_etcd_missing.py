@@ -9,6 +9,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.nodes import forms_quorum
+from swarmd.system.distribution import install_hint
 from tests.support.cluster import RealNode, wait
 from tests.support.quorum import manager_token, node_id, skip_reason, suspend
 
@@ -18,7 +19,7 @@ pytestmark = [
     pytest.mark.timeout(300),
 ]
 _CANNOT_BOOT = 78
-_MISSING_ERROR = "which is not on PATH: install it (Debian: apt install etcd-server)"
+_MISSING_ERROR = f"which is not on PATH. Fix: {install_hint('etcd')}"
 _TOO_OLD_ERROR = "is etcd 3.3.25: 3.4 or newer is needed"
 
 

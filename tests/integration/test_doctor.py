@@ -2,6 +2,7 @@
 
 import json
 import os
+import platform
 import shutil
 import socket
 import subprocess
@@ -78,11 +79,31 @@ def test_managers_are_checked_if_their_list_is_damaged(node, tmp_path):
 
 
 @pytest.mark.skipif(os.getuid() != 0, reason="overlay networks require root")
-def test_missing_programs_are_reported_with_their_packages(tmp_path, monkeypatch):
+@pytest.mark.parametrize(
+    ("name", "tools_fix", "etcd_fix"),
+    [
+        ("debian", "apt-get install iproute2 nftables util-linux", "apt-get install etcd-server"),
+        ("rhel", "dnf install iproute nftables util-linux", "download etcd from https://"),
+    ],
+)
+def test_missing_programs_are_reported_with_their_packages(
+    tmp_path, monkeypatch, name, tools_fix, etcd_fix
+):
+    monkeypatch.setattr(platform, "freedesktop_os_release", lambda: {"ID": name})
     monkeypatch.setenv("PATH", str(tmp_path))
     tools, etcd = host.check_programs(NodeConfig(state_dir=tmp_path, store="etcd"))
-    assert tools.fix == "apt-get install iproute2 nftables util-linux"
+    assert tools.fix == tools_fix
     assert etcd.severity == "error"
+    assert etcd.message.endswith("which is not on PATH")
+    assert etcd.fix.startswith(etcd_fix)
+
+
+def test_old_etcd_is_not_fixed_by_installing_its_package(tmp_path, monkeypatch):
+    (tmp_path / "etcd").write_text("#!/bin/sh\necho 'etcd Version: 3.3.25'\n")
+    (tmp_path / "etcd").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    (etcd,) = host.check_programs(NodeConfig(state_dir=tmp_path, networks="off"))
+    assert etcd.fix.startswith("replace it with a release from https://")
 
 
 def test_small_volatile_disk_is_reported():

@@ -18,19 +18,15 @@ from swarmd.cli.doctor.findings import Finding, error, ok, skipped, warning
 from swarmd.cli.preflight import uses_saved_options
 from swarmd.cli.systemd import UNIT, find_unit
 from swarmd.config import NodeConfig
-from swarmd.errors import CannotBootError, UnavailableError
+from swarmd.errors import UnavailableError
 from swarmd.security.certificates import parse_chain, root_validity_error, validity_error
 from swarmd.state.state_dir import StateDir
 from swarmd.system import sandbox_support
-from swarmd.system.etcd_program import find_etcd
+from swarmd.system.distribution import install_hint, ntp_hint
+from swarmd.system.etcd_program import NoUsableEtcdError, find_etcd
 from swarmd.system.libc import LIBC
 
-_NETWORK_PACKAGES: Final = {
-    "ip": "iproute2",
-    "bridge": "iproute2",
-    "nft": "nftables",
-    "unshare": "util-linux",
-}
+_NETWORK_PROGRAMS: Final = ("ip", "bridge", "nft", "unshare")
 _CONTROLLERS: Final = frozenset({"cpu", "memory", "pids"})
 _MIN_FREE_BYTES: Final = 64 << 20
 _LOW_FREE_BYTES: Final = 1 << 30
@@ -48,10 +44,9 @@ def check_programs(config: NodeConfig) -> Iterator[Finding]:
         return
     try:
         yield ok(f"etcd {find_etcd().version} is installed")
-    except CannotBootError as cause:
+    except NoUsableEtcdError as cause:
         required = config.store == "etcd" or StateDir(config.state_dir).quorum.exists()
-        fix = "apt-get install etcd-server && systemctl disable --now etcd"
-        yield (error if required else warning)(str(cause), fix)
+        yield (error if required else warning)(cause.problem, cause.fix)
 
 
 def _network_programs() -> Finding:
@@ -60,15 +55,12 @@ def _network_programs() -> Finding:
             "overlay networks and the routing mesh require root",
             "run the node as root, or start it with --networks off",
         )
-    missing = {
-        name: package for name, package in _NETWORK_PACKAGES.items() if not shutil.which(name)
-    }
-    if missing:
+    if missing := [name for name in _NETWORK_PROGRAMS if not shutil.which(name)]:
         return warning(
             f"overlay networks and published ports are unavailable: {', '.join(missing)} not found",
-            f"apt-get install {' '.join(sorted(set(missing.values())))}",
+            install_hint(*missing),
         )
-    return ok(f"{', '.join(_NETWORK_PACKAGES)} are installed")
+    return ok(f"{', '.join(_NETWORK_PROGRAMS)} are installed")
 
 
 def check_cgroups(_config: NodeConfig) -> Iterator[Finding]:
@@ -145,7 +137,7 @@ def check_clock(_config: NodeConfig) -> Iterator[Finding]:
     elif state == _TIME_ERROR:
         yield warning(
             "the clock is not synchronized; certificates and schedules depend on it",
-            "apt-get install systemd-timesyncd && timedatectl set-ntp true",
+            ntp_hint(),
         )
     else:
         yield ok("the clock is synchronized")

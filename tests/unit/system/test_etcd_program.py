@@ -1,10 +1,12 @@
 """Detection of the etcd executable and its version."""
 
+import platform
 from pathlib import Path
 
 import pytest
 
 from swarmd.errors import CannotBootError
+from swarmd.system.distribution import ETCD_RELEASES
 from swarmd.system.etcd_program import EtcdProgram, etcd_unavailable_reason, find_etcd
 
 
@@ -43,6 +45,7 @@ def test_old_or_unknown_version_is_rejected(directory: Path, lines: tuple[str, .
     with pytest.raises(CannotBootError) as raised:
         find_etcd()
     assert f"{path} {message}" in str(raised.value)
+    assert str(raised.value).endswith(f"Fix: replace it with a release from {ETCD_RELEASES}")
 
 
 def test_broken_executable_is_reported(directory: Path):
@@ -53,8 +56,14 @@ def test_broken_executable_is_reported(directory: Path):
         find_etcd()
 
 
-def test_missing_etcd_suggests_installation(directory: Path):
-    with pytest.raises(CannotBootError, match="not on PATH: install it"):
+@pytest.mark.parametrize(
+    ("name", "fix"), [("debian", "apt-get install etcd-server"), ("rhel", "download etcd from")]
+)
+def test_missing_etcd_suggests_installation(
+    directory: Path, monkeypatch: pytest.MonkeyPatch, name: str, fix: str
+):
+    monkeypatch.setattr(platform, "freedesktop_os_release", lambda: {"ID": name})
+    with pytest.raises(CannotBootError, match=f"not on PATH. Fix: {fix}"):
         find_etcd()
     install(directory, "echo 'etcd Version: 3.4.23'")
     assert "3.4.23" == find_etcd().version

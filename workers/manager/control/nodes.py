@@ -165,7 +165,7 @@ def _why_not_promotable(tx: WriteTx, node: api.Node) -> str:
         )
     return (
         "its host has no etcd 3.4 or newer on PATH, or it was started with --store sqlite."
-        " Install etcd on that host (Debian: apt install etcd-server) and try again in 30 seconds"
+        " Install etcd as `swarmd doctor` on that host suggests, and try again in 30 seconds"
     )
 
 
