@@ -5,6 +5,8 @@ import sys
 
 import click
 
+from swarmd.launcher import python_command
+
 
 @click.command(
     context_settings={"ignore_unknown_options": True, "allow_extra_args": True},
@@ -14,7 +16,7 @@ import click
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def chaos(arguments: tuple[str, ...]) -> None:
     """Simulate a cluster under faults and check its invariants."""
-    command = [sys.executable, "-m", "workers.simulation", *arguments]
+    command = python_command("workers.simulation", *arguments)
     try:
         sys.exit(subprocess.run(command, check=False).returncode)  # noqa: S603 - a fixed program
     except KeyboardInterrupt:

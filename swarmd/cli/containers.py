@@ -1,14 +1,12 @@
 """Clean up a stopped node's containers and networks by running the agent's cleanup programs."""
 
-import os
 import subprocess
-import sys
 import time
 from typing import Final, Literal
 
 from swarmd.errors import UnavailableError
+from swarmd.launcher import python_command
 from swarmd.state.state_dir import StateDir
-from swarmd.supervision.environment import with_import_path
 
 _CONTAINERS: Final = "workers.agent.executors.docker.leftovers"
 _NETWORKS: Final = "workers.agent.networks.leftovers"
@@ -31,8 +29,7 @@ def remove_networks(state_dir: StateDir, deadline: float) -> None:
 def _run(arguments: tuple[str, ...], resource: str, deadline: float) -> None:
     try:
         result = subprocess.run(  # noqa: S603 - a fixed program
-            [sys.executable, "-P", "-m", *arguments],
-            env=with_import_path(os.environ),
+            python_command(*arguments),
             capture_output=True,
             text=True,
             timeout=max(1.0, deadline - time.monotonic()),

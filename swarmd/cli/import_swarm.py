@@ -1,7 +1,6 @@
 """`swarmd import`: take over a SwarmKit or Docker Swarm cluster."""
 
 import asyncio
-import os
 import shlex
 import socket
 import subprocess
@@ -21,6 +20,7 @@ from swarmd.cli.options import CONFIG_OPTION, Directory, Socket
 from swarmd.cli.unlock import prompt_for_key
 from swarmd.config import DEFAULT_STATE_DIR
 from swarmd.errors import FailedPreconditionError, SwarmError
+from swarmd.launcher import python_command
 from swarmd.migration import placement
 from swarmd.migration.adaptation import adapt
 from swarmd.migration.live_manager import read_live_manager
@@ -30,7 +30,6 @@ from swarmd.migration.stopped_manager import read_stopped_manager
 from swarmd.security import unlock_key
 from swarmd.state.state_dir import StateDir
 from swarmd.store.tables import KINDS
-from swarmd.supervision.environment import with_import_path
 from swarmd.supervision.exits import last_error
 
 _NOT_COUNTED: Final = frozenset({"clusters"})  # there is always exactly one
@@ -153,10 +152,9 @@ def _import(cluster: SourceCluster, into: StateDir, *, dry_run: bool, confirmed:
 
 
 def _plan(request: ImportPlanRequest) -> ImportPlan:
-    result = subprocess.run(
-        [sys.executable, "-P", "-m", "workers.import_plan"],
+    result = subprocess.run(  # noqa: S603 - a fixed program
+        python_command("workers.import_plan"),
         input=request.SerializeToString(),
-        env=with_import_path(os.environ),
         capture_output=True,
         check=False,
     )

@@ -3,7 +3,6 @@
 import os
 import shutil
 import subprocess
-import sys
 import tempfile
 import time
 from dataclasses import replace
@@ -38,6 +37,7 @@ from swarmd.cli.options import (
 from swarmd.cli.time_limits import shutdown_deadline, timeout_option
 from swarmd.config import NodeConfig
 from swarmd.errors import CorruptStateError, InvalidArgumentError, UnavailableError
+from swarmd.launcher import python_command
 from swarmd.rpc.channel import fetch_identity
 from swarmd.security import join_tokens
 from swarmd.security.certificates import BadCertificateError, parse_chain, parse_identity
@@ -155,8 +155,8 @@ def _switch_cluster(config: NodeConfig, member: Identity, timeout: float) -> Non
 
 def _enroll(config: NodeConfig, timeout: float) -> None:
     try:
-        subprocess.run(
-            [sys.executable, "-m", "workers.agent.certificates.pre_enrollment"],
+        subprocess.run(  # noqa: S603 - a fixed program
+            python_command("workers.agent.certificates.pre_enrollment"),
             input=config.to_json(),
             env=child_environment(os.environ),
             cwd="/",

@@ -36,6 +36,7 @@ from swarmd.cli.last_options import (
 from swarmd.cli.options import without_options
 from swarmd.cli.systemd import find_unit
 from swarmd.errors import UnavailableError
+from swarmd.launcher import python_command
 from swarmd.rpc.sockets import is_local_address, split_host_port
 from swarmd.state import supervisord_files
 from swarmd.state.state_dir import (
@@ -266,7 +267,7 @@ def launch(state_dir: StateDir) -> Supervisord:
         return supervisord
     conf = supervisord_files.choose_conf(state_dir.root, conf_path(state_dir))
     supervisord = Supervisord(supervisord_socket(state_dir.root))
-    command = [sys.executable, "-m", "supervisor.supervisord", "-c", str(conf)]
+    command = python_command("supervisor.supervisord", "-c", str(conf))
     result = subprocess.run(  # noqa: S603 - a fixed program
         command,
         cwd="/",

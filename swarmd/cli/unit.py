@@ -29,6 +29,7 @@ from swarmd.cli.last_options import flags, last_options, supervised_options
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.systemd import UnitConfig
 from swarmd.errors import ExitStatus, UnavailableError
+from swarmd.launcher import python_command
 from swarmd.node.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
 from swarmd.state import supervisord_files
 from swarmd.state.state_dir import StateDir
@@ -131,11 +132,13 @@ def _spawn(executable: Path, configuration: Path, state_dir: StateDir) -> int:
     with contextlib.suppress(OSError):  # supervisord reports the error
         sv.make_log_directory(state_dir)
         configuration = supervisord_files.choose_conf(state_dir.root, configuration)
+    program = python_command("supervisor.supervisord")
     if executable.resolve().parent != Path(sys.executable).parent.resolve():
+        program = (str(executable),)  # another release, which has to load its own plugin
         # An older plugin would pass the unit's OOM protection on to the tasks.
         with contextlib.suppress(OSError):
             Path("/proc/self/oom_score_adj").write_text("0")
-    command = [str(executable), "--nodaemon", "--configuration", str(configuration)]
+    command = [*program, "--nodaemon", "--configuration", str(configuration)]
     environment = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}
     environment |= supervisord_files.temporary_variables()
     in_background = ["/bin/sh", "-c", '"$@" >&2 & echo $!', "sh", *command]

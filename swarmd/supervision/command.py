@@ -1,7 +1,6 @@
 """The command line and environment of each subprocess."""
 
 import subprocess
-import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -13,7 +12,8 @@ from swarmd.ipc.environment import (
     ORPHAN_SECONDS,
     STATUS_FD,
 )
-from swarmd.supervision.environment import child_environment, with_import_path
+from swarmd.launcher import IMPORT_ONLY, python_command
+from swarmd.supervision.environment import child_environment
 from swarmd.supervision.exits import last_error
 from swarmd.supervision.restarts import Limits
 
@@ -43,13 +43,10 @@ GRACE_SECONDS: Final[Mapping[str, float]] = {
 
 
 def worker_command(name: str) -> Command:
-    """Return the command that runs a subprocess with the current interpreter.
-
-    -P prevents Python from importing an unrelated `workers` package in the working directory.
-    """
+    """Return the command that runs a subprocess with the current interpreter."""
     module = f"workers.{name}"
     return Command(
-        (sys.executable, "-P", "-m", module),
+        python_command(module),
         GRACE_SECONDS[name],
         module=module if name in _FORKED else "",
     )
@@ -60,14 +57,13 @@ def import_error(command: Command, inherited: Mapping[str, str]) -> str:
 
     A subprocess that fails this early cannot report the reason, which is then only in the log.
     """
-    *interpreter, flag, module = command.argv
-    if flag != "-m":
+    module = command.argv[-1]
+    if command.argv != python_command(module):
         return ""
-    check = f"import importlib; importlib.import_module({module + '.__main__'!r})"
     try:
         result = subprocess.run(  # noqa: S603 - a fixed command line
-            [*interpreter, "-c", check],
-            env=with_import_path(inherited),
+            python_command(IMPORT_ONLY, f"{module}.__main__"),
+            env=inherited,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,

@@ -3,16 +3,16 @@
 import os
 import socket
 import subprocess
-import sys
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import swarmd
 from swarmd.ipc.environment import TEMPLATE_FD
+from swarmd.launcher import python_command
 from swarmd.supervision.environment import child_environment
 
-_ARGV: Final = (sys.executable, "-P", "-m", "workers.template")
+_ARGV: Final = python_command("workers.template")
 
 
 class TemplateProcess(NamedTuple):

@@ -11,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from swarmd.config import NodeConfig
+from swarmd.launcher import python_command
 from swarmd.node.node import Dependencies
 from swarmd.node.run import run_node
 from swarmd.supervision.command import Command
@@ -31,7 +32,7 @@ def main() -> None:
     def command(name: str) -> Command:
         argv: tuple[str, ...] = (sys.executable, WORKER, name, *options.get(name, ()))
         if "module" in options:
-            argv = (sys.executable, "-P", "-m", options["module"])
+            argv = python_command(options["module"])
         return Command(argv, options.get("grace_seconds", 5.0))
 
     def reload() -> NodeConfig:

@@ -82,6 +82,20 @@ def _matches_status_text(node: ast.AST) -> bool:
     return ast.unparse(text).endswith(("status.err", "status.message"))
 
 
+def test_modules_are_started_through_the_launcher():
+    """With `python -m`, an application's `workers` package can replace swarmd's."""
+    commands = [
+        (_name(path), ast.unparse(node))
+        for path in FILES
+        if path.relative_to(ROOT).parts[0] in ("swarmd", "workers")
+        for node in ast.walk(_tree(path))
+        if isinstance(node, ast.List | ast.Tuple)
+        and {"sys.executable", "'-m'"} <= set(map(ast.unparse, node.elts))
+    ]
+    # The parent process imports nothing from `workers`.
+    assert [("swarmd/cli/supervisord.py", "[sys.executable, '-m', 'swarmd']")] == commands
+
+
 def test_import_contracts():
     result = subprocess.run(
         [str(Path(sys.executable).parent / "lint-imports"), "--no-cache"],

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.clock import SystemClock, wait_event
+from swarmd.launcher import python_command
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.state_dir import StateDir
 from workers.names.server import Server, Sockets
@@ -40,7 +41,7 @@ def start(state_dir: StateDir, sockets: Sockets) -> None:
         listener.listen()
         descriptors = [item.fileno() for item in (listener, *sockets)]
         subprocess.Popen(  # noqa: S603 - a fixed command line
-            [sys.executable, "-P", "-m", __name__, state_dir.root, *map(str, descriptors)],
+            python_command(__name__, str(state_dir.root), *map(str, descriptors)),
             pass_fds=descriptors,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,

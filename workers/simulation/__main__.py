@@ -9,6 +9,7 @@ from typing import Final
 import click
 
 from swarmd.api import times
+from swarmd.launcher import python_command
 from workers.simulation.coverage import format_table
 from workers.simulation.faults import KINDS
 from workers.simulation.invariants import DESCRIPTIONS
@@ -164,7 +165,7 @@ def run() -> None:
     """Run the command, re-executing with a fixed hash seed so that set order is reproducible."""
     if os.environ.get("PYTHONHASHSEED") != "0":
         environment = os.environ | {"PYTHONHASHSEED": "0"}
-        command = [sys.executable, "-m", _MODULE, *sys.argv[1:]]
+        command = python_command(_MODULE, *sys.argv[1:])
         os.execve(sys.executable, command, environment)  # noqa: S606  re-executes this program
     main(prog_name="swarmd chaos")
 

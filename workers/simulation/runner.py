@@ -10,6 +10,7 @@ from itertools import count, islice
 from multiprocessing import get_context
 from typing import Final
 
+from swarmd.launcher import import_packages
 from workers.simulation.checker import Transition, Violation
 from workers.simulation.coverage import Coverage
 from workers.simulation.scenario import Plan, Scenario
@@ -112,7 +113,7 @@ def run_many(
 
 def _pool(jobs: int) -> ProcessPoolExecutor:
     # gRPC is not fork-safe.
-    return ProcessPoolExecutor(jobs, mp_context=get_context("spawn"))
+    return ProcessPoolExecutor(jobs, mp_context=get_context("spawn"), initializer=import_packages)
 
 
 def _batches(first: int, seeds: int | None) -> Iterator[range]:

@@ -1,16 +1,15 @@
 """The command line and environment of subprocesses."""
 
 import sys
-from pathlib import Path
 
-import swarmd
+from swarmd.launcher import python_command
 from swarmd.supervision.command import Command, import_error, worker_command, worker_environment
 from swarmd.supervision.restarts import Limits
 
 
 def test_command_uses_the_current_interpreter():
     command = worker_command("agent")
-    assert (sys.executable, "-P", "-m", "workers.agent") == command.argv
+    assert (sys.executable, "workers.agent") == (command.argv[0], command.argv[-1])
 
 
 def test_grace_periods():
@@ -42,10 +41,9 @@ def test_descriptors_and_timeouts_are_passed():
     assert ["5", "6", "0.1", "2"] == [environment[f"SWARMD_{name}"] for name in names]
 
 
-def test_source_tree_is_added_to_pythonpath():
-    tree = str(Path(swarmd.__file__).parent.parent)
+def test_pythonpath_is_unchanged():
     environment = worker_environment({"PYTHONPATH": "/mine"}, Limits(), 5, 6)
-    assert f"{tree}:/mine" == environment["PYTHONPATH"]
+    assert "/mine" == environment["PYTHONPATH"]
 
 
 def test_grpc_fork_support_is_disabled():
@@ -55,7 +53,7 @@ def test_grpc_fork_support_is_disabled():
 def test_import_error_is_diagnosed(tmp_path):
     (tmp_path / "broken").mkdir()
     (tmp_path / "broken" / "__main__.py").write_text("import os\nimport missing_module\n")
-    command = Command((sys.executable, "-P", "-m", "broken"))
+    command = Command(python_command("broken"))
     reason = import_error(command, {"PYTHONPATH": str(tmp_path)})
     path = tmp_path / "broken" / "__main__.py"
     assert f"ModuleNotFoundError: No module named 'missing_module' ({path}, line 2)" == reason
@@ -64,7 +62,7 @@ def test_import_error_is_diagnosed(tmp_path):
 def test_valid_module_has_no_import_error(tmp_path):
     (tmp_path / "valid").mkdir()
     (tmp_path / "valid" / "__main__.py").write_text("import os\n")
-    command = Command((sys.executable, "-P", "-m", "valid"))
+    command = Command(python_command("valid"))
     assert "" == import_error(command, {"PYTHONPATH": str(tmp_path)})
 
 

@@ -13,7 +13,6 @@ import contextlib
 import json
 import os
 import secrets
-import sys
 import weakref
 from collections.abc import Awaitable, Callable, Hashable, Iterable
 from dataclasses import dataclass, field
@@ -28,6 +27,7 @@ from swarmd.artifacts.incoming import PARTIAL_SUFFIX
 from swarmd.artifacts.limits import ArtifactError
 from swarmd.clock import Clock, wait_event
 from swarmd.errors import SwarmError
+from swarmd.launcher import python_command
 from swarmd.logs import fields, get_logger
 from swarmd.state.artifact_dirs import RECORD_SUFFIX, ArtifactDirs
 from swarmd.state.state_dir import replace_file
@@ -233,7 +233,7 @@ async def _run_installer(
     }
     try:
         process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-P", "-m", "workers.agent.artifacts.installer"),
+            *python_command("workers.agent.artifacts.installer"),
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             start_new_session=True,

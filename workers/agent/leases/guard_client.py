@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import fcntl
 import os
-import sys
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -13,6 +12,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.lifecycle import node_loss
+from swarmd.launcher import python_command
 from swarmd.state.state_dir import PRIVATE_DIR, PRIVATE_FILE, StateDir
 from swarmd.state.task_dirs import on_disk
 from workers.agent.executors.errors import RejectedError
@@ -94,7 +94,7 @@ class GuardClient:
     async def _start(self, lock: int) -> None:
         """Start a guard, which inherits the lock and holds it for as long as it runs."""
         process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", _GUARD_MODULE, str(self._directory.absolute()), str(lock)),
+            *python_command(_GUARD_MODULE, str(self._directory.absolute()), str(lock)),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.DEVNULL,

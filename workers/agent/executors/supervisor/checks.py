@@ -3,10 +3,10 @@
 import asyncio
 import contextlib
 import json
-import sys
 from dataclasses import replace
 from typing import Any
 
+from swarmd.launcher import python_command
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.supervisor import command, lookup, private_supervisord
 from workers.agent.executors.supervisor.health import HealthCheck, Result
@@ -107,7 +107,7 @@ class Checks:
 async def _start_runner() -> asyncio.subprocess.Process:
     try:
         return await asyncio.create_subprocess_exec(
-            *(sys.executable, "-P", "-m", "workers.agent.executors.supervisor.check_runner"),
+            *python_command("workers.agent.executors.supervisor.check_runner"),
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             start_new_session=True,

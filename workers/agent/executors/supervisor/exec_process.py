@@ -7,7 +7,6 @@ import json
 import os
 import re
 import signal
-import sys
 import termios
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, suppress
@@ -17,6 +16,7 @@ from typing import Final
 from swarmd.api.protos.exec_pb2 import ExecOutput, ExecRequest
 from swarmd.api.runtime import exec_requests
 from swarmd.errors import FailedPreconditionError, UnavailableError
+from swarmd.launcher import python_command
 from swarmd.system import libc
 from workers.agent.executors.exec import HANGUP_GRACE_SECONDS
 from workers.agent.executors.supervisor import account, exec_runner, private_supervisord, program
@@ -143,7 +143,7 @@ class HostCommand:
             child_ends.callback(os.close, description)
             os.pwrite(description, json.dumps(child.to_dict()).encode(), 0)
             process = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-P", "-S", "-m", exec_runner.__name__),
+                *python_command(exec_runner.__name__, flags="S"),
                 *(mode, str(description), str(errors)),
                 stdin=stdin,
                 stdout=stdout,

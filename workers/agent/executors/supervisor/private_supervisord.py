@@ -7,12 +7,11 @@ It runs until it receives `supervisor.shutdown` or the host stops.
 import asyncio
 import os
 import resource
-import sys
 from pathlib import Path
 from typing import Final
 
-import workers
 from swarmd.clock import time_limit
+from swarmd.launcher import python_command
 from swarmd.state import supervisord_files
 from swarmd.state.state_dir import make_socket_directory, update_file, usual_supervisord_socket
 from swarmd.system.escaping import supervisor_value
@@ -79,7 +78,7 @@ async def execute(*options: str) -> tuple[int, str]:
     """Run supervisord until it daemonizes or fails, and return its exit status and output."""
     temporary = await asyncio.to_thread(supervisord_files.temporary_variables)
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "supervisor.supervisord", *options),
+        *python_command("supervisor.supervisord", *options),
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
@@ -120,9 +119,5 @@ def environment() -> dict[str, str]:
 
     Tasks can read it through /proc, and the agent's own environment may contain a join token.
     """
-    inherited = {
-        name: os.environ[name] for name in ("HOME", "LANG", "TMPDIR") if name in os.environ
-    }
-    python_path = [str(Path(workers.__path__[0]).parent), os.environ.get("PYTHONPATH", "")]
-    path = os.environ.get("PATH", os.defpath)
-    return inherited | {"PATH": path, "PYTHONPATH": os.pathsep.join(filter(None, python_path))}
+    names = ("HOME", "LANG", "PATH", "PYTHONPATH", "TMPDIR")
+    return {"PATH": os.defpath} | {name: os.environ[name] for name in names if name in os.environ}
