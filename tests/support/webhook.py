@@ -9,12 +9,14 @@ from typing import Any
 
 
 class Webhook(ThreadingHTTPServer):
-    """Responds with `status`, and records the requests that it accepts or rejects."""
+    """Responds with `status`, `headers` and `body`, and records the requests that it accepts or rejects."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
         self.address = f"127.0.0.1:{self.server_port}"
         self.status = 200
+        self.headers: dict[str, str] = {}
+        self.body = b""
         self.accepted: list[dict[str, Any]] = []
         self.rejected: list[dict[str, Any]] = []
         self.last_request = ("", "")
@@ -33,7 +35,10 @@ class _Handler(BaseHTTPRequestHandler):
         self.server.last_request = (self.path, self.headers.get("Authorization", ""))
         (self.server.accepted if status == 200 else self.server.rejected).append(alert)
         self.send_response(status)
+        for name, value in self.server.headers.items():
+            self.send_header(name, value)
         self.end_headers()
+        self.wfile.write(self.server.body)
 
     def log_message(self, format: str, *args: Any) -> None:  # noqa: A002
         pass

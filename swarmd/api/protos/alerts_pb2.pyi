@@ -167,9 +167,12 @@ class AlertDelivery(_message.Message):
     META_FIELD_NUMBER: _builtins.int
     TARGET_FIELD_NUMBER: _builtins.int
     ALERT_FIELD_NUMBER: _builtins.int
+    TOPIC_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     target: _builtins.str
     """webhook or command"""
+    topic: _builtins.str
+    """The ID of the alert's topic. Empty if 0.3.0 queued the alert."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property
@@ -181,10 +184,11 @@ class AlertDelivery(_message.Message):
         meta: _objects_pb2.Meta | None = ...,
         target: _builtins.str = ...,
         alert: Global___Alert | None = ...,
+        topic: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["alert", b"alert", "meta", b"meta"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alert", b"alert", "id", b"id", "meta", b"meta", "target", b"target"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alert", b"alert", "id", b"id", "meta", b"meta", "target", b"target", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

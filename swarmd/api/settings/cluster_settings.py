@@ -5,8 +5,11 @@ node can read it. `ClusterSettings` is the table of all settings. A field named 
 defines `swarmctl cluster update --alert-webhook`, its validation and its line in `cluster inspect`.
 """
 
+# ruff: noqa: RUF009 - _setting() returns a dataclasses.field()
+
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields
+from enum import StrEnum
 from typing import Any, Final
 from urllib.parse import urlsplit
 
@@ -16,6 +19,16 @@ from swarmd.errors import InvalidArgumentError
 
 MAX_VALUE_CHARS: Final = 4096
 _MAX_QUOTED_CHARS: Final = 200
+
+
+class AlertFormat(StrEnum):
+    """The request that a webhook receives."""
+
+    JSON = "json"
+    SLACK = "slack"
+    DISCORD = "discord"
+    NTFY = "ntfy"
+    ALERTMANAGER = "alertmanager"
 
 
 def _parse_enabled(text: str) -> bool:
@@ -60,6 +73,8 @@ class Definition:
     """Replaces an invalid stored value, if the default would be unsafe."""
     redact: Callable[[str], str] | None = None
     """Removes the credentials from a valid value."""
+    feature: str = ""
+    """The key in `kinds.SINCE` that managers advertise, if the setting is newer than 0.3.0."""
 
     @property
     def flag(self) -> str:
@@ -102,8 +117,14 @@ class ClusterSettings:
 
     alert_webhook: str = _setting(
         OptionType("URL", _parse_url),
-        'URL that receives each alert as a JSON POST request ("" to remove)',
+        'URL that receives each alert as a POST request ("" to remove)',
         redact=redact_url,
+    )
+    alert_format: AlertFormat = _setting(
+        option_types.choice(AlertFormat),
+        f"Format of the webhook's requests: {', '.join(AlertFormat)}",
+        default="json",
+        feature="setting.alert-format",
     )
     alert_command: str = _setting(
         option_types.COMMAND,

@@ -55,6 +55,7 @@ SINCE: Final[dict[str, str]] = {
     "service.sandbox": "0.4.0",
     "deployment": "0.4.0",
     "node.pair": "0.4.0",
+    "setting.alert-format": "0.4.0",
 }
 """The first release that can read each kind of object, by the kind's name in the store."""
 

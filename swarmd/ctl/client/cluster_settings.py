@@ -3,6 +3,8 @@
 from collections.abc import Mapping
 
 from swarmd.api.protos.settings_pb2 import GetSettingsRequest, UpdateSettingsRequest
+from swarmd.api.settings import kinds
+from swarmd.api.settings.cluster_settings import DEFINITIONS
 from swarmd.ctl.client.connection import Control
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc.lists import get_status_name
@@ -21,10 +23,10 @@ async def get_settings(control: Control) -> dict[str, str]:
 
 async def update_settings(control: Control, values: Mapping[str, str]) -> None:
     """Change the given settings, all or none."""
-    try:
-        await control.cluster_settings.UpdateSettings(UpdateSettingsRequest(values=values))
-    except Exception as error:
-        if get_status_name(error) == "UNIMPLEMENTED":
-            message = "this setting needs swarmd 0.3.0 on every manager: upgrade the managers"
-            raise FailedPreconditionError(message) from error
-        raise
+    supported = await get_settings(control)
+    if missing := [DEFINITIONS[name] for name in values if name not in supported]:
+        version = kinds.SINCE[missing[0].feature or "setting"]
+        raise FailedPreconditionError(
+            f"{missing[0].flag} needs swarmd {version} on every manager: upgrade the managers"
+        )
+    await control.cluster_settings.UpdateSettings(UpdateSettingsRequest(values=values))

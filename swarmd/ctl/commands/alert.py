@@ -50,7 +50,7 @@ async def ls(control: Control, output_format: str) -> None:
 async def send_test(control: Control) -> int:
     """Send a test alert from the leader
 
-    The exit status is 1 if a target does not accept the alert.
+    If a target does not accept the alert, the command shows the reason and exits with status 1.
     """
     response = await _call(control.alerts.TestAlert(TestAlertRequest()))
     for target in response.targets:

@@ -6,12 +6,13 @@ import pytest
 
 from swarmd import api
 from swarmd.api.protos.settings_pb2 import Setting, UpdateSettingsRequest
+from swarmd.api.settings import kinds
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.store import MemoryBackend, Store
 from swarmd.store.redaction import redact
 from tests.fakes.clock import FakeClock
 from tests.support import builders
-from tests.support.store_helpers import add
+from tests.support.store_helpers import add, edit
 from workers.manager.cluster_settings import SettingsApi, read
 
 
@@ -47,9 +48,10 @@ async def test_settings_are_typed_and_an_empty_value_restores_the_default(store)
         ("alert_webhook", "http://example.com/s3cret\r\nX: y"),
         ("alert_webhook", "http://a..b/s3cret"),
         ("alert_webhook", "http:///s3cret"),
+        ("alert_format", "teams"),
         ("unknown", "1"),
     ],
-    ids=range(11),
+    ids=range(12),
 )
 async def test_invalid_value_changes_nothing_and_is_not_quoted_if_secret(store, name, value):
     with pytest.raises(InvalidArgumentError, match=name.replace("_", "-")) as error:
@@ -83,3 +85,16 @@ async def test_setting_is_rejected_while_a_manager_would_ignore_it(store):
     await add(store, *(builders.node(name, role=api.NodeRole.MANAGER) for name in "ab"))
     with pytest.raises(FailedPreconditionError, match="on every manager: upgrade a, b"):
         await update(store, exec="disabled")
+
+
+async def test_alert_format_needs_support_on_every_manager(store):
+    new, old = (builders.node(name, role=api.NodeRole.MANAGER) for name in ("new", "old"))
+    kinds.describe(new.description)
+    old.description.engine.plugins.add(type=kinds.PLUGIN, name="setting")
+    await add(store, new, old)
+    with pytest.raises(FailedPreconditionError, match=r"^--alert-format: .*0\.4\.0.*upgrade old$"):
+        await update(store, alert_webhook="http://127.0.0.1/", alert_format="ntfy")
+    assert len(store.view().settings) == 0
+    assert (await update(store, alert_format="json"))["alert_format"] == "json"
+    await edit(store, old, lambda node: kinds.describe(node.description))
+    assert (await update(store, alert_format="ntfy"))["alert_format"] == "ntfy"

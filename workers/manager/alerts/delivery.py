@@ -1,22 +1,24 @@
 """Send queued alerts to their target, in order, and retry after a failure."""
 
 import asyncio
-import json
+from dataclasses import dataclass
 from functools import partial
 from random import Random
 from typing import Final
 
 from swarmd.api import times
-from swarmd.api.protos.alerts_pb2 import Alert, AlertDelivery
+from swarmd.api.protos.alerts_pb2 import AlertDelivery
 from swarmd.api.protos.settings_pb2 import Setting
+from swarmd.api.settings.cluster_settings import AlertFormat
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.store import Created, ReadTx, Select, Store, Watcher, WriteTx, get_cluster
+from swarmd.store import Created, ReadTx, Select, Store, Watcher, WriteTx
 from workers.manager import cluster_settings
+from workers.manager.alerts import alertmanager, formats, notices
+from workers.manager.alerts.notices import Notice
 from workers.manager.alerts.targets import SENDERS, DeliveryError, Message
-from workers.manager.alerts.text import sanitize, single_line
 from workers.manager.guard import Guard
 
 log = get_logger(__name__)
@@ -25,13 +27,39 @@ MAX_QUEUED: Final = 1000
 MAX_AGE_SECONDS: Final = 24 * 3600.0
 _FIRST_RETRY_SECONDS: Final = 2.0
 _MAX_RETRY_SECONDS: Final = 120.0
+_REFRESH_BATCH: Final = 100
 
 
-def targets(tx: ReadTx) -> dict[str, str]:
-    """Return the URL or command of each configured target, by name."""
+@dataclass(frozen=True, slots=True, repr=False)
+class Target:
+    """A configured webhook or command."""
+
+    name: str
+    destination: str
+    format: AlertFormat
+
+    async def send(self, notice: Notice, now: float) -> None:
+        """Send a notice once, or raise DeliveryError."""
+        await self.send_message(formats.FORMATS[self.format].encode(notice, now))
+
+    async def send_message(self, message: Message) -> None:
+        """Send an encoded message once, or raise DeliveryError with the fix, if one is known."""
+        try:
+            await SENDERS[self.name](self.destination, message)
+        except DeliveryError as error:
+            if advice := formats.advice(self.destination, self.format, error.http_status):
+                raise DeliveryError(f"{error}; {advice}", error.max_attempts) from error
+            raise
+
+
+def targets(tx: ReadTx) -> dict[str, Target]:
+    """Return the configured targets by name."""
     settings = cluster_settings.read(tx)
-    values = {"webhook": settings.alert_webhook, "command": settings.alert_command}
-    return {name: value for name, value in values.items() if value}
+    possible = (
+        Target("webhook", settings.alert_webhook, settings.alert_format),
+        Target("command", settings.alert_command, AlertFormat.JSON),
+    )
+    return {target.name: target for target in possible if target.destination}
 
 
 def enabled_at(tx: ReadTx, now: float) -> float:
@@ -56,29 +84,6 @@ async def trim(store: Store) -> None:
             await store.batch([partial(_delete, delivery_id=delivery.id) for delivery in excess])
 
 
-def encode(tx: ReadTx, alert: Alert) -> Message:
-    """Return an alert in the documented formats."""
-    cluster = get_cluster(tx)
-    at = alert.at if times.is_valid(alert.at) else times.timestamp(0)
-    values = {
-        "version": 1,
-        "id": alert.id,
-        "event": alert.event,
-        "status": "resolved" if alert.resolved else "firing",
-        "time": at.ToDatetime().strftime("%Y-%m-%dT%H:%M:%SZ"),
-        "text": sanitize(alert.message) + (f" ({alert.count} times)" if alert.count > 1 else ""),
-        "count": alert.count,
-        "cluster_id": cluster.id if cluster else "",
-        "service": alert.service_name,
-        "service_id": alert.service_id,
-        "node": alert.node_name,
-        "node_id": alert.node_id,
-    }
-    values |= {name: single_line(value) for name, value in values.items() if isinstance(value, str)}
-    environment = {f"SWARMD_ALERT_{name.upper()}": str(value) for name, value in values.items()}
-    return Message(json.dumps(values).encode() + b"\n", environment)
-
-
 class AlertSender:
     """The leader component that empties the queue of one target."""
 
@@ -92,6 +97,7 @@ class AlertSender:
         self._guard = Guard("AlertSender", store)
         self._has_work = asyncio.Event()
         self._reconfigured = asyncio.Event()
+        self._refresh_at = 0.0
 
     async def run(self) -> None:
         """Send alerts until cancelled."""
@@ -99,40 +105,66 @@ class AlertSender:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._store.follow(self._follow, *selects))
             while True:
-                await self._has_work.wait()
+                await wait_event(self._has_work, self._clock, self._seconds_until_refresh())
                 self._has_work.clear()
                 while queue := queued(self._store.view(), self.target):
                     with self._guard:
                         await self._deliver(queue[0])
                     await self._dequeue(queue[0])
+                # Only with an empty queue, so that an older alert cannot undo the refresh.
+                if self._seconds_until_refresh() == 0:
+                    with self._guard:
+                        await self._refresh()
+
+    def _configured(self) -> Target | None:
+        return targets(self._store.view()).get(self.target)
 
     async def _follow(self, watcher: Watcher) -> None:
-        destination = targets(self._store.view()).get(self.target)
+        target = self._configured()
         while True:
             self._has_work.set()
             await watcher.next()
-            previous, destination = destination, targets(self._store.view()).get(self.target)
-            if destination != previous:
-                self.error = ""
+            previous, target = target, self._configured()
+            if target != previous:
+                self.error, self._refresh_at = "", 0.0
                 self._reconfigured.set()
+
+    def _seconds_until_refresh(self) -> float | None:
+        target = self._configured()
+        if target is None or target.format is not AlertFormat.ALERTMANAGER:
+            return None
+        return max(0.0, self._refresh_at - self._clock.monotonic())
+
+    async def _refresh(self) -> None:
+        """Send the current problems again, because Alertmanager forgets them otherwise."""
+        self._refresh_at = self._clock.monotonic() + alertmanager.REFRESH_SECONDS
+        target, active = self._configured(), alertmanager.active(self._store.view())
+        assert target is not None
+        try:
+            for start in range(0, len(active), _REFRESH_BATCH):
+                batch = active[start : start + _REFRESH_BATCH]
+                await target.send_message(alertmanager.encode(batch, self._clock.now()))
+                self.error = ""
+        except DeliveryError as error:
+            self.error = str(error)
+            log.warning("failed to refresh active alerts; retrying", extra=fields(reason=error))
 
     async def _deliver(self, delivery: AlertDelivery) -> None:
         """Return when the alert has been accepted or must be dropped."""
         self._backoff.reset()
         about = {"target": self.target, "kind": delivery.alert.event, "alert": delivery.alert.id}
         while True:
-            tx = self._store.view()
-            destination = targets(tx).get(self.target)
-            if destination is None or tx.deliveries.get(delivery.id) is None:
+            tx, target = self._store.view(), self._configured()
+            if target is None or tx.deliveries.get(delivery.id) is None:
                 return
             if self._clock.now() - times.seconds(delivery.meta.created_at) > MAX_AGE_SECONDS:
                 log.warning("dropping an alert that has expired", extra=fields(**about))
                 return
             self._reconfigured.clear()
             try:
-                await SENDERS[self.target](destination, encode(tx, delivery.alert))
+                await target.send(notices.of(tx, delivery.alert, delivery.topic), self._clock.now())
             except DeliveryError as error:
-                self.error, seconds = str(error), self._backoff.next()
+                self.error, seconds = str(error), max(self._backoff.next(), error.retry_after)
                 if self._backoff.failures >= error.max_attempts:
                     extra = fields(**about, reason=error)
                     log.warning("dropping an alert that the target rejects", extra=extra)

@@ -18,10 +18,11 @@ from workers.manager.alerts.text import sanitize
 
 HEALTH: Final = "service"
 """The name of the topic for crash loops."""
+PROBLEM: Final = "problem-"
+"""The prefix of the names of the topics for node problems."""
 CRASH_LOOP_FAILURES: Final = restarts.FAILURES_BEFORE_BACKOFF + 1
 CRASH_LOOP_SECONDS: Final = 300.0
 _MAX_MESSAGE_CHARS: Final = 500
-_PROBLEM: Final = "problem-"
 _RESOLVED: Final = "resolved"
 _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
 _State = api.UpdateStatus.UpdateState
@@ -60,7 +61,7 @@ def observe_node(node: api.Node) -> Iterator[Observation]:
 
 
 def _node_problem(node_id: str, name: str, kind: ProblemKind, message: str) -> Observation:
-    topic, alert = f"{_PROBLEM}{kind}/{node_id}", Alert(node_id=node_id, node_name=name)
+    topic, alert = f"{PROBLEM}{kind}/{node_id}", Alert(node_id=node_id, node_name=name)
     if not message:
         text = f"node {name} no longer has a {kind} problem"
         return _observation(topic, _RESOLVED, alert, "node.problem-resolved", text)
@@ -73,7 +74,7 @@ def _node_problem(node_id: str, name: str, kind: ProblemKind, message: str) -> O
 def observe_removal(topic: AlertTopic) -> Iterator[Observation]:
     """Yield the end of a crash loop, outage or problem whose service or node has been removed."""
     kind, alert = topic.id.partition("/")[0], Alert()
-    if kind.startswith(_PROBLEM):
+    if kind.startswith(PROBLEM):
         kind = "node"
     if kind in (HEALTH, "node"):
         alert.CopyFrom(topic.latest)

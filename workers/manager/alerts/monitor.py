@@ -192,7 +192,9 @@ def _update_topic(
             alert.id = f"{new_id}-{number}"
             for target in delivery.targets(tx):
                 delivery_id = f"{new_id}-{number:06}-{target}"
-                tx.deliveries.create(AlertDelivery(id=delivery_id, target=target, alert=alert))
+                tx.deliveries.create(
+                    AlertDelivery(id=delivery_id, target=target, alert=alert, topic=topic_id)
+                )
     if _is_orphaned(tx, topic):
         _delete_topic(tx, topic_id)
     elif topic.occurrence and topic != old:

@@ -18,10 +18,11 @@ from swarmd.api.protos.alerts_pb2_grpc import AlertsServicer
 from swarmd.clock import Clock
 from swarmd.errors import FailedPreconditionError
 from swarmd.store import Store
-from workers.manager.alerts import delivery
-from workers.manager.alerts.delivery import AlertSender
+from workers.manager.alerts import delivery, notices
+from workers.manager.alerts.delivery import AlertSender, Target
 from workers.manager.alerts.monitor import AlertMonitor
-from workers.manager.alerts.targets import SENDERS, DeliveryError, Message
+from workers.manager.alerts.notices import Notice
+from workers.manager.alerts.targets import SENDERS, DeliveryError
 
 
 class AlertsApi(AlertsServicer):
@@ -71,15 +72,16 @@ class AlertsApi(AlertsServicer):
             message="test alert from swarmd",
             count=1,
         )
-        message = delivery.encode(tx, alert)
+        notice = notices.of(tx, alert)
         async with self._testing:
-            results = await asyncio.gather(*(_test(*target, message) for target in targets.items()))
+            results = await asyncio.gather(
+                *(self._test(target, notice) for target in targets.values())
+            )
         return TestAlertResponse(targets=results)
 
-
-async def _test(name: str, destination: str, message: Message) -> AlertTarget:
-    try:
-        await SENDERS[name](destination, message)
-    except DeliveryError as error:
-        return AlertTarget(name=name, error=str(error))
-    return AlertTarget(name=name)
+    async def _test(self, target: Target, notice: Notice) -> AlertTarget:
+        try:
+            await target.send(notice, self._clock.now())
+        except DeliveryError as error:
+            return AlertTarget(name=target.name, error=str(error))
+        return AlertTarget(name=target.name)

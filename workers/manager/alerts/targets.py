@@ -4,7 +4,6 @@ Errors never contain the URL or the command, which often include a token.
 """
 
 import asyncio
-import base64
 import contextlib
 import math
 import os
@@ -13,12 +12,12 @@ import ssl
 import subprocess
 import threading
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Final
-from urllib.parse import SplitResult, unquote_to_bytes, urlsplit
+from urllib.parse import urlsplit
 
-from swarmd import __version__, masking
+from swarmd import masking
 from swarmd.clock import time_limit
 from swarmd.errors import SwarmError
 
@@ -27,6 +26,7 @@ COMMAND_SECONDS: Final = 20.0
 _REJECTED_ATTEMPTS: Final = 3
 _COMMAND_ATTEMPTS: Final = 10
 _TEMPORARY: Final = frozenset({HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS})
+_MAX_RETRY_AFTER_SECONDS: Final = 3600.0
 _READ_BYTES: Final = 64 << 10
 _QUOTED_OUTPUT_BYTES: Final = 300
 _POLL_SECONDS: Final = 0.02
@@ -35,71 +35,56 @@ _INHERITED: Final = ("path", "home", "user", "lang", "tz", "http_proxy", "https_
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """An alert as JSON and as environment variables."""
+    """An encoded alert, with the variables for a command and the headers for a webhook."""
 
     body: bytes
-    environment: Mapping[str, str]
+    environment: Mapping[str, str] = field(default_factory=dict)
+    headers: Mapping[str, str] = field(default_factory=dict)
 
 
 class DeliveryError(SwarmError):
     """A target did not accept an alert. An alert that it rejects must not block the queue."""
 
-    def __init__(self, message: str, max_attempts: float = math.inf) -> None:
+    def __init__(
+        self,
+        message: str,
+        max_attempts: float = math.inf,
+        *,
+        http_status: int = 0,
+        retry_after: float = 0.0,
+    ) -> None:
         super().__init__(message)
         self.max_attempts = max_attempts
+        self.http_status = http_status
+        self.retry_after = retry_after
 
 
 async def post(url: str, message: Message) -> None:
     """Send the alert in a POST request, or raise DeliveryError. Redirects are not followed."""
+    from workers.manager.alerts import http_client  # noqa: PLC0415 - deferred for startup time
+
     try:
-        async with time_limit(WEBHOOK_SECONDS):
-            status = await _request(urlsplit(url), message.body)
+        refusal = await http_client.post(
+            urlsplit(url), message.headers, message.body, WEBHOOK_SECONDS
+        )
     except TimeoutError as error:
         raise DeliveryError(f"no response within {WEBHOOK_SECONDS:g} s") from error
     except OSError as error:
         raise DeliveryError(f"connection failed: {_describe(error)}") from error
+    except http_client.ProtocolError as error:
+        raise DeliveryError("the server did not send a valid HTTP response") from error
+    if refusal is None:
+        return
+    status = refusal.status
+    text = f"HTTP status {status}" + (f": {refusal.reason}" if refusal.reason else "")
     if status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in _TEMPORARY:
-        raise DeliveryError(f"HTTP status {status}")
-    if status >= HTTPStatus.MULTIPLE_CHOICES:
-        raise DeliveryError(f"HTTP status {status}", _REJECTED_ATTEMPTS)
+        raise DeliveryError(text, retry_after=min(refusal.retry_after, _MAX_RETRY_AFTER_SECONDS))
+    raise DeliveryError(text, _REJECTED_ATTEMPTS, http_status=status)
 
 
 def _describe(error: OSError) -> str:
     is_errno = not isinstance(error, ssl.SSLError) and (error.errno or 0) > 0
     return os.strerror(error.errno or 0) if is_errno else str(error) or "connection closed"
-
-
-async def _request(url: SplitResult, body: bytes) -> int:
-    """Return the status of the response, without reading its body."""
-    import h11  # noqa: PLC0415 - deferred for startup time
-
-    headers = [
-        ("Host", url.netloc.rpartition("@")[2]),
-        ("User-Agent", f"swarmd/{__version__}"),
-        ("Content-Type", "application/json"),
-        ("Content-Length", str(len(body))),
-        ("Connection", "close"),
-    ]
-    if url.username is not None:
-        credentials = base64.b64encode(unquote_to_bytes(f"{url.username}:{url.password or ''}"))
-        headers.append(("Authorization", f"Basic {credentials.decode()}"))
-    path = (url.path or "/") + (f"?{url.query}" if url.query else "")
-    tls = await asyncio.to_thread(ssl.create_default_context) if url.scheme == "https" else None
-    port = url.port or (443 if tls else 80)
-    reader, writer = await asyncio.open_connection(url.hostname, port, ssl=tls)
-    try:
-        client = h11.Connection(h11.CLIENT)
-        request = client.send(h11.Request(method="POST", target=path, headers=headers))
-        writer.write((request or b"") + body)
-        while not isinstance(event := client.next_event(), h11.Response):
-            if event is h11.NEED_DATA:
-                client.receive_data(await reader.read(_READ_BYTES))
-            await asyncio.sleep(0)  # A server can send informational responses without end.
-    except h11.ProtocolError as error:
-        raise DeliveryError("the server did not send a valid HTTP response") from error
-    finally:
-        writer.transport.abort()
-    return event.status_code
 
 
 async def run_command(command: str, message: Message) -> None:

@@ -332,6 +332,80 @@ async def test_stopping_resolves_a_crash_loop_and_does_not_fail_a_job(cluster):
     assert cluster.events == ["service.crash-loop", "service.stopped"]
 
 
+async def test_retry_waits_as_long_as_the_receiver_requests(cluster):
+    cluster.error = targets.DeliveryError("HTTP status 429", retry_after=600)
+    await cluster.set_state(await new_node(cluster), NodeState.DOWN)
+    cluster.error = None
+    await cluster.run_for(590)
+    assert cluster.events == []
+    await cluster.run_for(20)
+    assert cluster.events == ["node.down"]
+
+
+async def test_command_receives_json_whatever_the_format_of_the_webhook(cluster, monkeypatch):
+    monkeypatch.setitem(targets.SENDERS, "command", cluster.post)
+    await cluster.configure(alert_webhook="", alert_command="true", alert_format="alertmanager")
+    await cluster.set_state(await new_node(cluster), NodeState.DOWN)
+    await cluster.run_for(600)
+    assert cluster.events == ["node.down"]
+
+
+async def test_alertmanager_is_reminded_of_a_problem_until_it_ends(cluster):
+    node, job = await new_node(cluster), await new_job(cluster)
+    await cluster.set_state(node, NodeState.DOWN)
+    await edit(cluster.store, job, lambda job: runs.end(job, 0, "exit code 1"))
+    await cluster.run_for(1)
+    cluster.sent.clear()
+    await cluster.configure(alert_format="alertmanager")
+    await cluster.run_for(1)
+    ((firing,),) = cluster.sent
+    assert firing["labels"]["alertname"] == "SwarmdNodeDown"
+    assert "endsAt" not in firing
+    await cluster.run_for(130, steps=26)
+    await cluster.elect()
+    assert cluster.sent == [[firing]] * 4
+
+    await cluster.set_state(node, NodeState.READY)
+    await cluster.run_for(600)
+    ((resolved,),) = cluster.sent[4:]
+    assert resolved["labels"] == firing["labels"]
+    assert resolved["endsAt"] > firing["startsAt"]
+
+
+async def test_failed_reminder_is_reported_and_repeated_for_every_problem(cluster, caplog):
+    await add(cluster.store, *(builders.node(state=NodeState.DOWN) for _ in range(101)))
+    await cluster.elect()
+    await cluster.run_for(5, steps=100)
+    assert len(cluster.sent) == 101
+    cluster.sent.clear()
+    cluster.error = targets.DeliveryError("connection failed")
+    await cluster.configure(alert_format="alertmanager")
+    await cluster.run_for(1)
+    assert "failed to refresh active alerts" in caplog.text
+    cluster.error = None
+    await cluster.run_for(61)
+    assert [len(batch) for batch in cluster.sent] == [100, 1]
+
+
+async def test_alertmanager_resolutions_match_their_own_problem(cluster):
+    await cluster.configure(alert_format="alertmanager")
+    node, service = await new_node(cluster), await new_service(cluster)
+    problems = {ProblemKind.DISK_SPACE: "low", ProblemKind.STORAGE: "disk is full"}
+    await edit(cluster.store, node, lambda node: node_problems.describe(node.description, problems))
+    await add(cluster.store, Pause(id="pause", node_ids=["a", "b"], total_nodes=3))
+    await cluster.crash(service, 3, uptime=1)
+    await cluster.store.update(lambda tx: tx.nodes.delete(node.id))
+    await cluster.store.update(lambda tx: tx.services.delete(service.id))
+    await cluster.store.update(lambda tx: tx.pauses.delete("pause"))
+    await cluster.run_for(10)
+    firing, resolved = (
+        {json.dumps(alert["labels"]) for batch in cluster.sent for alert in batch if key in alert}
+        for key in ("startsAt", "endsAt")
+    )
+    assert len(firing) == 4
+    assert firing == resolved
+
+
 @pytest.mark.parametrize("seed", range(20))
 def test_grouping_limits_the_rate_and_always_sends_the_final_state(seed):
     rng, topic, sent, now, event = Random(seed), AlertTopic(), [], 0.0, "down"

@@ -9,11 +9,13 @@ import psutil
 import pytest
 
 from swarmd.api.protos.alerts_pb2 import Alert
+from swarmd.api.settings.cluster_settings import AlertFormat
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.cluster import wait
 from tests.support.webhook import webhook
-from workers.manager.alerts import delivery, targets
+from workers.manager.alerts import notices, targets
+from workers.manager.alerts.delivery import Target
 from workers.manager.alerts.targets import DeliveryError, Message, post, run_command
 
 MESSAGE = Message(b'{"event": "test"}\n', {"SWARMD_ALERT_EVENT": "test"})
@@ -29,6 +31,40 @@ async def test_only_temporary_http_errors_are_retried_without_limit(status, atte
             await post(f"http://{server.address}/token?key=1", MESSAGE)
     assert error.value.max_attempts == attempts
     assert server.last_request == ("/token?key=1", "")
+
+
+@pytest.mark.parametrize(
+    ("header", "seconds"),
+    [("30", 30), ("0.5", 0.5), ("9" * 400, 3600), ("nan", 0), ("-1", 0)],
+    ids=range(5),
+)
+async def test_rate_limit_reports_its_reason_and_delay(header, seconds):
+    with webhook() as server:
+        server.status, server.headers, server.body = 429, {"Retry-After": header}, b"rate_limited"
+        with pytest.raises(DeliveryError, match=r"^HTTP status 429: rate_limited$") as error:
+            await post(f"http://{server.address}/token", MESSAGE)
+    assert error.value.retry_after == seconds
+
+
+@pytest.mark.parametrize(
+    ("rest", "reason"),
+    [
+        (b"Content-Length: 99\r\n\r\nunknown s3c", "unknown"),
+        (b"Transfer-Encoding: chunked\r\n\r\n4\r\nbad \r\nnonsense\r\n", "bad"),
+        (b"\r\n" + b"word " * 100_000, "word " * 60 + "…"),
+    ],
+    ids=["stalled", "invalid", "endless"],
+)
+async def test_incomplete_body_is_still_a_rejection(rest, reason):
+    async def respond(reader, writer):
+        with contextlib.closing(writer), contextlib.suppress(OSError):
+            writer.write(b"HTTP/1.1 400 Bad Request\r\n" + rest)
+            await reader.read()
+
+    async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
+        with pytest.raises(DeliveryError) as error:
+            await post(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/s3cret", MESSAGE)
+    assert (str(error.value), error.value.max_attempts) == (f"HTTP status 400: {reason}", 3)
 
 
 async def test_refused_connection_does_not_reveal_the_url():
@@ -100,8 +136,7 @@ async def test_cancellation_kills_the_command_and_its_children(tmp_path, monkeyp
 async def test_stored_alert_with_any_content_reaches_the_command(tmp_path):
     alert = Alert(node_name="w\0x", service_name="s" * 200_000, at={"seconds": 2**62})
     async with Store(MemoryBackend(), FakeClock()) as store:
-        message = delivery.encode(store.view(), alert)
-    await run_command(
-        f'echo "$SWARMD_ALERT_NODE ${{#SWARMD_ALERT_SERVICE}}" >{tmp_path}/out', message
-    )
+        notice = notices.of(store.view(), alert)
+    command = f'echo "$SWARMD_ALERT_NODE ${{#SWARMD_ALERT_SERVICE}}" >{tmp_path}/out'
+    await Target("command", command, AlertFormat.JSON).send(notice, 0)
     assert "w x 4096\n" == (tmp_path / "out").read_text()

@@ -1,0 +1,75 @@
+"""Express alerts in the terms of Alertmanager's API.
+
+Alertmanager identifies an alert by its labels, so the labels of a lasting problem depend on its
+topic and not on the event. Such an alert has no end time: it expires after Alertmanager's
+`resolve_timeout` unless it is sent again. Any other event is a separate alert with a fixed end.
+"""
+
+import json
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.store import ReadTx
+from workers.manager.alerts import detection, notices
+from workers.manager.alerts.notices import Notice
+from workers.manager.alerts.targets import Message
+from workers.manager.alerts.text import sanitize
+
+REFRESH_SECONDS: Final = 60.0
+# Longer than the default `group_interval`, or an event could end before it is notified.
+EVENT_SECONDS: Final = 900.0
+_LASTING: Final[dict[str, dict[str, str]]] = {
+    detection.HEALTH: {"alertname": "SwarmdServiceFailing", "severity": "critical"},
+    "node": {"alertname": "SwarmdNodeDown", "severity": "critical"},
+    "rescheduling": {"alertname": "SwarmdReschedulingPaused", "severity": "critical"},
+} | {
+    f"{detection.PROBLEM}{kind}": {
+        "alertname": "SwarmdNodeProblem",
+        "severity": "warning" if kind.is_warning else "critical",
+        "kind": kind,
+    }
+    for kind in ProblemKind
+}
+"""The labels of the topics that end with a resolution, by the name of the topic."""
+
+
+def active(tx: ReadTx) -> list[Notice]:
+    """Return the problems that must be sent again so that they do not expire."""
+    return [
+        notices.of(tx, topic.latest, topic.id)
+        for topic in tx.alerts.find()
+        if _lasting_labels(topic.id) and not topic.latest.resolved
+    ]
+
+
+def encode(batch: Sequence[Notice], now: float) -> Message:
+    """Return the request for `POST /api/v2/alerts`."""
+    return Message(json.dumps([_alert(notice, now) for notice in batch]).encode())
+
+
+def _lasting_labels(topic: str) -> dict[str, str] | None:
+    return _LASTING.get(topic.partition("/")[0])
+
+
+def _alert(notice: Notice, now: float) -> dict[str, object]:
+    period = {"endsAt" if notice.is_resolved else "startsAt": notice.time}
+    labels = _lasting_labels(notice.topic)
+    if labels is None:
+        name = "".join(map(str.capitalize, re.split(r"\W", notice.event)))
+        labels = {"alertname": f"Swarmd{name}", "severity": "warning", "alert_id": notice.id}
+        period.setdefault("endsAt", notices.format_time(now + EVENT_SECONDS))
+    # Alertmanager's templates copy labels into chat messages.
+    subject = {
+        "cluster_id": notice.cluster_id,
+        "service": sanitize(notice.service),
+        "service_id": notice.service_id,
+        "node": sanitize(notice.node),
+        "node_id": notice.node_id,
+    }
+    return {
+        "labels": labels | {name: value for name, value in subject.items() if value},
+        "annotations": {"summary": notice.text, "event": notice.event},
+        **period,
+    }

@@ -1,0 +1,89 @@
+"""Send one POST request. Unlike a blocking client, it can be cancelled and has a total timeout."""
+
+import asyncio
+import contextlib
+import re
+import ssl
+from collections.abc import Mapping
+from dataclasses import dataclass
+from http import HTTPStatus
+from typing import Final
+from urllib.parse import SplitResult
+
+import h11
+
+from swarmd import __version__
+from swarmd.clock import time_limit
+from workers.manager.alerts import refusals
+
+ProtocolError: Final = h11.ProtocolError
+_READ_BYTES: Final = 64 << 10
+_BODY_SECONDS: Final = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class Refusal:
+    """A response whose status is not 2xx."""
+
+    status: int
+    reason: str
+    retry_after: float
+
+
+async def post(
+    url: SplitResult, headers: Mapping[str, str], body: bytes, seconds: float
+) -> Refusal | None:
+    """Return None on success. Raise TimeoutError, OSError or ProtocolError without a response."""
+    client = h11.Connection(h11.CLIENT)
+    with contextlib.ExitStack() as stack:
+        async with time_limit(seconds):
+            is_https = url.scheme == "https"
+            tls = await asyncio.to_thread(ssl.create_default_context) if is_https else None
+            port = url.port or (443 if tls else 80)
+            reader, writer = await asyncio.open_connection(url.hostname, port, ssl=tls)
+            stack.callback(writer.transport.abort)
+            writer.write((client.send(_request(url, headers, len(body))) or b"") + body)
+            while not isinstance(response := await _next_event(client, reader), h11.Response):
+                pass
+        if response.status_code < HTTPStatus.MULTIPLE_CHOICES:
+            return None
+        delay = dict(response.headers).get(b"retry-after", b"")
+        retry_after = float(delay) if re.fullmatch(rb"\d+(\.\d+)?", delay) else 0.0
+        return Refusal(response.status_code, await _read_reason(client, reader, url), retry_after)
+
+
+def _request(url: SplitResult, extra_headers: Mapping[str, str], length: int) -> h11.Request:
+    headers = {
+        "Host": url.netloc.rpartition("@")[2],
+        "User-Agent": f"swarmd/{__version__}",
+        "Content-Type": "application/json",
+        "Content-Length": str(length),
+        "Connection": "close",
+        **extra_headers,
+    }
+    if url.username is not None:
+        headers["Authorization"] = f"Basic {refusals.basic_credentials(url)}"
+    path = (url.path or "/") + (f"?{url.query}" if url.query else "")
+    return h11.Request(method="POST", target=path, headers=list(headers.items()))
+
+
+async def _next_event(client: h11.Connection, reader: asyncio.StreamReader) -> object:
+    await asyncio.sleep(0)  # A server can send informational responses without end.
+    while (event := client.next_event()) is h11.NEED_DATA:
+        client.receive_data(await reader.read(_READ_BYTES))
+    return event
+
+
+async def _read_reason(
+    client: h11.Connection, reader: asyncio.StreamReader, url: SplitResult
+) -> str:
+    """Return the reason in the body. A slow or broken body must not hide the response's status."""
+    body, is_complete = b"", False
+    with contextlib.suppress(TimeoutError, OSError, ProtocolError):
+        async with time_limit(_BODY_SECONDS):
+            while len(body) <= refusals.MAX_BODY_BYTES and not is_complete:
+                if isinstance(event := await _next_event(client, reader), h11.Data):
+                    body += event.data
+                else:
+                    is_complete = True
+    return refusals.reason(body[: refusals.MAX_BODY_BYTES], url, is_complete=is_complete)

@@ -1,0 +1,57 @@
+"""The documented fields of an alert, from which every format is built."""
+
+from dataclasses import dataclass
+
+from swarmd.api import times
+from swarmd.api.protos.alerts_pb2 import Alert
+from swarmd.store import ReadTx, get_cluster
+from workers.manager.alerts.text import sanitize, single_line
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Notice:
+    """An alert whose text can leave the cluster. All fields but `topic` are a released format."""
+
+    version: int = 1
+    id: str
+    event: str
+    status: str
+    time: str
+    text: str
+    count: int
+    cluster_id: str
+    service: str
+    service_id: str
+    node: str
+    node_id: str
+    topic: str
+    """The ID of the topic. It is empty for a test, and for an alert that 0.3.0 queued."""
+
+    @property
+    def is_resolved(self) -> bool:
+        return self.status == "resolved"
+
+
+def of(tx: ReadTx, alert: Alert, topic: str = "") -> Notice:
+    """Return the notice for an alert, whichever release stored it."""
+    cluster = get_cluster(tx)
+    repeats = f" ({alert.count} times)" if alert.count > 1 else ""
+    return Notice(
+        id=single_line(alert.id),
+        event=single_line(alert.event),
+        status="resolved" if alert.resolved else "firing",
+        time=format_time(alert.at.seconds if times.is_valid(alert.at) else 0),
+        text=single_line(sanitize(alert.message) + repeats),
+        count=alert.count,
+        cluster_id=single_line(cluster.id if cluster else ""),
+        service=single_line(alert.service_name),
+        service_id=single_line(alert.service_id),
+        node=single_line(alert.node_name),
+        node_id=single_line(alert.node_id),
+        topic=topic,
+    )
+
+
+def format_time(seconds: float) -> str:
+    """Return a Unix time in the form of RFC 3339."""
+    return times.timestamp(int(seconds)).ToJsonString()
