@@ -1,15 +1,16 @@
-"""deploy/install in a DESTDIR, with the package downloads left out."""
+"""deploy/install in a DESTDIR, with the package downloads left out. See also tests/packages."""
 
 import os
 import shutil
 import subprocess
+import sys
 
 import pytest
 
 from tests.support.paths import ROOT
 
 WITHOUT_DOWNLOADS = """
-make_venv() { mkdir -p "$1/bin" && ln -s /bin/true "$1/bin/python" && echo "$1" >"$1/pyvenv.cfg"; }
+make_venv() { mkdir -p "$1/bin" && ln -s /bin/true "$1/bin/python" && echo "$@" >"$1/pyvenv.cfg"; }
 install_locked() { install -Dt "$1/lib/python3/site-packages/swarmd" supervisord.conf swarmd/*; }
 """
 
@@ -18,7 +19,7 @@ install_locked() { install -Dt "$1/lib/python3/site-packages/swarmd" supervisord
 def install(tmp_path):
     clone = tmp_path / "clone"
     shutil.copytree(ROOT / "deploy", clone / "deploy")
-    for name in ("README.md", "CHANGELOG.md", "supervisord.conf"):
+    for name in ("README.md", "CHANGELOG.md", "SECURITY.md", "pyproject.toml", "supervisord.conf"):
         shutil.copy(ROOT / name, clone)
     for name in ("docs", "swarmd"):
         (clone / name).mkdir()
@@ -76,3 +77,56 @@ def test_release_is_flushed_before_it_becomes_current(install, tmp_path, monkeyp
     install()
     flushed = (tmp_path / "flushed").read_text().splitlines()
     assert ["releases", "bin current latest releases"] == flushed
+
+
+def test_edited_needrestart_exemption_is_kept(install, tmp_path):
+    exemption = tmp_path / "etc/needrestart/conf.d/swarmd.conf"
+    install()
+    exemption.write_text("1;\n")
+    install(version="0.3.1")
+    assert exemption.read_text() == "1;\n"
+
+
+def fake_python(path, version):
+    """Create an interpreter that reports another version."""
+    patch = f"import sys; sys.version_info = {version}; sys.executable = '{path}'"
+    path.write_text(f'#!/bin/sh\nexec {sys.executable} -c "{patch}; $2"\n')
+    path.chmod(0o755)
+    return path
+
+
+@pytest.mark.parametrize("version", [(3, 12), (3, 99)])
+def test_python_variable_selects_the_interpreter(install, tmp_path, monkeypatch, version):
+    python = fake_python(tmp_path / "python", version)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHON", "./python")
+    install()
+    assert (tmp_path / "opt/swarmd/current/pyvenv.cfg").read_text().split()[1] == str(python)
+
+
+@pytest.mark.parametrize("name", ["old", "missing"])
+def test_unusable_python_variable_is_rejected(install, tmp_path, monkeypatch, capfd, name):
+    problem = {"old": "is 3.9: swarmd needs Python 3.11", "missing": "is not a Python"}[name]
+    fake_python(tmp_path / "old", (3, 9))
+    monkeypatch.setenv("PYTHON", str(tmp_path / name))
+    with pytest.raises(subprocess.CalledProcessError):
+        install()
+    assert f"PYTHON={tmp_path / name} {problem}" in capfd.readouterr().err
+    assert not (tmp_path / "opt").exists()
+
+
+@pytest.mark.parametrize(
+    ("os_release", "hint"),
+    [
+        ("ID=ubuntu\nID_LIKE=debian", "apt-get install python3.11-venv"),
+        ('ID="rocky"\nID_LIKE="rhel centos fedora"', "dnf install python3.12"),
+        ('ID="amzn"\nID_LIKE="fedora"', "dnf install python3.11"),
+        ('ID="opensuse-leap"\nID_LIKE="suse opensuse"', "zypper install python311"),
+        ("ID=other", "this system's package manager"),
+    ],
+)
+def test_python_hint_follows_os_release(tmp_path, os_release, hint):
+    (tmp_path / "os-release").write_text(os_release)
+    environment = os.environ | {"OS_RELEASE": str(tmp_path / "os-release")}
+    command = ["bash", "-c", ". deploy/python.sh; python_hint"]
+    assert hint in subprocess.check_output(command, cwd=ROOT, env=environment, text=True)
