@@ -46,25 +46,30 @@ def _table(header: list[str], rows: Iterable[list[str]]) -> str:
     )
 
 
-def _commands(
+def contexts(
     command: click.Command, name: str, parent: click.Context | None = None
-) -> Iterator[str]:
-    """Yield the help of a command and, recursively, of its visible subcommands."""
+) -> Iterator[click.Context]:
+    """Yield the context of a command and, recursively, of its visible subcommands."""
     if command is chaos:  # it passes all arguments, including --help, to the simulation
         command = simulation
     ctx = click.Context(
         command, parent, name, terminal_width=_HELP_WIDTH, **command.context_settings
     )
-    heading = "###" if parent and parent.parent else "##"
-    yield f"{heading} {ctx.command_path}"
-    yield f"```text\n{command.get_help(ctx)}\n```"
-    if aliases := list(_flag_aliases(ctx)):
-        yield _table(["Flag", "Aliases"], aliases)
+    yield ctx
     if isinstance(command, click.Group):
         for child_name in command.list_commands(ctx):
             child = command.get_command(ctx, child_name)
             if child and not child.hidden:
-                yield from _commands(child, child_name, ctx)
+                yield from contexts(child, child_name, ctx)
+
+
+def _commands(command: click.Command, name: str) -> Iterator[str]:
+    for ctx in contexts(command, name):
+        heading = "###" if ctx.parent and ctx.parent.parent else "##"
+        yield f"{heading} {ctx.command_path}"
+        yield f"```text\n{ctx.get_help()}\n```"
+        if aliases := list(_flag_aliases(ctx)):
+            yield _table(["Flag", "Aliases"], aliases)
 
 
 def _flag_aliases(ctx: click.Context) -> Iterator[list[str]]:
