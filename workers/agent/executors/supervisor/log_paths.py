@@ -10,6 +10,7 @@ import stat
 from typing import Final
 
 from swarmd.system import trusted_paths
+from workers.agent.executors.supervisor import external_rotation
 
 _FILE_MODE: Final = 0o644
 # O_NONBLOCK keeps a FIFO from blocking the open.
@@ -20,6 +21,13 @@ _APPEND: Final = (
 
 def open_file(directory: int, name: str) -> int:
     """Open or create a regular file for appending, or raise OSError."""
+    for _ in range(external_rotation.MAX_ATTEMPTS - 1):
+        with contextlib.suppress(FileNotFoundError, BlockingIOError):  # It was rotated meanwhile.
+            return _open_file(directory, name)
+    return _open_file(directory, name)
+
+
+def _open_file(directory: int, name: str) -> int:
     with contextlib.suppress(FileNotFoundError):  # Opening a device can have side effects.
         _check_file(os.stat(name, dir_fd=directory, follow_symlinks=False))
     with contextlib.ExitStack() as undo:

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from workers.agent.executors.supervisor import line_times
+from workers.agent.executors.supervisor import external_rotation, line_times
 
 _APPEND: Final = os.O_WRONLY | os.O_APPEND | os.O_CREAT
 _FILE_MODE: Final = 0o666
@@ -32,7 +32,8 @@ class RotatingLog:
     """A log that is created on first write. Its methods block, and never raise OSError.
 
     Output that cannot be written is dropped, except for the last `keep_bytes`, which precede the
-    next write. `warn` is called once for each series of failures.
+    next write. `warn` is called once for each series of failures. Another program may rotate the
+    log, unless it is `indexed`.
     """
 
     def __init__(
@@ -57,13 +58,17 @@ class RotatingLog:
 
     def write(self, data: bytes, now: float) -> None:
         """Append data that was produced at the given time."""
-        data = self.unwritten + data
+        data = output = self.unwritten + data
         try:
-            size = self._prepare()
-            if self._index and data:
-                self._index.record(size, now)
-            while data:
-                data = data[os.write(self._file, data) :]
+            for _ in range(external_rotation.MAX_ATTEMPTS):
+                self._close_if_moved()
+                size, data = self._prepare(), output
+                if self._index and data:
+                    self._index.record(size, now)
+                while data:
+                    data = data[os.write(self._file, data) :]
+                if self._index or not external_rotation.may_miss_output(self._file, self._path):
+                    break
             self._prepare()
         except OSError as error:
             self.close()
@@ -93,6 +98,15 @@ class RotatingLog:
         if descriptor >= 0:
             with contextlib.suppress(OSError):
                 os.close(descriptor)
+
+    def _close_if_moved(self) -> None:
+        if (
+            not self._index
+            and self._file >= 0
+            and external_rotation.is_moved(self._file, self._path)
+        ):
+            external_rotation.wait_for_replacement(self._file, self._path)
+            self.close()
 
     def _prepare(self) -> int:
         """Open the file, rotate it if it is full, and return its size."""

@@ -13,12 +13,14 @@ import pytest
 from swarmd import api
 from swarmd.api.runtime import host_tasks
 from swarmd.errors import InvalidArgumentError
+from swarmd.system import trusted_paths
 from tests.support import builders
 from workers.agent.executors.errors import RejectedError
-from workers.agent.executors.supervisor import log_targets
+from workers.agent.executors.supervisor import external_rotation, log_targets
 from workers.agent.executors.supervisor.messages import FIRST_PLUGIN, LogTarget, ProgramSettings
 from workers.agent.executors.supervisor.plugin import log_file, log_socket
 from workers.agent.executors.supervisor.plugin.log_forwarder import LogForwarder
+from workers.agent.executors.supervisor.plugin.log_lines import split_line
 from workers.agent.executors.supervisor.plugin_compat import adapt_settings
 
 NODE = api.Node(description=api.NodeDescription(hostname="node1"))
@@ -136,9 +138,72 @@ def test_file_is_reopened_after_external_rotation(plugin: Plugin, tmp_path: Path
     write = plugin.open(resolve("file", {"path": tmp_path / "a", "max-size": -1})[0])
     write(b"old\n")
     (tmp_path / "a").rename(tmp_path / "b")
-    plugin.tick()
     write(b"new\n")
     assert ["new\n", "old\n"] == [(tmp_path / name).read_text() for name in "ab"]
+
+
+def test_file_is_reopened_after_its_directory_is_moved(plugin: Plugin, tmp_path: Path):
+    write = plugin.open(resolve("file", {"path": tmp_path / "logs/a"})[0])
+    write(b"old\n")
+    (tmp_path / "logs").rename(tmp_path / "moved")
+    plugin.tick()
+    write(b"new\n")
+    assert "new\n" == (tmp_path / "logs/a").read_text()
+
+
+def test_rotating_program_gets_time_to_create_the_file(plugin: Plugin, tmp_path: Path, monkeypatch):
+    def create(_seconds: float) -> None:
+        (tmp_path / "a").touch(0o600, exist_ok=False)
+
+    clock = SimpleNamespace(monotonic=lambda: 0, time=lambda: 0, sleep=create)
+    monkeypatch.setattr(external_rotation, "time", clock)
+    write = plugin.open(resolve("file", {"path": tmp_path / "a"})[0])
+    write(b"old\n")
+    (tmp_path / "a").rename(tmp_path / "a.1")
+    write(b"new\n")
+    assert "new\n" == (tmp_path / "a").read_text()
+    assert 0o600 == (tmp_path / "a").stat().st_mode & 0o777
+
+
+def test_write_is_repeated_during_compression(plugin: Plugin, tmp_path: Path, monkeypatch):
+    write, original = plugin.open(resolve("file", {"path": tmp_path / "a"})[0]), os.write
+
+    def compress_and_write(descriptor: int, data: bytes) -> int:
+        monkeypatch.setattr(os, "write", original)
+        (tmp_path / "a").rename(tmp_path / "a.1")
+        (tmp_path / "a.1.gz").touch()
+        return original(descriptor, data)
+
+    monkeypatch.setattr(os, "write", compress_and_write)
+    write(b"late\n")
+    assert "late\n" == (tmp_path / "a").read_text()
+
+
+def test_rotation_while_the_file_is_opened(plugin: Plugin, tmp_path: Path, monkeypatch):
+    write = plugin.open(resolve("file", {"path": tmp_path / "a"})[0])
+    original = trusted_paths.is_only_name
+
+    def rotate_and_check(*arguments) -> bool:
+        monkeypatch.setattr(trusted_paths, "is_only_name", original)
+        (tmp_path / "a").rename(tmp_path / "a.1")
+        return original(*arguments)
+
+    monkeypatch.setattr(trusted_paths, "is_only_name", rotate_and_check)
+    write(b"kept\n")
+    assert ("kept\n", []) == ((tmp_path / "a").read_text(), plugin.warnings)
+
+
+@requires_root
+@pytest.mark.parametrize("link", [Path.symlink_to, Path.hardlink_to])
+def test_link_in_place_of_a_rotated_file_is_refused(plugin: Plugin, tmp_path: Path, link):
+    write = plugin.open(resolve("file", {"path": tmp_path / "logs/a"})[0])
+    write(b"old\n")
+    os.chown(tmp_path / "logs", NOBODY, NOBODY)
+    (tmp_path / "other").touch()
+    (tmp_path / "logs/a").rename(tmp_path / "logs/a.1")
+    link(tmp_path / "logs/a", tmp_path / "other")
+    write(b"new\n")
+    assert ("", 1) == ((tmp_path / "other").read_text(), len(plugin.warnings))
 
 
 def test_unwritable_file_drops_output_until_it_recovers(plugin: Plugin, tmp_path: Path):
@@ -197,6 +262,30 @@ def test_journald_gets_one_entry_per_line(plugin: Plugin, receiver: socket.socke
     assert [header + b"one\n", header + b"PRIORITY=0\n"] == [receiver.recv(999) for _ in range(2)]
 
 
+@pytest.mark.parametrize("driver", ["journald", "syslog"])
+def test_long_line_is_split_between_characters(
+    plugin: Plugin, receiver: socket.socket, driver: str
+):
+    path = receiver.getsockname()
+    options = {"journald-socket": path, "syslog-address": f"unix://{path}"}
+    write, line = plugin.open(resolve(driver, options)[0]), "€" * 6000
+    write(line.encode()[:17_000])
+    write(line.encode()[17_000:] + b"\n")
+    received = 0
+    while received < len(line):
+        received += receiver.recv(20_000).decode().count("€")
+    assert len(line) == received
+
+
+@pytest.mark.parametrize(
+    "line", [b"\x80" * 99, b"\t" * 99, b"\t\x80\x80\x80" * 25, "\t😀".encode() * 20]
+)
+def test_parts_of_any_line_fit_the_limit_after_escaping(line: bytes):
+    parts = list(split_line(line, 16, escaped=True))
+    assert line == b"".join(parts)
+    assert all(0 < len(part.replace(b"\t", b"#011")) <= 16 for part in parts)
+
+
 @pytest.mark.parametrize(
     ("name", "pattern"),
     [
@@ -223,9 +312,9 @@ def test_stalled_receiver_gets_the_queue_and_the_number_of_dropped_lines(
     write = plugin.open(
         resolve("syslog", {"syslog-address": f"unix://{receiver.getsockname()}"})[0]
     )
-    total = 2 * log_socket.MAX_STREAM_BYTES // 10_000
+    total = 2 * log_socket.MAX_STREAM_BYTES // 5000
     for _ in range(total):
-        write(b"x" * 9999 + b"\n")
+        write(b"x" * 4999 + b"\n")
     received = 0
     while not (notice := re.search(rb"dropped (\d+) lines", receiver.recv(20_000))):
         received += 1

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Final
 
 from swarmd.system import trusted_paths
-from workers.agent.executors.supervisor import log_paths
+from workers.agent.executors.supervisor import external_rotation, log_paths
 
 _RECHECK_SECONDS: Final = 1.0
 
@@ -18,20 +18,23 @@ class LogFile:
     def __init__(self, path: str, warn: Callable[[str], None]) -> None:
         self._path = path
         self._warn = warn
-        self._file = -1
+        self._file = self._directory = -1
+        self._name = ""
         self._next_check = 0.0
         self._has_failed = False
 
     def write(self, data: bytes, max_bytes: int, backups: int) -> None:
         """Append data, and rotate the file if it has reached `max_bytes`, unless that is 0."""
         try:
-            if (now := time.monotonic()) >= self._next_check:
-                self._next_check = now + _RECHECK_SECONDS
-                self._open()
-            if self._file < 0:
-                return
-            while data:
-                data = data[os.write(self._file, data) :]
+            for _ in range(external_rotation.MAX_ATTEMPTS):
+                self._prepare()
+                if self._file < 0:
+                    return
+                remaining = data
+                while remaining:
+                    remaining = remaining[os.write(self._file, remaining) :]
+                if not external_rotation.may_miss_output(self._file, self._name, self._directory):
+                    break
             if 0 < max_bytes <= os.lseek(self._file, 0, os.SEEK_CUR):
                 self._open(rotate=backups)
         except OSError as error:
@@ -46,21 +49,28 @@ class LogFile:
         self._next_check = 0.0
         self._close_file()
 
+    def _prepare(self) -> None:
+        """Reopen the file if it was moved, and regularly in case the rest of its path changed."""
+        if self._file >= 0 and external_rotation.is_moved(self._file, self._name, self._directory):
+            external_rotation.wait_for_replacement(self._file, self._name, self._directory)
+            self.close()
+        if (now := time.monotonic()) >= self._next_check:
+            self._next_check = now + _RECHECK_SECONDS
+            self._open()
+
     def _close_file(self) -> None:
-        if self._file >= 0:
-            descriptor, self._file = self._file, -1
-            with contextlib.suppress(OSError):
-                os.close(descriptor)
+        for descriptor in (self._file, self._directory):
+            if descriptor >= 0:
+                with contextlib.suppress(OSError):
+                    os.close(descriptor)
+        self._file = self._directory = -1
 
     def _open(self, rotate: int | None = None) -> None:
         self._close_file()
-        directory, name = trusted_paths.open_parent(self._path, create=True)
-        try:
-            if rotate is not None:
-                _rotate(directory, name, rotate)
-            self._file = log_paths.open_file(directory, name)
-        finally:
-            os.close(directory)
+        self._directory, self._name = trusted_paths.open_parent(self._path, create=True)
+        if rotate is not None:
+            _rotate(self._directory, self._name, rotate)
+        self._file = log_paths.open_file(self._directory, self._name)
 
 
 def _rotate(directory: int, name: str, backups: int) -> None:

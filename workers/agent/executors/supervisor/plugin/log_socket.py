@@ -13,12 +13,15 @@ from datetime import UTC, datetime
 from typing import Final
 
 from workers.agent.executors.supervisor.messages import LogTarget
+from workers.agent.executors.supervisor.plugin.log_lines import character_start, split_line
 
 MAX_STREAM_BYTES: Final = 4 << 20
 MAX_QUEUE_BYTES: Final = 16 << 20
 _CHUNK_OVERHEAD_BYTES: Final = 256
 _MAX_DROP_NOTICES: Final = 4096
 _MAX_LINE_BYTES: Final = 16 << 10
+_MAX_SYSLOG_BYTES: Final = 8000  # with the header; rsyslog's default limit is 8096
+_MAX_HOSTNAME_CHARS: Final = 255  # RFC 5424
 _MESSAGES_PER_PASS: Final = 2000  # about 10 ms of supervisord's loop
 _MIN_RETRY_SECONDS: Final = 0.001
 _MAX_RETRY_SECONDS: Final = 1.0
@@ -43,7 +46,7 @@ class LogStream:
         data = self._partial + data
         end = data.rfind(b"\n") + 1
         if len(data) - end >= _MAX_LINE_BYTES:
-            end = len(data)
+            end = character_start(data, len(data) - 1)  # The last one may be incomplete.
         self._partial = data[end:]
         if end:
             self._queue.put(self, data[:end])
@@ -54,9 +57,11 @@ class LogStream:
 
     def messages(self, data: bytes, now: float) -> Iterator[bytes]:
         header = self._header(now).encode(errors="replace")
+        is_syslog = self._target.format != "journald"
+        max_bytes = _MAX_SYSLOG_BYTES - len(header) - 1 if is_syslog else _MAX_LINE_BYTES
         for line in data.split(b"\n"):
-            for start in range(0, len(line), _MAX_LINE_BYTES):
-                yield header + line[start : start + _MAX_LINE_BYTES] + b"\n"
+            for part in split_line(line, max_bytes, escaped=is_syslog):
+                yield header + part + b"\n"
 
     def _header(self, now: float) -> str:
         target, severity = self._target, _SEVERITIES[self._target.stream]
@@ -67,12 +72,13 @@ class LogStream:
             )
         priority = f"<{target.facility * 8 + severity}>"
         moment = datetime.fromtimestamp(now, UTC).astimezone()
+        hostname = target.hostname[:_MAX_HOSTNAME_CHARS]
         if target.format == "rfc3164":
             stamp = f"{_MONTHS.split()[moment.month - 1]} {moment.day:2} {moment:%H:%M:%S}"
-            host = "" if target.protocol == "unix" else f"{target.hostname} "
+            host = f"{hostname} " if hostname and target.protocol != "unix" else ""
             return f"{priority}{stamp} {host}{target.tag}[{self.pid}]: "
         stamp = moment.isoformat("T", "microseconds" if "micro" in target.format else "seconds")
-        return f"{priority}1 {stamp} {target.hostname or '-'} {target.tag[:48]} {self.pid} - - "
+        return f"{priority}1 {stamp} {hostname or '-'} {target.tag[:48]} {self.pid} - - "
 
 
 class LogSocket:
