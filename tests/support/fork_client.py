@@ -20,6 +20,7 @@ from collections.abc import Mapping, Sequence
 from typing import IO, Any, Final
 
 from swarmd.supervision.template import as_subreaper
+from swarmd.system import libc
 from tests.support.paths import ROOT
 from tests.support.process_marks import get_mark
 
@@ -36,7 +37,7 @@ class ForkedProcess:
     def __init__(self, pid: int) -> None:
         self.pid = pid
         self.returncode: int | None = None
-        self._pidfd = os.pidfd_open(pid)
+        self._pidfd = libc.pidfd_open(pid)
 
     def __del__(self) -> None:
         os.close(self._pidfd)
