@@ -6,6 +6,7 @@ import pytest
 from tests.support.paths import ROOT
 from tests.vm import image
 from tests.vm.guest import Guest
+from tests.vm.workload import Workload
 
 DIAGNOSTICS = "journalctl -n 40 -u swarmd; tail -n 60 /var/lib/swarmd/log/swarmd.log; swarmctl ps"
 
@@ -19,3 +20,8 @@ def guest(tmp_path_factory, request):
         yield guest
         if request.session.testsfailed:
             pytest.fail(guest.run(DIAGNOSTICS)[1], pytrace=False)
+
+
+@pytest.fixture(scope="module")
+def workload(guest):
+    return Workload(guest)

@@ -6,13 +6,14 @@ import subprocess
 from pathlib import Path
 from typing import Self
 
+from tests.support.debian import Shell
 from tests.support.paths import ROOT
 
 _COMMAND_TIMEOUT = 3600
-_SOURCE_DISK_BYTES = 64 << 20
+_SOURCE_DISK_BYTES = 256 << 20
 
 
-class Guest:
+class Guest(Shell):
     """A guest without a network card. Its disk is an overlay on the image, kept in `directory`."""
 
     def __init__(self, image: Path, directory: Path) -> None:
@@ -56,25 +57,21 @@ class Guest:
 
     def copy_source(self, commit: str, destination: str) -> None:
         """Unpack a commit of this repository in the guest."""
-        with self._source_disk.open("r+b") as disk:
-            subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=disk, check=True)
-        self.check(f"mkdir -p {destination}; tar -xf /dev/vdb -C {destination}")
+        self._unpack(["git", "-C", ROOT, "archive", commit], destination)
+
+    def copy_file(self, path: Path, destination: str) -> None:
+        """Copy a file into a directory of the guest."""
+        self._unpack(["tar", "-cC", path.parent, path.name], destination)
 
     def run(self, script: str) -> tuple[int, str]:
-        """Run a script with `bash -e`; return its exit status and combined output."""
         self._send(script)
         status, _, output = self._read_line().partition(b" ")
         return int(status), base64.b64decode(output).decode(errors="replace").strip()
 
-    def check(self, script: str) -> str:
-        """Run a script that must succeed; return its output."""
-        status, output = self.run(script)
-        assert status == 0, f"`{script}` exited with status {status}:\n{output}"
-        return output
-
-    def wait(self, condition: str, seconds: int = 300) -> None:
-        """Wait until a shell condition holds."""
-        self.check(f"until {condition}; do [ $SECONDS -lt {seconds} ]; sleep 1; done")
+    def _unpack(self, archiver: list[str | Path], destination: str) -> None:
+        with self._source_disk.open("r+b") as disk:
+            subprocess.run(archiver, stdout=disk, check=True)
+        self.check(f"mkdir -p {destination}; tar -xf /dev/vdb -C {destination}")
 
     def _qemu_command(self, port: int) -> list[str]:
         kernel_options = "root=/dev/vda rw console=ttyS0 quiet mitigations=off"

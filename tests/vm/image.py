@@ -10,6 +10,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.support.debian import bootstrap
 from tests.support.paths import ROOT
 
 _INSTALLED = (
@@ -17,7 +18,7 @@ _INSTALLED = (
     "linux-image-cloud-amd64,busybox,redis-tools"
 )
 _AVAILABLE = (
-    "python3 python3-venv iproute2 nftables etcd-server wireguard-tools needrestart"
+    "python3 python3-venv iproute2 nftables netbase etcd-server wireguard-tools needrestart"
     " redis-server memcached nginx-light postgresql"
 )
 
@@ -46,7 +47,6 @@ _FILES = {
     "etc/hostname": "guest\n",
     "etc/hosts": "127.0.0.1 localhost guest\n",
     "etc/resolv.conf": "",
-    "etc/apt/sources.list": "deb [trusted=yes] file:/srv/debs ./\n",
     "etc/pip.conf": "[global]\nno-index = true\nfind-links = /srv/wheels\n",
 }
 
@@ -61,7 +61,7 @@ def build(cache: Path) -> Path:
     shutil.rmtree(image, ignore_errors=True)
     tree = image / "tree"
     tree.mkdir(parents=True)
-    _bootstrap(tree)
+    bootstrap(tree, "bookworm", installed=_INSTALLED, available=_AVAILABLE)
     download = [sys.executable, "-m", "pip", "download", "--quiet", "--only-binary=:all:"]
     _run(*download, "--no-deps", "-r", requirements, "-d", tree / "srv/wheels")
     for name, content in _FILES.items():
@@ -78,16 +78,6 @@ def build(cache: Path) -> Path:
     (image / "disk.new").rename(image / "disk.img")
     shutil.rmtree(tree)
     return image
-
-
-def _bootstrap(tree: Path) -> None:
-    repository = (
-        'mkdir -p "$1/srv/debs/partial" && APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get install -qq'
-        f' --download-only -o Dir::Cache::Archives="$1/srv/debs" {_AVAILABLE}'
-        ' && cd "$1/srv/debs" && dpkg-scanpackages . >Packages'
-    )
-    options = ("--variant=minbase", f"--include={_INSTALLED}", f"--customize-hook={repository}")
-    _run("mmdebstrap", *options, "bookworm", tree)
 
 
 def _run(*command: str | Path) -> None:
