@@ -13,6 +13,7 @@ LIBC: Final = ctypes.CDLL(None, use_errno=True)
 # glibc has no pidfd wrappers before 2.36. All supported architectures share these numbers.
 _SYS_PIDFD_SEND_SIGNAL: Final = 424
 _SYS_PIDFD_OPEN: Final = 434
+_SYS_CLOSE_RANGE: Final = 436
 _MFD_CLOEXEC: Final = 1
 
 
@@ -32,6 +33,15 @@ def pidfd_open(pid: int) -> int:
 def pidfd_send_signal(pidfd: int, signal: int) -> None:
     """Send a signal to the process that `pidfd` refers to."""
     check(LIBC.syscall(_SYS_PIDFD_SEND_SIGNAL, pidfd, signal, None, 0))
+
+
+def closerange(first: int, end: int) -> None:
+    """Close the descriptors from `first` up to, but not including, `end`.
+
+    In those builds, `os.closerange` makes one system call per number, which can take seconds.
+    """
+    if first < end and LIBC.syscall(_SYS_CLOSE_RANGE, first, end - 1, 0):
+        os.closerange(first, end)  # noqa: TID251 - Linux before 5.9
 
 
 def memfd_create(name: str) -> int:

@@ -84,6 +84,7 @@ class ApplicationNode(RealNode):
         )
         logs = ("swarmctl", "service", "logs", "--raw", "app")
         wait(lambda: self.succeed(*logs) == "task of the application\n", "the task's output")
+        assert [""] == [task.status.err for task in self.tasks()]  # a restart would hide a failure
         return self.wait_running("", 1)
 
 

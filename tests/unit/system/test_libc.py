@@ -1,5 +1,6 @@
 """System call wrappers."""
 
+import fcntl
 import os
 import select
 import signal
@@ -27,3 +28,15 @@ def test_memfd_is_not_inherited_by_child_processes():
         file.write(b"key")
         assert os.pread(file.fileno(), 10, 0) == b"key"
         assert not os.get_inheritable(file.fileno())
+
+
+@pytest.mark.parametrize("system_call", [libc._SYS_CLOSE_RANGE, -1], ids=["new", "old kernel"])
+def test_closerange_excludes_the_end(monkeypatch, system_call):
+    monkeypatch.setattr(libc, "_SYS_CLOSE_RANGE", system_call)
+    with open(os.devnull) as file:  # noqa: PTH123
+        first, end = (fcntl.fcntl(file, fcntl.F_DUPFD, 900) for _ in range(2))
+    libc.closerange(first, end)
+    libc.closerange(end, end)
+    os.close(end)
+    with pytest.raises(OSError, match="Bad file descriptor"):
+        os.close(first)

@@ -18,6 +18,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from swarmd.system import libc
 from workers.agent.executors.supervisor.plugin.child import (
     Child,
     ChildError,
@@ -129,7 +130,7 @@ def _continue_in_sandbox(child: Child, errors: int) -> None:
     if pid == 0:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, awaited)
         return
-    os.closerange(0, errors + 1)
+    libc.closerange(0, errors + 1)
     is_hung_up = False
     while not (result := os.waitpid(pid, os.WNOHANG))[0]:
         if (number := signal.sigwait(awaited)) != signal.SIGCHLD:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, fields
 from typing import Any, Final, NamedTuple, Self
 
 from swarmd.system import landlock
-from swarmd.system.libc import LIBC
+from swarmd.system.libc import LIBC, closerange
 from workers.agent.executors.supervisor.messages import ProgramSettings, RuleKind
 from workers.agent.executors.supervisor.plugin import capabilities, mounts, pid_namespace
 from workers.agent.executors.supervisor.plugin.execute import explain
@@ -102,8 +102,8 @@ class Child:
         ):
             os.dup2(descriptor, target)
         os.set_inheritable(descriptors.errors, False)
-        os.closerange(3, descriptors.errors)
-        os.closerange(descriptors.errors + 1, _MAX_DESCRIPTORS)
+        closerange(3, descriptors.errors)
+        closerange(descriptors.errors + 1, _MAX_DESCRIPTORS)
 
     def _apply_limits(self) -> None:
         for file in self.join_files:

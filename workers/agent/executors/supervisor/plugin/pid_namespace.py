@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import NoReturn
 
 from swarmd.system import namespaces
-from swarmd.system.libc import LIBC, check
+from swarmd.system.libc import LIBC, check, closerange
 
 
 def fork_into_new(fork: Callable[[], int], init_pipe: int) -> int:
@@ -53,7 +53,7 @@ def _run_init(pipe: int) -> NoReturn:
         devnull = os.open(os.devnull, os.O_WRONLY)
         os.dup2(devnull, 1)
         os.dup2(devnull, 2)
-        os.closerange(3, 1 << 20)
+        closerange(3, 1 << 20)
         os.execve("/bin/cat", ["swarmd-sandbox/cat"], {})  # noqa: S606 - a fixed command
     finally:
         os._exit(1)

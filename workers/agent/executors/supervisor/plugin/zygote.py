@@ -139,5 +139,5 @@ def _close_all_except(descriptor: int) -> None:
     devnull = os.open(os.devnull, os.O_RDWR)
     for stream in range(3):
         os.dup2(devnull, stream)
-    os.closerange(3, descriptor)
-    os.closerange(descriptor + 1, 1 << 20)
+    libc.closerange(3, descriptor)
+    libc.closerange(descriptor + 1, 1 << 20)
