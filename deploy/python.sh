@@ -104,6 +104,7 @@ pip_install() { "$1/bin/python" -I -m pip --disable-pip-version-check install --
 # install_locked DIRECTORY FILE [-e]: install this checkout or bundle with the dependency versions in a lock file.
 install_locked() {
   if [ -e bundle.env ]; then
+    local -x PIP_CONFIG_FILE=/dev/null # the host's constraints and indexes do not apply
     pip_install "$1" --no-cache-dir --no-index --find-links wheels --require-hashes --requirement "$2"
     pip_install "$1" --no-cache-dir --no-index --no-deps "wheels/swarmd-$version-py3-none-any.whl"
   else

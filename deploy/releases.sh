@@ -48,6 +48,9 @@ settings_of() {
   sed 's|^command=swarmd run|command=/opt/swarmd/bin/swarmd run|' "$1"/lib/python*/site-packages/swarmd/supervisord.conf 2>/dev/null
 }
 
+# has_settings_of LINK: succeed if this host's supervisord.conf is the one that a release ships.
+has_settings_of() { [ "$(host_settings)" = "$(settings_of "$opt/$1")" ]; }
+
 # Convert an installation without release directories into the release "first". Its node may still be running and
 # using the old paths, so the interpreter and packages stay in place and only the commands move.
 keep_first_release() {
@@ -99,7 +102,7 @@ try_release() {
 place_settings() {
   local conf=$etc/supervisord.conf
   settings_of "$opt/current" >"$conf.new"
-  if [ -e "$conf" ] && ! cmp -s "$conf.new" <(host_settings) && ! settings_of "$opt/previous" | cmp -s - <(host_settings); then
+  if [ -e "$conf" ] && ! has_settings_of current && ! has_settings_of previous; then
     say "$conf was changed on this host and is kept; the new version is in $conf.new"
   else
     sync "$conf.new"
@@ -144,7 +147,7 @@ activate_release() {
   [ -d "$etc" ] || install -d -m 755 "$etc"
   install -d -m 700 "$root/var/lib/swarmd" "$root/var/lib/swarmd/log"
   # The file is private because it may later contain a join token or an unlock key.
-  [ -e "$etc/swarmd.toml" ] || install -m 600 /dev/stdin "$etc/swarmd.toml" <<'EOF'
+  [ -e "$etc/swarmd.toml" ] || (umask 077 && write_file "$etc/swarmd.toml") <<'EOF'
 # Keys are the flags of `swarmd run` without the leading dashes. For example:
 # listen-remote-api = "0.0.0.0:4242"
 # log-level = "info"
@@ -177,7 +180,7 @@ remove_releases() {
     say "stopping the node and its tasks" # a stopped node may still have running tasks
     "$released" stop --tasks || ! runs_from "$opt/" || die "failed to stop the node: nothing was removed"
   fi
-  if [ -e "$etc/supervisord.conf" ] && settings_of "$opt/current" | cmp -s - <(host_settings); then
+  if [ -e "$etc/supervisord.conf" ] && has_settings_of current; then
     rm -f -- "$etc/supervisord.conf" "$etc/supervisord.conf.new"
   fi
   if [ -e "$etc/swarmd.toml" ] && ! grep -qv '^ *\(#\|$\)' "$etc/swarmd.toml"; then rm -f -- "$etc/swarmd.toml"; fi

@@ -27,7 +27,8 @@ _NFTABLES: Final = 10
 _GENERATION: Final = 15  # NFT_MSG_NEWGEN, the last event of a transaction
 _NAME, _PID, _PROGRAM = 1, 2, 3
 _BUFFER_BYTES: Final = 1 << 18
-_IN_HOST_PID_NAMESPACE: Final = "4026531836" in str(Path("/proc/self/ns/pid").readlink())
+# Unlike readlink, resolve works without /proc, as when the installer imports this in a chroot.
+_IN_HOST_PID_NAMESPACE: Final = "4026531836" in str(Path("/proc/self/ns/pid").resolve())
 
 
 class ManagedTable:
