@@ -1,7 +1,6 @@
 """Tests for encryption and authentication of the SQLite store."""
 
 import sqlite3
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -103,7 +102,7 @@ async def test_encrypted_store_requires_key(path: Path):
 async def test_substituted_row_is_rejected(path: Path):
     """A checksum can be recomputed, so only authentication detects this."""
     await fill(path, CIPHER)
-    with closing(sqlite3.connect(path)) as connection, connection:
+    with sqlite3.connect(path) as connection:
         rows = [
             Row(*row) for row in connection.execute("SELECT kind, id, version, data FROM objects")
         ]
@@ -121,7 +120,7 @@ async def test_substituted_row_is_rejected(path: Path):
 async def test_plaintext_row_in_encrypted_store_is_rejected(path: Path):
     await fill(path, CIPHER)
     planted = Row("task", "planted", 1, api.Task(id="planted").SerializeToString())
-    with closing(sqlite3.connect(path)) as connection, connection:
+    with sqlite3.connect(path) as connection:
         values = (*planted[:3], row_checksum(planted), planted.data)
         connection.execute("INSERT INTO objects VALUES (?, ?, ?, ?, ?)", values)
     connection.close()

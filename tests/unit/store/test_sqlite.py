@@ -7,7 +7,6 @@ import sqlite3
 import stat
 import sys
 from collections.abc import Callable
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -57,7 +56,7 @@ async def test_files_are_private(path: Path) -> None:
 async def test_commit_is_written_before_update_returns(path: Path) -> None:
     async with Store(SqliteBackend(path), FakeClock()) as store:
         task = await store.update(create(builders.task()))
-        with closing(sqlite3.connect(path)) as connection, connection:
+        with sqlite3.connect(path) as connection:
             rows = connection.execute("SELECT kind, id, version, data FROM objects").fetchall()
         connection.close()
     assert [("task", task.id, 1, task.SerializeToString())] == rows
@@ -100,7 +99,7 @@ async def test_non_database_file_is_rejected_unmodified(path: Path, content: byt
 
 
 async def test_foreign_database_is_rejected_unmodified(path: Path) -> None:
-    with closing(sqlite3.connect(path)) as connection, connection:
+    with sqlite3.connect(path) as connection:
         connection.execute("CREATE TABLE objects (kind)")
     connection.close()
     assert "not a swarmd store" in str(await assert_corrupt(path))
@@ -129,7 +128,7 @@ async def test_wal_without_database_is_rejected(path: Path) -> None:
 )
 async def test_corrupt_row_is_rejected_unmodified(path: Path, statement: str, reason: str) -> None:
     await fill(path)
-    with closing(sqlite3.connect(path)) as connection, connection:
+    with sqlite3.connect(path) as connection:
         connection.execute(statement)
     connection.close()
     assert reason in str(await assert_corrupt(path))
@@ -153,7 +152,7 @@ async def test_invalid_object_is_rejected(path: Path, row: Row, reason: str) -> 
 
 async def test_newer_schema_is_rejected(path: Path) -> None:
     await fill(path)
-    with closing(sqlite3.connect(path)) as connection, connection:
+    with sqlite3.connect(path) as connection:
         connection.execute("PRAGMA user_version = 99")
     connection.close()
     with pytest.raises(CannotBootError, match="written by a newer swarmd"):

@@ -168,5 +168,7 @@ async def test_unknown_field_survives_update(reopen: Reopen, clock: FakeClock) -
             return tx.secrets.update(copy)
 
         await store.update(change)
-    snapshot = await reopen().load()
+    backend = reopen()
+    snapshot = await backend.load()
+    await backend.close()
     assert snapshot.rows[0].data.endswith(field)
