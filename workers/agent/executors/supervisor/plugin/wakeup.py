@@ -33,8 +33,12 @@ class Wakeup:
         os.set_blocking(self._reader, False)
         os.set_blocking(self._writer, False)
         asyncore.socket_map[self._reader] = self
-        signal.set_wakeup_fd(self._writer, warn_on_full_buffer=False)
+        self._receive_signals()
         signal.signal(signal.SIGALRM, _ignore_signal)  # Only the byte in the pipe matters.
+
+    def _receive_signals(self) -> None:
+        self._pid = os.getpid()
+        signal.set_wakeup_fd(self._writer, warn_on_full_buffer=False)
 
     def now(self) -> None:
         """Wake up right after this pass of the loop. Any thread may call this."""
@@ -59,6 +63,10 @@ class Wakeup:
     # The dispatcher interface that supervisord's loop requires.
 
     def readable(self) -> bool:
+        # supervisord daemonizes after loading plugins. If any of them has imported asyncio,
+        # Python 3.15 unsets the pipe in that fork.
+        if self._pid != os.getpid():
+            self._receive_signals()
         return True
 
     def writable(self) -> bool:
