@@ -9,7 +9,7 @@ from typing import Any
 
 
 class Webhook(ThreadingHTTPServer):
-    """Responds with `status`, `headers` and `body`, and records the requests that it accepts or rejects."""
+    """Responds with `status`, `headers` and `body`, and records every request."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)

@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 from swarmd import masking
 from swarmd.clock import time_limit
 from swarmd.errors import SwarmError
+from swarmd.system import libc
 
 WEBHOOK_SECONDS: Final = 10.0
 COMMAND_SECONDS: Final = 20.0
@@ -123,7 +124,7 @@ async def run_command(command: str, message: Message) -> None:
 def _start(command: str, message: Message) -> subprocess.Popen[bytes]:
     """Start the command without asyncio, which can hang in Python 3.11.2 if it is cancelled."""
     inherited = {name: value for name, value in os.environ.items() if name.lower() in _INHERITED}
-    with os.fdopen(os.memfd_create("alert"), "w+b", buffering=0) as stdin:
+    with os.fdopen(libc.memfd_create("alert"), "w+b", buffering=0) as stdin:
         stdin.write(message.body)
         stdin.seek(0)
         return subprocess.Popen(  # noqa: S603 - the alert is never part of the command
