@@ -132,12 +132,14 @@ def _spawn(executable: Path, configuration: Path, state_dir: StateDir) -> int:
     with contextlib.suppress(OSError):  # supervisord reports the error
         sv.make_log_directory(state_dir)
         configuration = supervisord_files.choose_conf(state_dir.root, configuration)
-    program = python_command("supervisor.supervisord")
+    program: tuple[str, ...] = (str(executable),)
     if executable.resolve().parent != Path(sys.executable).parent.resolve():
-        program = (str(executable),)  # another release, which has to load its own plugin
         # An older plugin would pass the unit's OOM protection on to the tasks.
         with contextlib.suppress(OSError):
             Path("/proc/self/oom_score_adj").write_text("0")
+    elif os.environ.get("PYTHONPATH"):
+        # Only if necessary, because this changes the process name that monitoring tools look for.
+        program = python_command("supervisor.supervisord")
     command = [*program, "--nodaemon", "--configuration", str(configuration)]
     environment = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}
     environment |= supervisord_files.temporary_variables()
