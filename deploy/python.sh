@@ -112,5 +112,3 @@ install_locked() {
     pip_install "$1" --no-deps --no-build-isolation "${@:3}" .
   fi
 }
-
-system_python() { find_python; }
