@@ -1,5 +1,6 @@
 """Fixtures that give each test its own supervisord."""
 
+import sys
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
@@ -34,6 +35,10 @@ async def any_engine(
     if request.param != "current":
         source = check_out("1ac778c", tmp_path / "release")
         monkeypatch.setattr(private_supervisord, "environment", lambda: {"PYTHONPATH": str(source)})
+        # The launcher would load the current plugin, so start supervisord as 0.2.0 does.
+        monkeypatch.setattr(
+            private_supervisord, "python_command", lambda *args: (sys.executable, "-m", *args)
+        )
     async with host_engine(state_dir) as running, running.client() as client:
         assert request.param in ("current", (await client.plugin()).version)
         yield running
