@@ -1,7 +1,6 @@
 """Choose the commands that install programs on this host's Linux distribution.
 
-The installer imports this module, so it must use only the standard library. Each function takes
-the fields of os-release(5) as `release`, and reads this host's by default.
+Each function takes the fields of os-release(5) as `release`, and reads this host's by default.
 """
 
 import platform
@@ -17,8 +16,6 @@ OsRelease = Mapping[str, str]
 @dataclass(frozen=True, slots=True)
 class _Distribution:
     install: str
-    unattended: str
-    """The options that `install` needs in a script."""
     iproute: str = "iproute2"
     etcd: str | None = None
     """The package, if the default repositories are known to have a supported version."""
@@ -37,19 +34,16 @@ class _Distribution:
 
 _APT: Final = _Distribution(
     "apt-get install",
-    "-y -qq --no-install-recommends",
     etcd="etcd-server",
     enable_ntp="apt-get install systemd-timesyncd && timedatectl set-ntp true",
 )
 _DNF: Final = _Distribution(
     "dnf install",
-    "-y -q",
     iproute="iproute",
     enable_ntp="dnf install chrony && systemctl enable --now chronyd",
 )
 _ZYPPER: Final = _Distribution(
     "zypper install",
-    "-y --no-recommends",
     enable_ntp="zypper install chrony && systemctl enable --now chronyd",
 )
 _BY_ID: Final = {"fedora": replace(_DNF, etcd="etcd")}
@@ -61,30 +55,25 @@ _BY_FAMILY: Final = {
     "rhel": _DNF,
     "suse": _ZYPPER,
     "sles": _ZYPPER,
-    "arch": _Distribution("pacman -S", "--needed --noconfirm"),
+    "arch": _Distribution("pacman -S"),
 }
 # Releases with etcd 3.3 or older. Derivatives have their own version numbers, but name their base.
 _OLD_ETCD_CODENAMES: Final = frozenset({"buster", "bullseye", "bionic", "focal", "jammy"})
 _CODENAME_FIELDS: Final = ("VERSION_CODENAME", "UBUNTU_CODENAME", "DEBIAN_CODENAME")
 
 
-def install_command(*programs: str, release: OsRelease | None = None) -> list[str] | None:
-    """Return the command that installs the programs without asking for confirmation.
-
-    Return None if the distribution is unknown or has no suitable package for one of them.
-    For apt-get, the caller updates the package lists and sets DEBIAN_FRONTEND.
-    """
+def has_package(program: str, *, release: OsRelease | None = None) -> bool:
+    """Return whether the distribution is known to have a suitable package for a program."""
     distribution = _identify(release)
-    packages, unavailable = _find_packages(distribution, programs)
-    if distribution is None or unavailable:
-        return None
-    return [*distribution.install.split(), *distribution.unattended.split(), *packages]
+    return distribution is not None and distribution.package(program) is not None
 
 
 def install_hint(*programs: str, release: OsRelease | None = None) -> str:
     """Return one line of instructions for installing the programs: a command, if there is one."""
     distribution = _identify(release)
-    packages, unavailable = _find_packages(distribution, programs)
+    found = {name: distribution.package(name) if distribution else None for name in programs}
+    packages = sorted(set(filter(None, found.values())))
+    unavailable = [name for name, package in found.items() if package is None]
     steps = []
     if distribution and packages:
         # swarmd starts its own etcd, and Debian's package starts another one.
@@ -115,12 +104,3 @@ def _identify(release: OsRelease | None) -> _Distribution | None:
     if distribution and not _OLD_ETCD_CODENAMES.isdisjoint(map(release.get, _CODENAME_FIELDS)):
         return replace(distribution, etcd=None)
     return distribution
-
-
-def _find_packages(
-    distribution: _Distribution | None, programs: tuple[str, ...]
-) -> tuple[list[str], list[str]]:
-    """Return the packages that provide the programs, and the programs that have no package."""
-    packages = {name: distribution.package(name) if distribution else None for name in programs}
-    unavailable = [name for name, package in packages.items() if package is None]
-    return sorted(set(filter(None, packages.values()))), unavailable

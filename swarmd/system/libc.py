@@ -38,7 +38,7 @@ def pidfd_send_signal(pidfd: int, signal: int) -> None:
 def closerange(first: int, end: int) -> None:
     """Close the descriptors from `first` up to, but not including, `end`.
 
-    In those builds, `os.closerange` makes one system call per number, which can take seconds.
+    In builds for an old glibc, `os.closerange` makes a system call for each number, which is slow.
     """
     if first < end and LIBC.syscall(_SYS_CLOSE_RANGE, first, end - 1, 0):
         os.closerange(first, end)  # noqa: TID251 - Linux before 5.9

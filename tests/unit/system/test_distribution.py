@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from swarmd.system import distribution
-from swarmd.system.distribution import ETCD_RELEASES, install_command, install_hint, ntp_hint
+from swarmd.system.distribution import ETCD_RELEASES, has_package, install_hint, ntp_hint
 
 DEBIAN_11 = {"ID": "debian", "VERSION_CODENAME": "bullseye"}
 DEBIAN_12 = {"ID": "debian", "VERSION_CODENAME": "bookworm"}
@@ -21,33 +21,32 @@ AMAZON = {"ID": "amzn", "ID_LIKE": "fedora"}
 LEAP = {"ID": "opensuse-leap", "ID_LIKE": "suse opensuse"}
 ARCH = {"ID": "arch"}
 UNKNOWN = {"ID": "nixos"}
-APT = "apt-get install -y -qq --no-install-recommends"
 
 
 @pytest.mark.parametrize(
     ("release", "command"),
     [
-        *((release, f"{APT} iproute2") for release in (DEBIAN_12, UBUNTU_22, MINT_21)),
-        *((release, "dnf install -y -q iproute") for release in (FEDORA, RHEL, ROCKY, AMAZON)),
-        (LEAP, "zypper install -y --no-recommends iproute2"),
-        (ARCH, "pacman -S --needed --noconfirm iproute2"),
+        *((release, "apt-get install iproute2") for release in (DEBIAN_12, UBUNTU_22, MINT_21)),
+        *((release, "dnf install iproute") for release in (FEDORA, RHEL, ROCKY, AMAZON)),
+        (LEAP, "zypper install iproute2"),
+        (ARCH, "pacman -S iproute2"),
     ],
 )
 def test_command_uses_the_package_manager_of_the_distribution(release, command):
-    expected = [*command.split(), "nftables", "wireguard-tools"]
-    assert expected == install_command("ip", "bridge", "nft", "wg", release=release)
+    expected = f"{command} nftables wireguard-tools"
+    assert expected == install_hint("ip", "bridge", "nft", "wg", release=release)
 
 
 @pytest.mark.parametrize(
-    ("release", "package", "hint"),
+    ("release", "hint"),
     [
-        (DEBIAN_12, "etcd-server", "apt-get install etcd-server && systemctl disable --now etcd"),
-        (UBUNTU_24, "etcd-server", "apt-get install etcd-server && systemctl disable --now etcd"),
-        (FEDORA, "etcd", "dnf install etcd"),
+        (DEBIAN_12, "apt-get install etcd-server && systemctl disable --now etcd"),
+        (UBUNTU_24, "apt-get install etcd-server && systemctl disable --now etcd"),
+        (FEDORA, "dnf install etcd"),
     ],
 )
-def test_supported_etcd_package_is_used(release, package, hint):
-    assert package == install_command("etcd", release=release)[-1]
+def test_supported_etcd_package_is_used(release, hint):
+    assert has_package("etcd", release=release)
     assert hint == install_hint("etcd", release=release)
 
 
@@ -55,7 +54,7 @@ def test_supported_etcd_package_is_used(release, package, hint):
     "release", [DEBIAN_11, UBUNTU_22, MINT_21, RHEL, ROCKY, AMAZON, LEAP, ARCH, UNKNOWN]
 )
 def test_old_or_missing_etcd_package_is_not_suggested(release):
-    assert install_command("ip", "etcd", release=release) is None
+    assert not has_package("etcd", release=release)
     hint = install_hint("etcd", release=release)
     assert f"download etcd from {ETCD_RELEASES} and put it on PATH" == hint
 
@@ -67,7 +66,7 @@ def test_hint_combines_packages_and_download():
 
 @pytest.mark.parametrize("release", [UNKNOWN, {}])
 def test_unknown_distribution_gets_neutral_hints(release):
-    assert install_command("ip", release=release) is None
+    assert not has_package("ip", release=release)
     hint = install_hint("ip", "nft", release=release)
     assert "install ip, nft with this system's package manager" == hint
     assert "run an NTP client, such as chrony" == ntp_hint(release=release)

@@ -22,7 +22,7 @@ _POLL_SECONDS: Final = 0.005
 
 
 def is_moved(file: int, path: str, directory: int | None = None) -> bool:
-    """Return whether the path no longer leads to the file."""
+    """Return whether the path no longer refers to the open file."""
     try:
         current = os.stat(path, dir_fd=directory, follow_symlinks=directory is None)
         return not os.path.samestat(current, os.fstat(file))
