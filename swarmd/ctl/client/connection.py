@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 CALL_TIMEOUT_SECONDS: Final = 30.0
 # The other stubs have long-lived streams.
 _STUBS_WITH_TIMEOUT: Final = (
+    "access",
     "alerts",
     "api",
     "pages",
@@ -41,6 +42,7 @@ _STUBS_WITH_TIMEOUT: Final = (
     "releases",
 )
 STUBS: Final = {
+    "access": ("access", "AccessStub"),
     "alerts": ("alerts", "AlertsStub"),
     "api": ("control", "ControlStub"),
     "artifacts": ("artifacts", "ArtifactsStub"),
