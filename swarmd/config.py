@@ -44,6 +44,22 @@ def flag_name(option: str) -> str:
     return "--" + option.removeprefix("SWARMD_").lower().replace("_", "-")
 
 
+def user_socket(path: Path | str) -> Path:
+    """Return the socket on which users with a role get the API that `path` serves to admins."""
+    path = Path(path)
+    return path.parent / f"{path.stem}-users{path.suffix}"
+
+
+def engine_api_sockets(config: "NodeConfig") -> list[Path]:
+    """Return the paths of the Engine API's Unix sockets."""
+    default = str(config.listen_control_api.with_name(ENGINE_API_SOCKET))
+    return [
+        Path(address.removeprefix("unix://"))
+        for address in config.listen_engine_api or (default,)
+        if address != "none" and not address.startswith("tcp://")
+    ]
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeConfig:
     """The options of `swarmd run`. Fields are named after the flags, and ticks are in seconds."""

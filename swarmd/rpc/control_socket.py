@@ -32,20 +32,31 @@ async def dial_control(path: Path | str) -> AbstractAsyncContextManager[aio.Chan
 
     The server's certificate is trusted as presented, because file permissions protect the socket.
     """
-    certificate, offers_http2 = await asyncio.to_thread(_probe_socket, str(path))
+    path = choose_socket(str(path))
+    certificate, offers_http2 = await asyncio.to_thread(_probe_socket, path)
     if not offers_http2:  # SwarmKit managers omit ALPN after renewing their certificate
         from swarmd.rpc.tunnel import control_tunnel  # noqa: PLC0415 - rarely needed
 
-        return control_tunnel(str(path), certificate)
+        return control_tunnel(path, certificate)
     credentials = grpc.ssl_channel_credentials(certificate)
     secure = partial(aio.secure_channel, grpc_target(path), credentials, options=OPTIONS)
     if channel := await _connect(secure()):
         return channel
-    if (await asyncio.to_thread(_probe_socket, str(path)))[0] != certificate:
+    if (await asyncio.to_thread(_probe_socket, path))[0] != certificate:
         return await dial_control(path)  # the manager renewed its certificate after the probe
     # Releases before 0.4.0 present a certificate that a wrong clock makes invalid, but need no TLS.
     # If this fails too, the first call reports the TLS error.
     return await _connect(aio.insecure_channel(grpc_target(path), OPTIONS)) or secure()
+
+
+def choose_socket(path: str) -> str:
+    """Return the user socket if this user can only open that one, and otherwise `path`."""
+    if os.access(path, os.W_OK, effective_ids=True):
+        return path
+    from swarmd.config import user_socket  # noqa: PLC0415 - slow to import
+
+    fallback = str(user_socket(path))
+    return fallback if os.access(fallback, os.W_OK, effective_ids=True) else path
 
 
 async def _connect(channel: aio.Channel) -> aio.Channel | None:
@@ -70,7 +81,7 @@ def fetch_node_id(path: Path | str) -> str:
     # This import would double the start-up time of every command, and few commands need it.
     from swarmd.security.certificates import parse_chain, parse_identity  # noqa: PLC0415
 
-    return parse_identity(parse_chain(_probe_socket(str(path))[0])[0]).node_id
+    return parse_identity(parse_chain(_probe_socket(choose_socket(str(path)))[0])[0]).node_id
 
 
 def _probe_socket(path: str) -> tuple[bytes, bool]:

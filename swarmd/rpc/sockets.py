@@ -57,6 +57,7 @@ class SocketUse:
 
 
 _CONTROL: Final = SocketUse("control socket", "--listen-control-api")
+_USERS: Final = SocketUse("user socket", "--listen-control-api")
 
 
 def bind_control(path: Path, group: str = "", use: SocketUse = _CONTROL) -> socket.socket:
@@ -65,6 +66,22 @@ def bind_control(path: Path, group: str = "", use: SocketUse = _CONTROL) -> sock
     If the process runs as root, `group` defaults to `swarmd` if that group exists. A stale socket
     file is replaced. Raises CannotBootError.
     """
+    listener = _bind_private(path, use)
+    try:
+        _grant_group_access(path, group, use)
+    except CannotBootError:
+        listener.close()
+        path.unlink(missing_ok=True)
+        raise
+    return listener
+
+
+def bind_users(path: Path) -> socket.socket:
+    """Listen on a user socket, which only its owner can open until a role is granted."""
+    return _bind_private(path, _USERS)
+
+
+def _bind_private(path: Path, use: SocketUse) -> socket.socket:
     length = len(os.fsencode(path))
     if length > _MAX_PATH_BYTES:
         raise CannotBootError(
@@ -74,14 +91,7 @@ def bind_control(path: Path, group: str = "", use: SocketUse = _CONTROL) -> sock
     _remove_stale(path, use)
     listener = socket.socket(socket.AF_UNIX)
     os.fchmod(listener.fileno(), _OWNER_ONLY)  # bind creates the file with this mode
-    _listen(listener, str(path), f"{use.name} {path}")
-    try:
-        _grant_group_access(path, group, use)
-    except CannotBootError:
-        listener.close()
-        path.unlink(missing_ok=True)
-        raise
-    return listener
+    return _listen(listener, str(path), f"{use.name} {path}")
 
 
 def _grant_group_access(path: Path, group: str, use: SocketUse) -> None:
@@ -215,10 +225,15 @@ def _describe_listener(path: Path) -> str:
 def peer_user(connection: socket.socket) -> str:
     """Return the name of the user at the other end of a Unix socket, or "" if it is unknown."""
     try:
-        credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEERCRED.size)
+        return _user_name(peer_uid(connection))
     except OSError:
         return ""
-    return _user_name(_PEERCRED.unpack(credentials)[1])
+
+
+def peer_uid(connection: socket.socket) -> int:
+    """Return the user ID at the other end of a Unix socket, or raise OSError."""
+    credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEERCRED.size)
+    return int(_PEERCRED.unpack(credentials)[1])
 
 
 @functools.lru_cache(maxsize=256)  # the lookup may query a directory service

@@ -20,11 +20,20 @@ class Identity:
 
 
 @dataclass(frozen=True, slots=True)
+class UnixAccount:
+    """A Unix user on a manager, who may only do what the roles of the user and groups permit."""
+
+    user: str
+    groups: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
 class Caller:
     """The sender of a call.
 
     The node ID, role and cluster ID are empty if the caller has no accepted certificate. A `local`
-    caller uses the control socket, acts as this node and may call every method.
+    caller uses the control socket or the user socket, and acts as this node. It may call every
+    method, unless it has an `account`.
     """
 
     node_id: str
@@ -38,6 +47,8 @@ class Caller:
     """The ID of the manager that forwarded the call; empty for a direct call."""
     user: str = field(default="", compare=False)
     """See `Peer.user`."""
+    account: UnixAccount | None = None
+    """Set if roles limit the call."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +63,8 @@ class Peer:
     """The Unix time at which the peer's certificate expires."""
     user: str = field(default="", compare=False)
     """The Unix user of a client of a control socket. It is recorded, but grants nothing."""
+    account: UnixAccount | None = None
+    """Set for a client of the user socket."""
 
     @property
     def is_anonymous(self) -> bool:

@@ -15,6 +15,7 @@ from sortedcontainers import SortedList
 
 from swarmd import api
 from swarmd.api.networking import network_addresses
+from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.condition_pb2 import LastBackup
 from swarmd.api.protos.deployments_pb2 import Deployment
@@ -197,6 +198,7 @@ SWARMD_KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("success", "successes", JobSuccess, {}, unique=None),
     Kind("pin", "pins", Pin, {"service": lambda pin: (pin.service_id,)}, unique=None),
     Kind("deployment", "deployments", Deployment, {}, unique=None),
+    Kind("grant", "grants", Grant, {}, unique=None),
 )
 ALL_KINDS: Final = (*KINDS, *SWARMD_KINDS)
 KIND_BY_NAME: Final[Mapping[str, Kind[Any]]] = {kind.name: kind for kind in ALL_KINDS}

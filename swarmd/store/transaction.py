@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from swarmd import api
 from swarmd.api import defaults
+from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.condition_pb2 import LastBackup
 from swarmd.api.protos.deployments_pb2 import Deployment
@@ -250,6 +251,7 @@ class ReadTx:
     stack_histories: ReadTable[StackHistory]
     backups: ReadTable[LastBackup]
     commands: ReadTable[LastCommand]
+    grants: ReadTable[Grant]
     leases: ReadTable[Lease]
     pauses: ReadTable[Pause]
     settings: ReadTable[Setting]
@@ -294,6 +296,7 @@ class WriteTx(ReadTx):
     stack_histories: WriteTable[StackHistory]
     backups: WriteTable[LastBackup]
     commands: WriteTable[LastCommand]
+    grants: WriteTable[Grant]
     leases: WriteTable[Lease]
     pauses: WriteTable[Pause]
     settings: WriteTable[Setting]

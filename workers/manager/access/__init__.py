@@ -1,0 +1,1 @@
+"""Roles: the grants, and the rules for callers who are not admins."""
