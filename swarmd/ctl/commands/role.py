@@ -1,0 +1,249 @@
+"""The `swarmctl role` and `swarmctl whoami` commands."""
+
+import re
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+import click
+
+from swarmd.api.protos.access_pb2 import (
+    CreateGrantsRequest,
+    GetIdentityRequest,
+    Grant,
+    ListGrantsRequest,
+    RemoveGrantsRequest,
+)
+from swarmd.ctl.click_extensions import AliasedGroup, SwarmCommand
+from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.output.formats import list_format_option, render_template, show_list
+from swarmd.ctl.output.render import echo_untrusted, quiet_option, show_details, to_json
+from swarmd.ctl.output.table import printable_text
+from swarmd.errors import FailedPreconditionError
+from swarmd.rpc.lists import get_status_name
+
+_ROLES: Final = ("viewer", "operator", "deployer", "admin")
+_COLUMNS: Final = {
+    "ID": "ID",
+    "User": "USER",
+    "Group": "GROUP",
+    "Role": "ROLE",
+    "Stack": "STACK",
+    "RunAs": "RUN AS",
+    "Ports": "PORTS",
+}
+_PORT_RANGE: Final = re.compile(r"(\d{1,5})(?:-(\d{1,5}))?", re.ASCII)
+_MAX_PORT: Final = 65535
+
+
+@click.group(cls=AliasedGroup)
+def role() -> None:
+    """Manage the roles of Unix users and groups
+
+    A role applies to the user or group of that name on every manager. Root and the members of the
+    control group are always admins.
+    """
+
+
+def _subject_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    command = click.option("-g", "--group", default="", help="Name of a Unix group")(command)
+    return click.option("-u", "--user", default="", help="Name of a Unix user")(command)
+
+
+def _check_stacks(_: click.Context, __: click.Parameter, names: tuple[str, ...]) -> tuple[str, ...]:
+    """Reject an empty name, such as an unset variable, which would select the whole cluster."""
+    if "" in names:
+        raise click.BadParameter("the name is empty: name a stack, or omit the option")
+    return tuple(dict.fromkeys(names))
+
+
+@role.command(
+    examples="""
+    swarmctl role grant viewer --group developers
+    swarmctl role grant operator --user anna --stack shop --stack blog
+    swarmctl role grant deployer --user ci --stack shop --run-as shop --port 8080-8089
+    """
+)
+@click.argument("name", metavar="ROLE", type=click.Choice(_ROLES))
+@_subject_options
+@click.option(
+    "--stack",
+    "stacks",
+    metavar="STACK",
+    multiple=True,
+    callback=_check_stacks,
+    help="Limit the role to this stack (default: the whole cluster)",
+)
+@click.option(
+    "--run-as", metavar="USER", multiple=True, help="Unix user as which a deployer may run tasks"
+)
+@click.option(
+    "--port",
+    "ports",
+    metavar="PORT[-PORT]",
+    multiple=True,
+    callback=lambda _ctx, _param, texts: [_parse_ports(text) for text in texts],
+    help="Ports that a deployer may publish",
+)
+@with_control
+async def grant(
+    control: Control,
+    *,
+    name: str,
+    user: str,
+    group: str,
+    stacks: tuple[str, ...],
+    run_as: tuple[str, ...],
+    ports: list[Grant.PortRange],
+) -> None:
+    """Grant a role to a user or group
+
+    The grant replaces the previous one for the same user or group and stack. Each role includes
+    the ones before it:
+
+    \b
+    viewer    List objects, and read logs and statistics
+    operator  Restart, stop, start, scale, signal and roll back services
+    deployer  Deploy and exec, in a sandbox and as the users in --run-as
+    admin     Everything, which is equivalent to root on every node
+    """  # noqa: D301 - Click's marker for preformatted text
+    _check_subject(user, group)
+    grants = [
+        Grant(user=user, group=group, role=name.upper(), stack=stack, run_as=run_as, ports=ports)
+        for stack in stacks or ("",)
+    ]
+    response = await _call(control.access.CreateGrants(CreateGrantsRequest(grants=grants)))
+    _report("Granted", "to", response)
+
+
+@role.command(examples="swarmctl role ls --format '{{.User}}{{.Group}}: {{.Role}}'")
+@quiet_option
+@list_format_option
+@with_control
+async def ls(control: Control, quiet: bool, output_format: str) -> None:
+    """List granted roles"""
+    response = await _call(control.access.ListGrants(ListGrantsRequest()))
+    grants = sorted(response.grants, key=lambda item: (item.group, item.user, item.stack))
+    show_list(
+        output_format,
+        _COLUMNS,
+        [_fields(item) for item in grants],
+        objects=grants,
+        default_columns=[name for name in _COLUMNS if name != "ID"],
+        quiet=quiet,
+    )
+    _warn(response)
+
+
+@role.command(
+    examples="""
+    swarmctl role revoke --user anna --stack blog
+    swarmctl role revoke --group developers
+    """
+)
+@_subject_options
+@click.option(
+    "--stack",
+    "stacks",
+    metavar="STACK",
+    multiple=True,
+    callback=_check_stacks,
+    help="Revoke only the role for this stack (default: all roles)",
+)
+@with_control
+async def revoke(control: Control, user: str, group: str, stacks: tuple[str, ...]) -> None:
+    """Revoke the roles of a user or group
+
+    Open streams, such as logs and exec sessions, end. Deployed services keep running.
+    """
+    _check_subject(user, group)
+    request = RemoveGrantsRequest(user=user, group=group, stacks=stacks)
+    _report("Revoked", "from", await _call(control.access.RemoveGrants(request)))
+
+
+@click.command(cls=SwarmCommand, examples="swarmctl whoami --format '{{.User}}'")
+@click.option(
+    "--format",
+    "output_format",
+    metavar="FORMAT",
+    default="pretty",
+    help="Output format: pretty, json or a Go template (e.g. '{{.User}}')",
+)
+@with_control
+async def whoami(control: Control, output_format: str) -> None:
+    """Show your user and roles on the manager"""
+    identity = await _call(control.access.GetIdentity(GetIdentityRequest()))
+    fields = {"User": identity.user, "Manager": identity.manager}
+    if output_format in ("", "pretty"):
+        roles = ["admin (access to the control socket)"] if identity.has_control_socket else []
+        roles += [_describe(item) + _describe_details(item) for item in identity.grants]
+        show_details(fields | {"Roles": "; ".join(roles)})
+        return
+    grants = [Grant(role=Grant.ADMIN)] if identity.has_control_socket else []
+    document = fields | {"Roles": [_fields(item) for item in (*grants, *identity.grants)]}
+    is_json = output_format == "json"
+    echo_untrusted(to_json(document) if is_json else render_template(output_format, document))
+
+
+def _check_subject(user: str, group: str) -> None:
+    if bool(user) == bool(group):
+        raise click.UsageError("specify either --user or --group")
+
+
+def _parse_ports(text: str) -> Grant.PortRange:
+    if match := _PORT_RANGE.fullmatch(text):
+        first, last = int(match[1]), int(match[2] or match[1])
+        if 0 < first <= last <= _MAX_PORT:
+            return Grant.PortRange(first=first, last=last)
+    raise click.BadParameter(
+        f"{text!r} is not a port from 1 to {_MAX_PORT}, or a range such as 8080-8089"
+    )
+
+
+def _fields(item: Grant) -> dict[str, str]:
+    ports = (
+        str(span.first) if span.first == span.last else f"{span.first}-{span.last}"
+        for span in item.ports
+    )
+    return {
+        "ID": item.id,
+        "User": item.user,
+        "Group": item.group,
+        "Role": Grant.Role.Name(item.role).lower(),
+        "Stack": item.stack or "*",
+        "RunAs": ",".join(item.run_as),
+        "Ports": ",".join(ports),
+    }
+
+
+def _describe(item: Grant) -> str:
+    scope = f"stack {item.stack}" if item.stack else "the cluster"
+    return f"{_fields(item)['Role']} of {scope}"
+
+
+def _describe_details(item: Grant) -> str:
+    fields = _fields(item)
+    details = {"group": item.group, "run as": fields["RunAs"], "ports": fields["Ports"]}
+    text = ", ".join(f"{name} {value}" for name, value in details.items() if value)
+    return f" ({text})" if text else ""
+
+
+def _report(verb: str, preposition: str, response: Any) -> None:
+    for item in response.grants:
+        subject = f"user {item.user}" if item.user else f"group {item.group}"
+        echo_untrusted(f"{verb} {_describe(item)} {preposition} {subject}")
+    _warn(response)
+
+
+def _warn(response: Any) -> None:
+    for warning in response.warnings:
+        click.echo(f"Warning: {printable_text(warning)}", err=True)
+
+
+async def _call(call: Awaitable[Any]) -> Any:
+    try:
+        return await call
+    except Exception as error:
+        if get_status_name(error) == "UNIMPLEMENTED":
+            message = "roles need swarmd 0.4.0 on every manager: upgrade the managers"
+            raise FailedPreconditionError(message) from error
+        raise
