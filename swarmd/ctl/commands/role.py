@@ -105,10 +105,11 @@ async def grant(
     operator  Restart, stop, start, scale, signal and roll back services
     deployer  Deploy and exec, in a sandbox and as the users in --run-as
     admin     Everything, which is equivalent to root on every node
-    """  # noqa: D301 - Click's marker for preformatted text
+    """
     _check_subject(user, group)
+    level = Grant.Role.Value(name.upper())
     grants = [
-        Grant(user=user, group=group, role=name.upper(), stack=stack, run_as=run_as, ports=ports)
+        Grant(user=user, group=group, role=level, stack=stack, run_as=run_as, ports=ports)
         for stack in stacks or ("",)
     ]
     response = await _call(control.access.CreateGrants(CreateGrantsRequest(grants=grants)))
