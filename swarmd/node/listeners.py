@@ -1,7 +1,8 @@
 """Socket activation for the web subprocess.
 
 The parent owns the listening sockets and starts the subprocess when a client connects. While it
-starts or stops, connections wait in the backlog. Failure to bind the default socket is only logged.
+starts or stops, connections wait in the backlog. Failure to bind the default socket or a user
+socket is only logged.
 """
 
 import asyncio
@@ -11,9 +12,15 @@ from pathlib import Path
 from typing import Final, Self
 
 from swarmd import logs
-from swarmd.config import ENGINE_API_SOCKET, ENGINE_API_TLS_FILES, NodeConfig
+from swarmd.config import (
+    ENGINE_API_SOCKET,
+    ENGINE_API_TLS_FILES,
+    NodeConfig,
+    engine_api_sockets,
+    user_socket,
+)
 from swarmd.errors import CannotBootError
-from swarmd.rpc.sockets import SocketUse, bind_control, bind_remote, remove_control
+from swarmd.rpc.sockets import SocketUse, bind_control, bind_remote, bind_users, remove_control
 
 log = logs.get_logger(__name__)
 NONE: Final = "none"
@@ -57,7 +64,13 @@ class Listeners:
                 loop.remove_reader(listener)
 
     def _bind(self) -> None:
-        addresses = self._config.listen_engine_api
+        addresses, paths = self._config.listen_engine_api, engine_api_sockets(self._config)
+        for path in paths:
+            if user_socket(path) in paths:  # the manager would open it to every user
+                raise CannotBootError(
+                    f"--listen-engine-api {user_socket(path)} is reserved for the user socket of"
+                    f" {path}: choose another name"
+                )
         for address in addresses:
             if address != NONE:
                 self._listen(address)
@@ -67,6 +80,14 @@ class Listeners:
                 self._listen(str(default_path))
             except CannotBootError as error:
                 log.warning("the Engine API is unavailable", extra=logs.fields(reason=error))
+        for path in [user_socket(path) for path in self._sockets.values() if path]:
+            try:
+                self._sockets[bind_users(path)] = path
+            except CannotBootError as error:
+                log.warning(
+                    "the Engine API is unavailable to users with a role",
+                    extra=logs.fields(reason=error),
+                )
 
     def _listen(self, address: str) -> None:
         if address.startswith(TCP):

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.clock import SystemClock
-from swarmd.config import ENGINE_API_TLS_FILES
+from swarmd.config import ENGINE_API_TLS_FILES, engine_api_sockets
 from swarmd.errors import CannotBootError
 from swarmd.ipc.environment import LISTENERS
 from swarmd.ipc.messages import Ready
@@ -25,15 +25,20 @@ async def main(link: ParentLink) -> None:
     """Serve the inherited listeners until the server is idle or this task is cancelled."""
     clock = SystemClock()
     server = Server(clock, IDLE_SECONDS)
-    async with Host(link.config) as host:
-        api = EngineApi(host, *DashboardLauncher(server, host, clock).routes)
+    admin_paths = engine_api_sockets(link.config)
+    # Users with a role have their own connection to the manager, so they cannot block admins.
+    async with Host(link.config) as host, Host(link.config) as user_host:
+        routes = DashboardLauncher(server, host, user_host, clock).routes
+        api, user_api = EngineApi(host, *routes), EngineApi(user_host, *routes)
         for descriptor in os.environ.pop(LISTENERS, "").split():
             os.set_inheritable(int(descriptor), False)
             listener = socket.socket(fileno=int(descriptor))
-            is_unix = listener.family == socket.AF_UNIX
-            server.listen(
-                listener, api, None if is_unix else _create_tls_context(link.config.engine_api_tls)
-            )
+            if listener.family != socket.AF_UNIX:
+                server.listen(listener, api, _create_tls_context(link.config.engine_api_tls))
+            elif Path(listener.getsockname()) in admin_paths:
+                server.listen(listener, api)
+            else:
+                server.listen(listener, user_api, is_user_socket=True)
         link.report(Ready())
         try:
             await server.wait_idle()

@@ -33,6 +33,11 @@ _MANAGER_UNAVAILABLE: Final = (
 class Host:
     """The local node. Use it with `async with`, which closes the manager channels on exit."""
 
+    user = ""
+    """The name of the Unix user whose roles apply, if the client is not an admin by its socket."""
+    is_limited = False
+    """Whether the client must not see or change this node's tasks and files."""
+
     def __init__(self, config: NodeConfig) -> None:
         self.config = config
         self._report_path = StateDir(config.state_dir).node_report

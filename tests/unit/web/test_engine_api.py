@@ -142,7 +142,8 @@ def test_literal_segment_takes_precedence_over_parameter():
     async def create(_):
         return Response()
 
-    routes = Router([Route("GET", "/x/{id}", by_id), Route("GET", "/x/create", create)])
-    assert (create, {}) == routes.find("GET", "/x/create")
-    assert (by_id, {"id": "created"}) == routes.find("HEAD", "/x/created/")
+    general, literal = Route("GET", "/x/{id}", by_id), Route("GET", "/x/create", create)
+    routes = Router([general, literal])
+    assert (literal, {}) == routes.find("GET", "/x/create")
+    assert (general, {"id": "created"}) == routes.find("HEAD", "/x/created/")
     assert None is routes.find("POST", "/x/create")

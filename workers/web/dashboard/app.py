@@ -11,11 +11,15 @@ from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from dataclasses import replace
 from importlib.resources import files
 from typing import Final
+from weakref import WeakValueDictionary
 
-from grpc import aio
+from grpc import StatusCode, aio
 
 from swarmd import logs
-from swarmd.errors import SwarmError
+from swarmd.api.protos.access_pb2 import Grant
+from swarmd.errors import NotFoundError, SwarmError
+from swarmd.security.identity import UnixAccount
+from workers.web import users
 from workers.web.cluster import Cluster
 from workers.web.dashboard import details
 from workers.web.dashboard.actions import ACTIONS
@@ -60,7 +64,8 @@ class DashboardApp:
     def __init__(self, host: Host, links: Links) -> None:
         self._host = host
         self._links = links
-        self._feed = Feed(host)
+        self._admin_feed = Feed(host)
+        self._user_feeds = WeakValueDictionary[UnixAccount, Feed]()
 
     async def __call__(self, request: Request) -> HandlerResult:
         """Handle a request, converting errors to responses."""
@@ -68,10 +73,13 @@ class DashboardApp:
             response = await self._dispatch(request)
         except HttpError as error:
             response = error_response(error.status, str(error))
+        except NotFoundError as error:
+            response = error_response(404, str(error))
         except SwarmError as error:
             response = error_response(503, str(error))
         except aio.AioRpcError as error:
-            response = error_response(502, error.details() or str(error.code()))
+            status = 403 if error.code() is StatusCode.PERMISSION_DENIED else 502
+            response = error_response(status, error.details() or str(error.code()))
         return replace(response, headers={**_HEADERS, **response.headers})
 
     async def _dispatch(self, request: Request) -> Response:
@@ -87,7 +95,7 @@ class DashboardApp:
         session = self._links.session(token)
         if session is None:
             raise HttpError(403, _SESSION_ENDED)
-        request.authenticate(token)
+        request.authenticate(session.permissions.user or token)
         with session.keep_alive():
             if request.method == "POST":
                 return await self._run_action(request, session)
@@ -95,12 +103,37 @@ class DashboardApp:
         _require_valid(session)
         return response
 
+    async def _get_host(self, permissions: Permissions) -> Host:
+        """Return the host as the session's user sees it, with that user's current groups."""
+        if permissions.uid is None:
+            return self._host
+        host = await users.identify(self._host, permissions.uid)
+        if host.user != permissions.user:
+            raise HttpError(403, _SESSION_ENDED)
+        return host
+
+    def _get_feed(self, host: Host) -> Feed:
+        if not isinstance(host, users.UserHost):
+            return self._admin_feed
+        feed = self._user_feeds.get(host.account)
+        if feed is None or feed.is_revoked:
+            feed = self._user_feeds[host.account] = Feed(host)
+        return feed
+
     async def _get_data(self, request: Request, session: Session) -> Response:
+        host = await self._get_host(session.permissions)
+        feed = self._get_feed(host)
         resource, _, object_id = request.path.strip("/").partition("/")
         if resource == "live":
-            return _stream_response(self._stream_updates(session.permissions), session)
-        channel = await self._host.channel()
-        cluster, cached_tasks = Cluster(channel), self._feed.tasks(object_id)
+            role = host.highest_role if isinstance(host, users.UserHost) else Grant.ADMIN
+            read_only = session.permissions.read_only or role < Grant.OPERATOR
+            controls = {"readOnly": read_only, "isAdmin": role == Grant.ADMIN}
+            return _stream_response(_stream_updates(feed, controls), session)
+        channel = await host.channel()
+        cluster = Cluster(channel)
+        if host.is_limited and resource in ("service", "usage", "logs"):
+            await cluster.find("service", object_id)  # the feed can be older than the roles
+        cached_tasks = feed.tasks(object_id)
         match resource:
             case "service":
                 return json_response(
@@ -111,16 +144,11 @@ class DashboardApp:
                     await details.describe_node(cluster, channel, object_id, cached_tasks)
                 )
             case "usage":
-                return json_response(self._feed.usage.view(object_id, time.time()))
+                return json_response(feed.usage.view(object_id, time.time()))
             case "logs":
                 return _stream_response(details.stream_logs(cluster, object_id), session)
             case _:
                 raise HttpError(404, "page not found")
-
-    async def _stream_updates(self, permissions: Permissions) -> AsyncGenerator[bytes, None]:
-        async for update in self._feed.changes():
-            update["readOnly"] = permissions.read_only
-            yield f"{json.dumps(update, ensure_ascii=False)}\n".encode()
 
     async def _run_action(self, request: Request, session: Session) -> Response:
         # Prevent CSRF: other sites can submit forms to this address, but cannot send JSON.
@@ -132,12 +160,19 @@ class DashboardApp:
         action = ACTIONS.get(request.path.strip("/").replace("-", " "))
         if action is None or not isinstance(body, dict):
             raise HttpError(404, "unknown action")
-        cluster = Cluster(await self._host.channel())
+        host = await self._get_host(session.permissions)
+        author = f"{host.user} (dashboard)" if host.user else "dashboard"
+        cluster = Cluster(await host.channel(), author)
         _require_valid(session)  # a client can delay its request body
         await action(cluster, str(body.get("id", "")), body)
-        log_fields = logs.fields(request=request.path, about=body.get("id"))
+        log_fields = logs.fields(request=request.path, about=body.get("id"), by=author)
         log.info("applied dashboard action", extra=log_fields)
         return json_response({})
+
+
+async def _stream_updates(feed: Feed, controls: Mapping[str, bool]) -> AsyncGenerator[bytes, None]:
+    async for update in feed.changes():
+        yield f"{json.dumps({**update, **controls}, ensure_ascii=False)}\n".encode()
 
 
 def _require_valid(session: Session) -> None:
@@ -155,8 +190,12 @@ def _stream_response(lines: AsyncGenerator[bytes, None], session: Session) -> Re
     async def body() -> AsyncIterator[bytes]:
         with session.keep_alive():
             async with contextlib.aclosing(lines):
-                async for line in lines:
-                    yield line
+                try:
+                    async for line in lines:
+                        yield line
+                except aio.AioRpcError as error:  # for example, the role was revoked
+                    log.info("dashboard stream interrupted", extra=logs.fields(reason=error))
+                    raise ConnectionAbortedError from error
 
     headers = {"Content-Type": "application/x-ndjson"}
     return Response(headers=headers, body=body(), abort=session.revoked)

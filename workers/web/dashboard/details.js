@@ -56,8 +56,8 @@ export async function refresh(cluster) {
       createElement("dd", text, className),
     ]),
   );
-  $("actions").hidden = cluster.readOnly;
-  if (!cluster.readOnly) drawActions($("actions"), subject.kind, item);
+  $("actions").hidden = cluster.readOnly || (subject.kind === "node" && !cluster.isAdmin);
+  if (!$("actions").hidden) drawActions($("actions"), subject.kind, item);
   if (busy) {
     refreshQueued = true;
     return;

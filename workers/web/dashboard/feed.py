@@ -17,6 +17,7 @@ from swarmd.api.protos.governor_pb2_grpc import GovernorStub
 from swarmd.api.protos.journal_pb2 import WatchJournalRequest
 from swarmd.api.protos.journal_pb2_grpc import JournalStub
 from swarmd.errors import SwarmError
+from swarmd.rpc.lists import get_status_name
 from workers.web.cluster import Cluster
 from workers.web.dashboard import details, views
 from workers.web.dashboard.usage import UsageHistory
@@ -35,7 +36,7 @@ _VIEW_KINDS: Final = ("node", "service", "vitals")
 
 
 class Feed:
-    """A feed that all dashboards share. It watches the cluster only while it has readers."""
+    """A feed for all dashboards of one identity. It watches the cluster while it has readers."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
@@ -44,6 +45,8 @@ class Feed:
         self._watcher: asyncio.Task[None] | None = None
         self._changed = asyncio.Event()
         self.usage = UsageHistory()
+        self.is_revoked = False
+        """Whether the manager has refused the feed, which then has no data and cannot be reused."""
         self._reset()
 
     def _reset(self) -> None:
@@ -76,7 +79,7 @@ class Feed:
             self._watcher = asyncio.create_task(self._watch_with_retries(), name="feed")
         seen = 0
         try:
-            while True:
+            while not self.is_revoked:
                 changed, update = self._changed, self._changes_since(seen)
                 seen = self._serial if self._summary is not None else 0
                 if update:
@@ -106,10 +109,11 @@ class Feed:
         self._changed = asyncio.Event()
 
     async def _watch_with_retries(self) -> None:
-        while True:
+        while not self.is_revoked:
             try:
                 await self._watch()
             except (SwarmError, aio.AioRpcError, ConnectionError) as error:
+                self.is_revoked = get_status_name(error) == "PERMISSION_DENIED"
                 log.debug("dashboard feed cannot reach a manager", extra=logs.fields(reason=error))
             except Exception:
                 log.exception("dashboard feed failed; retrying")

@@ -24,14 +24,14 @@ _PRELOAD_DELAY: Final = 0.01  # long enough to send the link first
 
 
 class DashboardLauncher:
-    """The Engine API endpoints that create and revoke dashboard links."""
+    """The Engine API endpoints that create and revoke dashboard links.
 
-    def __init__(self, server: Server, host: Host, clock: Clock) -> None:
-        self._server = server
-        self._links = Links(clock)
-        self._host = host
-        self._app: App | None = None
-        self._port = 0
+    Users with a role get a separate port, so that they cannot exhaust the budgets of admins.
+    """
+
+    def __init__(self, server: Server, host: Host, user_host: Host, clock: Clock) -> None:
+        self._admins = _Port(server, host, clock)
+        self._users = _Port(server, user_host, clock)
 
     @property
     def routes(self) -> Sequence[Route]:
@@ -43,20 +43,36 @@ class DashboardLauncher:
         body = await call.request.json()
         if unknown := [name for name in body if name.lower() != "readonly"]:
             raise HttpError(400, f"unknown field {unknown[0]}: only ReadOnly is supported")
-        read_only = any(body.values())
-        return json_response({"Link": self._create_link(Permissions(read_only))}, 201)
+        permissions = Permissions(any(body.values()), call.request.uid, call.host.user)
+        port = self._admins if permissions.uid is None else self._users
+        return json_response({"Link": port.create_link(permissions)}, 201)
 
-    async def _revoke(self, _: Call) -> Response:
-        self._links.revoke_all()
+    async def _revoke(self, call: Call) -> Response:
+        if call.host.is_limited:
+            self._users.links.revoke_user(call.host.user)
+        else:
+            self._admins.links.revoke_all()
+            self._users.links.revoke_all()
         return Response(status=204)
 
-    def _create_link(self, permissions: Permissions) -> str:
+
+class _Port:
+    """A dashboard port and the links that are valid on it."""
+
+    def __init__(self, server: Server, host: Host, clock: Clock) -> None:
+        self._server = server
+        self.links = Links(clock)
+        self._host = host
+        self._app: App | None = None
+        self._port = 0
+
+    def create_link(self, permissions: Permissions) -> str:
         if not self._port:
             listener = socket.create_server((_LOOPBACK, 0))
             self._port = listener.getsockname()[1]
             self._server.listen(listener, self._handle)
             asyncio.get_running_loop().call_later(_PRELOAD_DELAY, self._load_app)
-        return f"http://{_LOOPBACK}:{self._port}/?key={self._links.create(permissions)}"
+        return f"http://{_LOOPBACK}:{self._port}/?key={self.links.create(permissions)}"
 
     async def _handle(self, request: Request) -> HandlerResult:
         return await self._load_app()(request)
@@ -66,5 +82,5 @@ class DashboardLauncher:
         if self._app is None:
             from workers.web.dashboard.app import DashboardApp  # noqa: PLC0415
 
-            self._app = DashboardApp(self._host, self._links)
+            self._app = DashboardApp(self._host, self.links)
         return self._app

@@ -8,9 +8,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd.clock import Clock
+from workers.web.http.messages import HttpError
 
 LINK_SECONDS: Final = 300.0
 SESSION_IDLE_SECONDS: Final = 300.0
+MAX_LINKS_PER_USER: Final = 32
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,6 +20,10 @@ class Permissions:
     """The permissions that a link grants."""
 
     read_only: bool
+    uid: int | None = None
+    """The Unix user whose roles apply, or None for an admin's link."""
+    user: str = ""
+    """The name of that user, because a new user can get the same UID."""
 
 
 class Session:
@@ -58,6 +64,12 @@ class Links:
         """Create a link and return its key."""
         now = self._clock.monotonic()
         self._pending = {key: link for key, link in self._pending.items() if link[0] >= now}
+        issued = [link[1] for link in self._pending.values()]
+        issued += [session.permissions for session in self._sessions.values() if session.is_valid]
+        count = sum(other.user == permissions.user for other in issued)
+        if permissions.user and count >= MAX_LINKS_PER_USER:
+            reason = f"{permissions.user} already has {count} dashboard links and sessions"
+            raise HttpError(429, f"{reason}: end them with `swarmctl ui --end`")
         key = secrets.token_urlsafe(24)
         self._pending[key] = now + LINK_SECONDS, permissions
         return key
@@ -83,3 +95,10 @@ class Links:
             session.revoked.set()
         self._pending.clear()
         self._sessions.clear()
+
+    def revoke_user(self, user: str) -> None:
+        """Revoke the links and sessions of one user."""
+        for session in self._sessions.values():
+            if session.permissions.user == user:
+                session.revoked.set()
+        self._pending = {key: link for key, link in self._pending.items() if link[1].user != user}

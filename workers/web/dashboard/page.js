@@ -35,6 +35,7 @@ function handleUpdate(update) {
     return;
   }
   cluster.readOnly = update.readOnly;
+  cluster.isAdmin = update.isAdmin;
   if (update.all) reset();
   applyUpdate(update);
   const managers = [...cluster.node.values()].filter((node) => node.manager);

@@ -13,6 +13,7 @@ To add an endpoint, write a handler and list it in its module's ROUTES:
 
 - `swarm_routes` collects the ROUTES of all modules. It is loaded lazily so that /_ping responds
   quickly, and modules that load before it must not import gRPC.
+- Classify the route in `access`. Otherwise, only admins can use it on a user socket.
 - A SwarmError, gRPC error or HttpError becomes Docker's {"message": ...} error response.
 - If the response body is an async generator, each chunk is sent immediately, and the generator is
   closed when the client disconnects. Do anything that can fail before returning the response.

@@ -81,12 +81,16 @@ class EngineApi:
         match = self._base_router.find(request.method, path) or self._load_swarm_router().find(
             request.method, path
         )
-        handler, params = match or (None, {})
+        route, params = match or (None, {})
         query = TrackedQuery(request.query)
         request = replace(request, query=query)
         call = Call(request=request, host=self._host, params=params, version=version, path=path)
-        if handler is not None:
-            result = await handler(call)
+        if request.uid is not None:
+            from workers.web.engine_api.access import authorize  # noqa: PLC0415  it loads gRPC
+
+            call = await authorize(call, route, request.uid)
+        if route is not None:
+            result = await route.handler(call)
         elif request.method == "OPTIONS":
             return Response()
         elif path.split("/")[1] in passthrough.PATH_PREFIXES:

@@ -85,10 +85,11 @@ async def events(call: Call) -> Response:
     now = time.time_ns()
     is_past = 0 < until <= now
     sources = []
-    if call.host.report().get("role") != WORKER or not _includes_local(filters):
+    includes_local = _includes_local(filters) and not call.host.is_limited
+    if call.host.report().get("role") != WORKER or not includes_local:
         cluster = await call.cluster()
         sources.append(_cluster_events(cluster, filters, since if since or until else None, until))
-    if _includes_local(filters):
+    if includes_local:
         start = since if since or until else now
         sources.append(host_events.follow(call.host, filters, start, until))
         if engine := call.host.engine:

@@ -19,6 +19,8 @@ _POLL_SECONDS: Final = 0.1
 
 async def read(host: Host) -> list[api.Task]:
     """Return the tasks with their latest status. Raises UnavailableError."""
+    if host.is_limited:
+        return []
     return await asyncio.to_thread(task_file.read_tasks, StateDir(host.config.state_dir))
 
 

@@ -119,12 +119,16 @@ async def stream_logs(call: Call, selector: api.LogSelector, *, tty: bool) -> Re
     kind = "multiplexed" if call.minor >= _MULTIPLEXED_SINCE and not tty else "raw"
     return Response(
         headers={"Content-Type": f"application/vnd.docker.{kind}-stream"},
-        body=_stream_lines(await call.cluster(), request, formatter, until),
+        body=_stream_lines(await call.cluster(), request, formatter, until, call.host.user),
     )
 
 
 async def _stream_lines(
-    cluster: Cluster, request: api.SubscribeLogsRequest, formatter: _Formatter, until: int
+    cluster: Cluster,
+    request: api.SubscribeLogsRequest,
+    formatter: _Formatter,
+    until: int,
+    user: str,
 ) -> AsyncIterator[bytes]:
     """Yield log lines as they arrive. An error is reported as a final line in the stream."""
     timeout = None
@@ -134,7 +138,7 @@ async def _stream_lines(
     try:
         async for reply in subscription:
             for message in reply.messages if formatter.details else ():
-                removed_tasks.remember(message)
+                removed_tasks.remember(user, message)
             lines = [
                 formatter.format_line(message)
                 for message in reply.messages

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 from typing import Any, Final
 from urllib.parse import quote, urlencode
 
@@ -34,6 +35,8 @@ async def list_networks(call: Call) -> Response:
     queries.check_choices(filters, "type", ("builtin", "custom"))
     queries.check_choices(filters, "scope", _SCOPES)
     dangling = queries.boolean_filter(filters, "dangling")
+    if call.host.is_limited and "name" in filters:  # a pattern could block this process for hours
+        filters = {**filters, "name": [_literal_pattern(name) for name in filters["name"]]}
     networks: list[api.Network] = []
     if "swarm" in filters.get("scope", ["swarm"]) and call.host.is_manager():
         cluster = await call.cluster()
@@ -56,6 +59,12 @@ async def list_networks(call: Call) -> Response:
         if isinstance(network, dict) and network.get("Scope") != "swarm" and not is_bridge(network)
     ]
     return json_response([*swarm_networks, *local_networks])
+
+
+def _literal_pattern(pattern: str) -> str:
+    """Escape everything in a regular expression except its anchors."""
+    text = re.escape(pattern.removeprefix("^").removesuffix("$"))
+    return "^" * pattern.startswith("^") + text + "$" * pattern.endswith("$")
 
 
 async def _active_overlays(call: Call) -> Overlays:

@@ -1,6 +1,7 @@
 """Describe removed tasks whose log lines were recently sent to a client.
 
 `docker service logs` inspects the task of each line to print its slot, and stops if that fails.
+Each user with a role finds only the tasks whose lines that user received.
 """
 
 from collections import OrderedDict
@@ -10,25 +11,25 @@ from swarmd import api
 from swarmd.api.runtime import task_logs
 
 _MAX_TASKS: Final = 50_000
-_recent: Final[OrderedDict[str, tuple[str, str, int]]] = OrderedDict()
+_recent: Final[OrderedDict[tuple[str, str], tuple[str, str, int]]] = OrderedDict()
 
 
-def remember(message: api.LogMessage) -> None:
+def remember(user: str, message: api.LogMessage) -> None:
     """Record the task of a log line if it has been removed."""
     slot, context = task_logs.removed_slot(message), message.context
     if slot is None:
         return
-    _recent[context.task_id] = context.service_id, context.node_id, slot
-    _recent.move_to_end(context.task_id)
+    _recent[user, context.task_id] = context.service_id, context.node_id, slot
+    _recent.move_to_end((user, context.task_id))
     if len(_recent) > _MAX_TASKS:
         _recent.popitem(last=False)
 
 
-def find(task_id: str) -> api.Task | None:
+def find(user: str, task_id: str) -> api.Task | None:
     """Return what is known about a removed task."""
-    if task_id not in _recent:
+    if (user, task_id) not in _recent:
         return None
-    service_id, node_id, slot = _recent[task_id]
+    service_id, node_id, slot = _recent[user, task_id]
     return api.Task(
         id=task_id,
         service_id=service_id,

@@ -58,7 +58,8 @@ def _parse_state(name: str) -> api.TaskState.ValueType:
 
 async def inspect(call: Call) -> Response:
     reference = call.params["id"]
-    task = removed_tasks.find(reference) or await (await call.cluster()).find("task", reference)
+    task = removed_tasks.find(call.host.user, reference)
+    task = task or await (await call.cluster()).find("task", reference)
     return json_response(_to_public_json(task, call.minor))
 
 

@@ -12,13 +12,20 @@ _PEER_CREDENTIALS: Final = struct.Struct("3i")  # SO_PEERCRED: PID, UID and GID
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """A peer. `name` is for logs; `client` selects the budget and is empty if anonymous."""
+    """A peer. `name` is for logs; `client` is empty if it is anonymous."""
 
     name: str = "unknown"
     client: str = ""
+    uid: int | None = None
+    """The user whose roles apply. It is set only on a user socket."""
+
+    @property
+    def budget(self) -> str:
+        """The owner of the budget. A user with a role cannot get more by starting processes."""
+        return self.client if self.uid is None else f"UID {self.uid}"
 
 
-def identify_caller(transport: asyncio.BaseTransport) -> Caller:
+def identify_caller(transport: asyncio.BaseTransport, *, is_user_socket: bool) -> Caller:
     """Identify the peer by its certificate or its Unix credentials."""
     if certificate := transport.get_extra_info("peercert"):
         subject = {name: text for part in certificate["subject"] for name, text in part}
@@ -30,8 +37,8 @@ def identify_caller(transport: asyncio.BaseTransport) -> Caller:
     pid, uid, _ = _PEER_CREDENTIALS.unpack(
         raw_socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
     )
-    # Budgets are per process, because most Docker clients run as root.
-    return Caller(f"user {user_name(uid)}", f"process {pid}")
+    # The budgets of admins are per process, because most Docker clients run as root.
+    return Caller(f"user {user_name(uid)}", f"process {pid}", uid if is_user_socket else None)
 
 
 def user_name(uid: int) -> str:

@@ -69,7 +69,7 @@ class Connection:
         """Serve requests until either side closes the connection."""
         if self._caller.client:
             with contextlib.suppress(OverBudgetError):  # reported in response to its request
-                self._account.authenticate(self._caller.client, busy=False)
+                self._account.authenticate(self._caller.budget, busy=False)
         with contextlib.suppress(ClientDisconnectedError, ConnectionError, TimeoutError):
             try:
                 while await self._serve_one():
@@ -90,7 +90,7 @@ class Connection:
             return False
         self._is_head = head.method == b"HEAD"
         if self._caller.client:
-            self._account.authenticate(self._caller.client)
+            self._account.authenticate(self._caller.budget)
         with self._account.call():
             result = await self._app(self._build_request(head))
         if isinstance(result, Hijack):
@@ -144,7 +144,9 @@ class Connection:
             body=self._read_body(),
             caller=self._caller.name,
             client=self._caller.client,
+            uid=self._caller.uid,
             authenticate=self._account.authenticate,
+            defer=self._account.defer,
         )
 
     async def _read_body(self) -> AsyncIterator[bytes]:

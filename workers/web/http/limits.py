@@ -71,6 +71,10 @@ class Account:
         """Account for a running request handler."""
         return self._hold(self._role.calls, 1)
 
+    def defer(self, callback: Callable[[], object]) -> None:
+        """Run a callback when the current request ends."""
+        self._charges.callback(callback)
+
     def end_request(self) -> None:
         self._charges.close()
         self._received, self._allowed = 0, _FREE_BYTES

@@ -38,8 +38,11 @@ class Request:
     body: AsyncIterator[bytes]
     caller: str = ""  # the client's identity, for logging
     client: str = ""  # its process or certificate
+    uid: int | None = None  # on a user socket, the user whose roles apply
     authenticate: Callable[[str], None] = lambda _: None
     """Give the connection the budgets of this authenticated client. Raises OverBudgetError."""
+    defer: Callable[[Callable[[], object]], None] = lambda _: None
+    """Run a callback when the response, stream or hijacked connection has ended."""
 
     @property
     def query_suffix(self) -> str:

@@ -57,19 +57,19 @@ class Router:
     """A set of routes. Literal path segments take precedence over parameters."""
 
     def __init__(self, routes: Iterable[Route]) -> None:
-        self._routes: dict[tuple[str, int], list[tuple[tuple[str, ...], Handler]]] = {}
+        self._routes: dict[tuple[str, int], list[tuple[tuple[str, ...], Route]]] = {}
         for route in routes:
             segments = _split_path(route.path)
             candidates = self._routes.setdefault((route.method, len(segments)), [])
-            candidates.append((segments, route.handler))
+            candidates.append((segments, route))
             candidates.sort(
                 key=lambda candidate: [segment.startswith("{") for segment in candidate[0]]
             )
 
-    def find(self, method: str, path: str) -> tuple[Handler, dict[str, str]] | None:
-        """Return the handler and the decoded path parameters. HEAD uses the GET handler."""
+    def find(self, method: str, path: str) -> tuple[Route, dict[str, str]] | None:
+        """Return the route and the decoded path parameters. HEAD uses the GET route."""
         segments = _split_path(path)
-        for pattern, handler in self._routes.get(
+        for pattern, route in self._routes.get(
             ("GET" if method == "HEAD" else method, len(segments)), ()
         ):
             pairs = list(zip(pattern, segments, strict=True))
@@ -79,7 +79,7 @@ class Router:
                     for expected, segment in pairs
                     if expected[0] == "{"
                 }
-                return handler, params
+                return route, params
         return None
 
 

@@ -26,6 +26,7 @@ class _Listener:
     app: App
     tls: ssl.SSLContext | None
     budgets: ListenerBudgets
+    is_user_socket: bool
 
 
 class Server:
@@ -38,11 +39,18 @@ class Server:
         self._clients: dict[asyncio.Task[None], float | None] = {}  # idle since, or None if busy
         self._empty_since = clock.monotonic()
 
-    def listen(self, listener: socket.socket, app: App, tls: ssl.SSLContext | None = None) -> None:
+    def listen(
+        self,
+        listener: socket.socket,
+        app: App,
+        tls: ssl.SSLContext | None = None,
+        *,
+        is_user_socket: bool = False,
+    ) -> None:
         """Start accepting connections on a socket."""
         listener.setblocking(False)
         self._listeners.append(listener)
-        self._watch(_Listener(listener, app, tls, ListenerBudgets()))
+        self._watch(_Listener(listener, app, tls, ListenerBudgets(), is_user_socket))
 
     async def wait_idle(self) -> None:
         """Close idle connections, and return once there have been none for `idle_seconds`.
@@ -114,7 +122,7 @@ class Server:
                 log.info("rejected client connection", extra=logs.fields(reason=error))
                 return
             try:
-                caller = identify_caller(writer.transport)
+                caller = identify_caller(writer.transport, is_user_socket=listener.is_user_socket)
                 await Connection(
                     reader, writer, listener.app, caller, set_idle, account=account
                 ).serve()
