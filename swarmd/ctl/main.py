@@ -59,6 +59,8 @@ _COMMANDS: Final = {
         f"{_PACKAGE}.cluster", "Manage cluster settings, join tokens and the unlock key", _ADMIN
     ),
     "ca": LazyCommand(f"{_PACKAGE}.ca", "Manage the root certificate authority", _ADMIN),
+    "role": LazyCommand(f"{_PACKAGE}.role", "Manage the roles of Unix users and groups", _ADMIN),
+    "whoami": LazyCommand(f"{_PACKAGE}.role", "Show your user and roles on the manager", _ADMIN),
     "backup": LazyCommand(f"{_PACKAGE}.backup", "Back up the cluster to an encrypted file", _ADMIN),
     "context": LazyCommand(
         f"{_PACKAGE}.context", "Configure the Docker CLI to use this cluster", _ADMIN
