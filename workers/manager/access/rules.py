@@ -1,0 +1,234 @@
+"""The checks that the table in `fields` names. Each gets a field's value or raises RefusedError."""
+
+import ipaddress
+import socket
+from collections.abc import Collection, Iterable
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+from swarmd import api
+from swarmd.api import labels, networks
+from swarmd.api.releases import artifacts
+from swarmd.api.runtime import images, log_drivers
+from swarmd.api.settings import options
+from swarmd.store import by
+from workers.manager.access.scope import Scope
+
+_PRIVATE_MOUNT_POINTS: Final = ("/tmp", "/var/tmp", "/dev/shm")  # noqa: S108 - mount points
+_ULIMITS: Final = ("as", "core", "cpu", "data", "fsize", "nofile", "nproc", "stack")
+_LOG_DRIVERS: Final = ("", "json-file", "local", "none", log_drivers.JOURNALD, log_drivers.SYSLOG)
+_LOG_OPTIONS: Final = (
+    *("compress", "max-buffer-size", "max-file", "max-size", "mode"),
+    *("syslog-facility", "syslog-format", "tag"),
+)
+_NETWORK_OPTIONS: Final = (networks.CARRIER, networks.ENCRYPTED, "com.docker.network.driver.mtu")
+_PERMISSION_BITS: Final = 0o777
+
+
+def check_confined(scope: Scope, container: api.ContainerSpec) -> None:
+    """Require the settings whose absence gives a task privileges."""
+    check_user(scope, container.user)
+    if images.is_host(container.image):
+        if not scope.options.sandbox:
+            raise scope.refuse("an unconfined host process", "--sandbox, or the admin role")
+    elif not container.privileges.no_new_privileges:
+        raise scope.refuse(
+            "a container that can gain privileges",
+            "--security-opt no-new-privileges, or the admin role",
+        )
+
+
+def check_user(scope: Scope, text: str) -> None:
+    """Require a granted user, with no group other than its own."""
+    granted = sorted({name for grant in scope.grants for name in grant.run_as})
+    user, separator, group = text.partition(":")
+    if user not in granted or (separator and group != user):
+        setting = f"--user {text}" if text else "the default user, root"
+        choices = f"--user {' or '.join(granted)}, or " if granted else ""
+        raise scope.refuse(setting, f"{choices}a deployer grant that lists another in --run-as")
+    is_numeric = user.isascii() and user.isdecimal()
+    if not (is_numeric or images.is_host(scope.service.task.container.image)):
+        raise scope.refuse(
+            f"--user {text} in a container",
+            "a numeric user ID from the grant's --run-as, because an image can map a name to root",
+        )
+
+
+def check_mounts(scope: Scope, mounts: Iterable[api.Mount]) -> None:
+    """Allow tmpfs mounts, and a container's volumes."""
+    is_process = images.is_host(scope.service.task.container.image)
+    for mount in mounts:
+        if mount.type == api.Mount.TMPFS:
+            # Root creates a process's mount points, and loads its own code below them for exec.
+            if is_process and mount.target not in _PRIVATE_MOUNT_POINTS:
+                targets = ", ".join(_PRIVATE_MOUNT_POINTS)
+                raise scope.refuse(
+                    f"a tmpfs on {mount.target}", f"one of the targets {targets}, or the admin role"
+                )
+        elif mount.type != api.Mount.VOLUME or is_process:
+            kind = api.Mount.Type.Name(mount.type).lower()
+            raise scope.refuse(f"the {kind} mount of {mount.source}")
+        elif mount.source:
+            _check_volume(scope, mount.source)
+
+
+def _check_volume(scope: Scope, name: str) -> None:
+    if "{{" in name:
+        raise scope.refuse(f"a template in the volume name {name}")
+    scope.require_name(f"volume {name}", name)
+    scope.require_unclaimed(
+        f"volume {name}",
+        lambda spec: any(mount.source == name for mount in spec.task.container.mounts),
+    )
+
+
+def check_volume_driver(scope: Scope, driver: api.Driver) -> None:
+    """Allow no options, because those of the local driver can bind any host path."""
+    _check_driver(scope, "volume", driver, ("", "local"))
+
+
+def check_log_driver(scope: Scope, driver: api.Driver) -> None:
+    """Allow no paths or addresses, because root opens them."""
+    _check_driver(scope, "log", driver, _LOG_DRIVERS, _LOG_OPTIONS)
+
+
+def check_network_driver(scope: Scope, driver: api.Driver) -> None:
+    _check_driver(scope, "network", driver, ("", networks.OVERLAY), _NETWORK_OPTIONS)
+
+
+def check_ipam_driver(scope: Scope, driver: api.Driver) -> None:
+    _check_driver(scope, "IPAM", driver, ("", "default"))
+
+
+def check_template_driver(scope: Scope, driver: api.Driver) -> None:
+    """Allow Go templates, which read only the variables and files of their own task."""
+    _check_driver(scope, "template", driver, ("", "golang"))
+
+
+def _check_driver(
+    scope: Scope, kind: str, driver: api.Driver, names: Collection[str], keys: Collection[str] = ()
+) -> None:
+    if driver.name not in names:
+        raise scope.refuse(f"the {kind} driver {driver.name}")
+    for key in sorted(driver.options):
+        if key not in keys:
+            raise scope.refuse(f"the {kind} driver option {key}")
+
+
+def check_ulimits(scope: Scope, ulimits: Iterable[api.ContainerSpec.Ulimit]) -> None:
+    """Refuse limits that stand for a capability, such as real-time priority."""
+    for ulimit in ulimits:
+        if ulimit.name not in _ULIMITS:
+            raise scope.refuse(f"--ulimit {ulimit.name}")
+
+
+def check_oom_score(scope: Scope, score: int) -> None:
+    if score < 0:
+        raise scope.refuse("a negative --oom-score-adj")
+
+
+def check_file_mode(scope: Scope, mode: int) -> None:
+    if mode & ~_PERMISSION_BITS:
+        raise scope.refuse(f"the mode {mode:o} for a secret or config")
+
+
+def check_secrets(scope: Scope, references: Iterable[api.SecretReference]) -> None:
+    for reference in references:
+        secret = scope.tx.secrets.get(reference.secret_id)
+        _check_reference(scope, f"secret {reference.secret_name}", secret)
+
+
+def check_configs(scope: Scope, references: Iterable[api.ConfigReference]) -> None:
+    for reference in references:
+        config = scope.tx.configs.get(reference.config_id)
+        _check_reference(scope, f"config {reference.config_name}", config)
+
+
+def check_attachment(scope: Scope, target: str) -> None:
+    """Allow only the overlay networks of the deployer's stacks."""
+    table = scope.tx.networks
+    network = table.get(target) or next(iter(table.find(by.name(target))), None)
+    setting = f"network {network.spec.annotations.name if network else target}"
+    if network is not None and (
+        networks.is_ingress(network)
+        or networks.is_predefined(network)
+        or networks.is_local(network)
+    ):
+        raise scope.refuse(setting)
+    _check_reference(scope, setting, network)
+
+
+def _check_reference(scope: Scope, setting: str, target: Any) -> None:
+    """Refuse another stack's object. A preview refers to objects that do not exist yet.
+
+    A running task may still have one that was removed, so its stack is unknown.
+    """
+    if target is not None:
+        scope.require_object(setting, target.spec.annotations)
+    elif scope.is_running:
+        raise scope.refuse(f"the removed {setting}")
+
+
+def check_stack_label(scope: Scope, stack: str) -> None:
+    """Keep a container or volume from appearing in another stack."""
+    if stack != scope.stack:
+        raise scope.refuse(f"the label {labels.STACK}={stack}")
+
+
+def check_nice(scope: Scope, _text: str) -> None:
+    if (scope.options.nice or 0) < 0:
+        raise scope.refuse("a negative --nice")
+
+
+def check_isolate(scope: Scope, _text: str) -> None:
+    if scope.options.isolate is False:
+        raise scope.refuse("--isolate=false")
+
+
+def check_dependencies(scope: Scope, _text: str) -> None:
+    """Allow the deployer's services, including those that the same deployment creates."""
+    kept = options.of_service(scope.stored).depends_on
+    for name in sorted(scope.options.depends_on.keys() - kept.keys()):
+        if services := scope.tx.services.find(by.name(name)):
+            scope.require_object(f"--depends-on {name}", services[0].spec.annotations)
+        else:
+            scope.require_name(f"--depends-on {name}", name)
+
+
+def check_artifact(scope: Scope, _text: str) -> None:
+    """Refuse another stack's code. Nodes and managers find their copies by the digest alone."""
+    source = scope.options.artifact
+    if source is None or source == options.of_service(scope.stored).artifact:
+        return
+    if source.is_url:
+        check_url(scope, source.location)
+
+    def has_digest(spec: api.ServiceSpec) -> bool:
+        release = artifacts.of_service(spec)
+        return release is not None and release.source.digest == source.digest
+
+    scope.require_unclaimed(f"the artifact sha256:{source.digest[:12]}", has_digest)
+
+
+def check_url(scope: Scope, url: str) -> None:
+    """Require HTTPS, because root downloads the URL.
+
+    A redirect cannot leave HTTPS, and the certificate check defeats a name that resolves to a
+    loopback or metadata address.
+    """
+    parts = urlsplit(url)
+    if parts.scheme != "https":
+        raise scope.refuse("an unencrypted URL", "an https:// URL, or the admin role")
+    if _is_local(parts.hostname or ""):
+        raise scope.refuse(f"the local address {parts.hostname}")
+
+
+def _is_local(host: str) -> bool:
+    if host.rstrip(".").rpartition(".")[2] == "localhost":
+        return True
+    try:
+        address = ipaddress.ip_address(host if ":" in host else socket.inet_aton(host))
+    except (OSError, ValueError):
+        return False
+    address = getattr(address, "ipv4_mapped", None) or address
+    return address.is_loopback or address.is_link_local or address.is_unspecified

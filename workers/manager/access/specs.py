@@ -1,0 +1,122 @@
+"""Check what a user who is not an admin deploys or runs. Each function raises RefusedError."""
+
+from typing import Any
+
+from swarmd import api
+from swarmd.api import labels
+from swarmd.api.protos.access_pb2 import Grant
+from swarmd.api.protos.exec_pb2 import ExecRequest
+from swarmd.api.releases import artifact_sources, payload_versions
+from swarmd.errors import InvalidArgumentError
+from swarmd.store import ReadTx, by
+from workers.manager.access import fields, rules
+from workers.manager.access.permissions import Permissions, stack_of
+from workers.manager.access.scope import Scope
+
+
+def check_service(
+    tx: ReadTx, permissions: Permissions, spec: api.ServiceSpec, current: api.Service | None
+) -> None:
+    """Check the whole spec, because a new command would inherit what an admin has set."""
+    name, stack = spec.annotations.name, stack_of(spec.annotations)
+    stored = api.ServiceSpec() if current is None else current.spec
+    scope = Scope(tx, permissions, stack, f"deploy service {name}", spec, stored)
+    if _check_identity(scope, spec, current):
+        scope.require_unclaimed("this name", lambda other: other.annotations.name == name)
+    _check_service_fields(scope)
+
+
+def check_secret(
+    tx: ReadTx, permissions: Permissions, spec: api.SecretSpec, current: api.Secret | None
+) -> None:
+    _check_payload(tx, permissions, "secret", spec, current)
+
+
+def check_config(
+    tx: ReadTx, permissions: Permissions, spec: api.ConfigSpec, current: api.Config | None
+) -> None:
+    _check_payload(tx, permissions, "config", spec, current)
+
+
+def check_network(
+    tx: ReadTx, permissions: Permissions, spec: api.NetworkSpec, current: api.Network | None
+) -> None:
+    action = f"create network {spec.annotations.name}"
+    scope = Scope(tx, permissions, stack_of(spec.annotations), action)
+    _check_identity(scope, spec, current)
+    fields.check(scope, spec)
+
+
+def check_exec(tx: ReadTx, permissions: Permissions, task: api.Task, request: ExecRequest) -> None:
+    """Check exec or cp against the task's own spec, which may be older than its service's."""
+    spec = api.ServiceSpec(annotations=task.service_annotations, task=task.spec)
+    fields.check(_check_existing(tx, permissions, "run a command in", spec), request)
+
+
+def check_one_off(tx: ReadTx, permissions: Permissions, service: api.Service) -> None:
+    _check_existing(tx, permissions, "run a command in", service.spec)
+
+
+def check_artifact_source(tx: ReadTx, permissions: Permissions, url: str, secret_id: str) -> None:
+    """Check a download by the manager, which sends the secret to the URL's host."""
+    scope = Scope(tx, permissions, "", "download an artifact")
+    permissions.require_anywhere(Grant.DEPLOYER, scope.action)
+    try:
+        rules.check_url(scope, artifact_sources.parse(url).location)
+    except ValueError as error:
+        raise InvalidArgumentError(f"url: {error}") from error
+    if secret_id:
+        secret = tx.secrets.get(secret_id) or api.Secret()
+        scope.require_object(f"secret {secret_id}", secret.spec.annotations)
+
+
+def _check_service_fields(scope: Scope) -> None:
+    rules.check_confined(scope, scope.service.task.container)
+    fields.check(scope, scope.service)
+
+
+def _check_existing(
+    tx: ReadTx, permissions: Permissions, verb: str, spec: api.ServiceSpec
+) -> Scope:
+    """Require that the deployer could have deployed a stored spec, and return its scope."""
+    action = f"{verb} service {spec.annotations.name}"
+    scope = Scope(tx, permissions, stack_of(spec.annotations), action, spec, spec, is_running=True)
+    permissions.require(Grant.DEPLOYER, scope.stack, action)
+    _check_service_fields(scope)
+    return scope
+
+
+def _check_identity(scope: Scope, spec: Any, current: Any) -> bool:
+    """Check an object's stack and name, and return whether either is new."""
+    if current is not None:
+        old = current.spec.annotations
+        scope.permissions.require(Grant.DEPLOYER, stack_of(old), scope.action)
+        if (old.name, stack_of(old)) == (spec.annotations.name, scope.stack):
+            return False
+    if not (scope.stack or scope.can_deploy("")):
+        missing = f"--label {labels.STACK}=STACK, or the deployer role for the whole cluster"
+        raise scope.permissions.refuse(f"{scope.action} outside a stack", missing)
+    scope.permissions.require(Grant.DEPLOYER, scope.stack, scope.action)
+    scope.require_name("this name", spec.annotations.name)
+    return True
+
+
+def _check_payload(
+    tx: ReadTx, permissions: Permissions, kind: str, spec: Any, current: Any
+) -> None:
+    """Check a secret or config. A new version reaches the services that use an earlier one."""
+    name = spec.annotations.name
+    scope = Scope(tx, permissions, stack_of(spec.annotations), f"write {kind} {name}")
+    _check_identity(scope, spec, current)
+    fields.check(scope, spec)
+    base = spec.annotations.labels.get(labels.VERSION_OF, name)
+    if current is not None and base == payload_versions.base_name(current):
+        return
+    if base != name and not payload_versions.is_version_name(name, base):
+        raise scope.refuse(f"the label {labels.VERSION_OF}={base}")
+    referenced = by.referenced_secret if kind == "secret" else by.referenced_config
+    for version in getattr(tx, f"{kind}s").find():
+        if payload_versions.base_name(version).lower() == base.lower():
+            scope.require_object(f"the name of {kind} {base}", version.spec.annotations)
+            for service in tx.services.find(referenced(version.id)):
+                _check_existing(tx, permissions, f"change {kind} {base} of", service.spec)
