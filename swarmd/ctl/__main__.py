@@ -25,6 +25,10 @@ def run() -> None:
         return
     gc.set_threshold(_GC_THRESHOLD)
     atexit.register(gc.freeze)  # the final collection would add about 10% to a list command
+    if sys.argv[1:2] == ["dial-stdio"]:  # the manager's side of --host, which also avoids Click
+        from swarmd.ctl.remote import dial_stdio  # noqa: PLC0415
+
+        sys.exit(dial_stdio.main(sys.argv[2:]))
     from swarmd.ctl.main import main  # noqa: PLC0415 - must follow the signal and GC setup
 
     main(prog_name="swarmctl")

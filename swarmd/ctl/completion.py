@@ -7,9 +7,9 @@ from typing import Any
 import click
 from click.shell_completion import CompletionItem
 
-from swarmd.ctl.client.connection import Control
+from swarmd.ctl.client.connection import connect, start_relay
 from swarmd.ctl.client.resolve import display_name, list_all
-from swarmd.ctl.settings import Settings
+from swarmd.ctl.settings import Settings, read_settings
 from swarmd.errors import SwarmError
 
 _TIMEOUT_SECONDS = 2.0
@@ -25,10 +25,9 @@ def complete_names(kind: str, suffix: str = "") -> Completer:
         from grpc import aio  # noqa: PLC0415
 
         names: list[str] = []
-        settings = _parse_settings(ctx)
         # Errors cannot be displayed during completion, so offer no names instead.
-        with contextlib.suppress(SwarmError, aio.AioRpcError, TimeoutError):
-            names = asyncio.run(_fetch_names(settings, kind))
+        with contextlib.suppress(SwarmError, click.ClickException, aio.AioRpcError, TimeoutError):
+            names = asyncio.run(_fetch_names(read_settings(ctx), kind))
         return [CompletionItem(name + suffix) for name in sorted(names) if name.startswith(prefix)]
 
     return complete
@@ -46,15 +45,9 @@ def name_arguments(kind: str, suffix: str = "") -> dict[str, Any]:
     return {"nargs": -1, "required": True, "shell_complete": complete_names(kind, suffix)}
 
 
-def _parse_settings(ctx: click.Context) -> Settings:
-    """Read the global options directly, because Click runs no callbacks during completion."""
-    socket = ctx.find_root().params.get("socket")
-    return Settings(socket=str(socket).removeprefix("unix:")) if socket else Settings()
-
-
 async def _fetch_names(settings: Settings, kind: str) -> list[str]:
     from swarmd.clock import time_limit  # noqa: PLC0415
-    from swarmd.rpc.control_socket import dial_control  # noqa: PLC0415
 
-    async with time_limit(_TIMEOUT_SECONDS), await dial_control(settings.socket) as channel:
-        return [display_name(obj) for obj in await list_all(Control(channel, settings), kind)]
+    with start_relay(settings, _TIMEOUT_SECONDS) as relay:
+        async with time_limit(_TIMEOUT_SECONDS), connect(settings, relay) as control:
+            return [display_name(obj) for obj in await list_all(control, kind)]

@@ -6,7 +6,7 @@ import click
 
 from swarmd import __version__
 from swarmd.ctl.click_extensions import PROCESS_MANAGER_COMMANDS, AliasedGroup, LazyCommand
-from swarmd.ctl.settings import DEFAULT_SOCKET, Settings
+from swarmd.ctl.settings import DEFAULT_SOCKET, read_settings
 from swarmd.shell_completion import completion_command
 
 _PACKAGE: Final = "swarmd.ctl.commands"
@@ -63,7 +63,7 @@ _COMMANDS: Final = {
     "whoami": LazyCommand(f"{_PACKAGE}.role", "Show your user and roles on the manager", _ADMIN),
     "backup": LazyCommand(f"{_PACKAGE}.backup", "Back up the cluster to an encrypted file", _ADMIN),
     "context": LazyCommand(
-        f"{_PACKAGE}.context", "Configure the Docker CLI to use this cluster", _ADMIN
+        f"{_PACKAGE}.context", "Save remote clusters, and configure the Docker CLI", _ADMIN
     ),
     "completion": LazyCommand(__name__, "Print a shell completion script", _OTHER),
     "help": LazyCommand(__name__, "Show help for a command", _OTHER, "help_command"),
@@ -100,12 +100,30 @@ _SUGGESTIONS: Final = {
     type=click.Path(readable=False),  # connecting gives a better error, which names the owner
     help="Path to the manager's control socket",
 )
+@click.option(
+    "-H",
+    "--host",
+    metavar="URL",
+    multiple=True,
+    envvar="SWARM_HOST",
+    show_envvar=True,
+    help="Connect to a manager at ssh://[USER@]HOST[:PORT][/SOCKET]; repeat for failover",
+)
+@click.option(
+    "--context",
+    metavar="NAME",
+    envvar="SWARM_CONTEXT",
+    show_envvar=True,
+    help="Connect to the managers of a saved context",
+)
 @click.option("-n", "--no-resolve", is_flag=True, help="Show IDs instead of names")
 @click.version_option(__version__, message="swarmctl %(version)s")
 @click.pass_context
-def main(ctx: click.Context, socket: str, no_resolve: bool) -> None:
+def main(ctx: click.Context, /, **_: object) -> None:
     """Manage a swarmd cluster"""
-    ctx.obj = Settings(socket=socket.removeprefix("unix:"), no_resolve=no_resolve)
+    # These must also work if the selected context is invalid.
+    if ctx.invoked_subcommand not in ("completion", "context", "help", "version"):
+        ctx.obj = read_settings(ctx)
 
 
 @click.command()

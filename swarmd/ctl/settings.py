@@ -1,8 +1,19 @@
 """Global options, which precede the command name."""
 
+import os
 from typing import Final, NamedTuple
 
+import click
+from click.core import ParameterSource
+
+from swarmd.errors import SwarmError
+
+TYPE_CHECKING = False  # deferred for startup time
+if TYPE_CHECKING:
+    from swarmd.ctl.remote.hosts import Host
+
 DEFAULT_SOCKET: Final = "/var/run/swarmd.sock"  # duplicated because swarmd.config is slow to import
+_SELECTORS: Final = ("host", "context", "socket")
 
 
 class Settings(NamedTuple):
@@ -10,3 +21,45 @@ class Settings(NamedTuple):
 
     socket: str = DEFAULT_SOCKET
     no_resolve: bool = False
+    hosts: "tuple[Host, ...]" = ()
+    """The managers to reach through SSH. If there are none, commands use `socket`."""
+
+
+def contexts_path() -> str:
+    """Return the path of the file with the saved contexts."""
+    directory = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")  # noqa: PTH111 - never raises
+    return f"{directory}/swarmctl/contexts.json"
+
+
+def find_selector(root: click.Context) -> str:
+    """Return the option that selects the cluster, if any. Flags override the environment."""
+    for source in (ParameterSource.COMMANDLINE, ParameterSource.ENVIRONMENT):
+        names = [name for name in _SELECTORS if root.get_parameter_source(name) is source]
+        if len(names) > 1:
+            is_flag = source is ParameterSource.COMMANDLINE
+            given = [f"--{name}" if is_flag else f"SWARM_{name.upper()}" for name in names]
+            raise click.UsageError(f"{' and '.join(given)} each select a cluster: use only one")
+        if names:
+            return names[0]
+    return ""
+
+
+def read_settings(ctx: click.Context) -> Settings:
+    """Read the root command's options and the selected context, or raise ClickException."""
+    root = ctx.find_root()
+    options, selector = root.params, find_selector(root)
+    hosts: tuple[Host, ...] = ()
+    try:
+        if selector == "host":
+            from swarmd.ctl.remote.hosts import parse_hosts  # noqa: PLC0415
+
+            hosts = parse_hosts(options["host"])
+        elif selector == "context" or (not selector and os.path.exists(contexts_path())):  # noqa: PTH110 - never raises
+            from swarmd.ctl.remote import contexts  # noqa: PLC0415
+
+            saved = contexts.load()
+            hosts = saved.get(options["context"] if selector else saved.current)
+    except SwarmError as error:
+        raise click.ClickException(str(error)) from error
+    socket = options.get("socket") if selector == "socket" else DEFAULT_SOCKET
+    return Settings(str(socket).removeprefix("unix:"), bool(options.get("no_resolve")), hosts)

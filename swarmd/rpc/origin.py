@@ -1,6 +1,6 @@
 """Call metadata with which a client describes itself for the revision history.
 
-The description is not verified. Every client that may change a service is an administrator.
+The description is not verified. It does not affect what a client may do.
 """
 
 import os

@@ -25,7 +25,7 @@ _MAX_HEADER_BYTES: Final = 1 << 20
 _READ_AHEAD_BYTES: Final = 64 << 10
 _MAX_DEPTH: Final = 256
 _PERMISSIONS: Final = 0o777
-_DIRECTORY: Final = os.O_PATH | os.O_DIRECTORY
+_DIRECTORY: Final = getattr(os, "O_PATH", os.O_RDONLY) | os.O_DIRECTORY  # swarmctl also runs on BSD
 
 
 class ArchiveError(Exception):

@@ -17,7 +17,7 @@ from typing import Final, Self
 
 _MAX_LINKS: Final = 40
 _DIRECTORY_MODE: Final = 0o755
-_LOOKUP: Final = os.O_PATH | os.O_NOFOLLOW
+_LOOKUP: Final = getattr(os, "O_PATH", os.O_RDONLY) | os.O_NOFOLLOW  # swarmctl imports this on BSD
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 # Ubuntu lets the syslog daemon's group write here. Its members still cannot create root's links.
 _SYSTEM_LOGS: Final = "/var/log"

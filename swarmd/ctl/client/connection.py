@@ -4,11 +4,12 @@ Decorate an async command with `with_control` to receive a connected `Control` a
 argument.
 """
 
+import contextlib
 import functools
 import importlib
 import os
 import signal
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any, Final, cast
 
 import click
@@ -22,6 +23,8 @@ from swarmd.rpc.lists import call_with_retry, get_status_name
 TYPE_CHECKING = False  # gRPC is imported on connection, which many commands never need
 if TYPE_CHECKING:
     from grpc import aio
+
+    from swarmd.ctl.remote.relay import Relay
 
 CALL_TIMEOUT_SECONDS: Final = 30.0
 # The other stubs have long-lived streams.
@@ -131,9 +134,14 @@ def with_control(
     """Pass a connected `Control` to an async command, which may return an exit status."""
 
     def call(settings: Settings, *arguments: Any, **options: Any) -> int | None:
-        import asyncio  # noqa: PLC0415
+        async def run(relay: "Relay | None") -> int | None:
+            async with connect(settings, relay) as control:
+                return await command(control, *arguments, **options)
 
-        return asyncio.run(_connect_and_run(command, settings, arguments, options))
+        with start_relay(settings) as relay:  # ssh connects while the imports continue
+            import asyncio  # noqa: PLC0415
+
+            return asyncio.run(run(relay))
 
     return with_settings(functools.update_wrapper(call, command))
 
@@ -178,13 +186,28 @@ def describe_protobuf_error(error: ValueError) -> str:
     return f"number {number} is too large" if separator else ""
 
 
-async def _connect_and_run(
-    command: Callable[..., Coroutine[Any, Any, int | None]],
-    settings: Settings,
-    arguments: tuple[Any, ...],
-    options: dict[str, Any],
-) -> int | None:
-    from swarmd.rpc.control_socket import dial_control  # noqa: PLC0415
+def start_relay(
+    settings: Settings, batch_seconds: float = 0
+) -> "contextlib.AbstractContextManager[Relay | None]":
+    """Return the relay to the remote managers, or a placeholder if the manager is local."""
+    if not settings.hosts:
+        return contextlib.nullcontext()
+    from swarmd.ctl.remote.dial_stdio import CONTROL  # noqa: PLC0415
+    from swarmd.ctl.remote.relay import Relay  # noqa: PLC0415
 
-    async with await dial_control(settings.socket) as channel:
-        return await command(Control(channel, settings), *arguments, **options)
+    return Relay(settings.hosts, CONTROL, batch_seconds)
+
+
+@contextlib.asynccontextmanager
+async def connect(settings: Settings, relay: "Relay | None" = None) -> AsyncIterator[Control]:
+    """Connect to the local manager, or through the result of `start_relay`."""
+    if relay is None:
+        from swarmd.rpc.control_socket import dial_control  # noqa: PLC0415
+
+        async with await dial_control(settings.socket) as channel:
+            yield Control(channel, settings)
+    else:
+        from swarmd.ctl.remote.channel import dial_relay  # noqa: PLC0415
+
+        async with dial_relay(relay) as channel:
+            yield Control(channel, settings._replace(socket=relay.path))

@@ -14,6 +14,7 @@ from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.releases import deployments
 from swarmd.ctl.client.connection import Control
+from swarmd.ctl.client.reconnection import RECONNECT_SECONDS
 from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable
 from swarmd.errors import (
@@ -26,8 +27,6 @@ from swarmd.errors import (
 from swarmd.rpc.budgets import MAX_MESSAGE_BYTES
 from swarmd.rpc.lists import get_status_name
 
-RECONNECT_SECONDS: Final = 60.0
-"""How long a command waits for a manager once its deployment may have started."""
 _POLL_SECONDS: Final = 0.5
 
 

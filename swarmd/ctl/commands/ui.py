@@ -4,6 +4,8 @@ import contextlib
 import json
 import os
 import socket
+import sys
+import threading
 import webbrowser
 from http import HTTPStatus
 from typing import Any
@@ -12,7 +14,11 @@ from urllib.parse import urlsplit
 import click
 
 from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.ctl.client.connection import with_settings
 from swarmd.ctl.commands.context import engine_api_socket
+from swarmd.ctl.remote import dashboard
+from swarmd.ctl.remote.dial_stdio import ENGINE
+from swarmd.ctl.remote.relay import Relay
 from swarmd.ctl.settings import Settings
 from swarmd.rpc.unix_http import UnixConnection
 
@@ -23,15 +29,32 @@ from swarmd.rpc.unix_http import UnixConnection
     "--print", "only_print", is_flag=True, help="Print the link instead of opening a browser"
 )
 @click.option("--end", is_flag=True, help="Revoke all dashboard links and sessions")
-@click.pass_obj
-def ui(settings: Settings | None, read_only: bool, only_print: bool, end: bool) -> None:
-    """Open the cluster dashboard in a browser"""
-    if end:
-        _request(settings, "DELETE")
+@with_settings
+def ui(settings: Settings, read_only: bool, only_print: bool, end: bool) -> None:
+    """Open the cluster dashboard in a browser
+
+    With a remote manager, the command forwards a local port until you press Ctrl+C.
+    """
+    method, body = ("DELETE", None) if end else ("POST", {"ReadOnly": read_only})
+    if not settings.hosts:
+        result = _request(engine_api_socket(settings), method, body)
+        if not end:
+            _show(result["Link"], only_print=only_print)
         return
-    link = str(_request(settings, "POST", {"ReadOnly": read_only})["Link"])
+    with Relay(settings.hosts, ENGINE) as relay:
+        host, _ = relay.ready.result()
+        result = _request(relay.path, method, body)
+    if end:
+        return
+    with dashboard.forward(host, result["Link"]) as link:
+        _show(link, only_print=only_print)
+        click.echo(f"Forwarding the dashboard of {host}. Press Ctrl+C to stop.", err=True)
+        threading.Event().wait()
+
+
+def _show(link: str, *, only_print: bool) -> None:
     has_display = os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")
-    if has_display and not only_print and webbrowser.open(link):
+    if (has_display or sys.platform == "darwin") and not only_print and webbrowser.open(link):
         return
     click.echo(link)
     if os.environ.get("SSH_CONNECTION"):
@@ -41,8 +64,8 @@ def ui(settings: Settings | None, read_only: bool, only_print: bool, end: bool) 
     click.echo("The link works once and expires in five minutes.", err=True)
 
 
-def _request(settings: Settings | None, method: str, body: Any = None) -> Any:
-    with contextlib.closing(UnixConnection(str(engine_api_socket(settings)))) as connection:
+def _request(path: str, method: str, body: Any) -> Any:
+    with contextlib.closing(UnixConnection(path)) as connection:
         headers = {"Content-Type": "application/json"} if body is not None else {}
         data = json.dumps(body) if body is not None else None
         try:

@@ -15,7 +15,7 @@ import grpc
 from swarmd.api.jobs import calendars
 from swarmd.clock import time_limit
 from swarmd.ctl.click_extensions import SwarmCommand
-from swarmd.ctl.client.connection import Control, with_settings
+from swarmd.ctl.client.connection import connect, with_settings
 from swarmd.ctl.client.resolve import SELF, resolve
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.importers import (
@@ -30,7 +30,6 @@ from swarmd.ctl.importers import (
 from swarmd.ctl.importers.draft import Draft, pinning_note
 from swarmd.ctl.settings import Settings
 from swarmd.errors import SwarmError
-from swarmd.rpc.control_socket import dial_control
 
 _LOOKUP_SECONDS: Final = 5
 _timezone_option: Final = click.option(
@@ -68,9 +67,11 @@ def _converter(convert: Callable[..., Draft]) -> Callable[..., None]:
 
 async def _local_node_name(settings: Settings) -> str:
     """Return the local manager's name, which --hostname may have changed, or the host name."""
+    if settings.hosts:  # the converted files belong to this host, not to the remote manager
+        return socket.gethostname()
     try:
-        async with time_limit(_LOOKUP_SECONDS), await dial_control(settings.socket) as channel:
-            node = await resolve(Control(channel, settings), "node", SELF)
+        async with time_limit(_LOOKUP_SECONDS), connect(settings) as control:
+            node = await resolve(control, "node", SELF)
     except (SwarmError, OSError, grpc.RpcError):
         return socket.gethostname()
     return str(node.description.hostname) or socket.gethostname()

@@ -23,8 +23,10 @@ from swarmd.api import times
 from swarmd.api.runtime import task_logs
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.client.reconnection import wait_for_manager
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks
 from swarmd.ctl.commands.service.log_order import in_order
+from swarmd.ctl.commands.service.log_resume import LogPositions
 from swarmd.ctl.commands.service.log_sources import find_sources
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.output.render import use_color
@@ -128,20 +130,33 @@ async def _print_logs(
     from grpc import StatusCode, aio  # noqa: PLC0415 - deferred for startup time
 
     follow, (_, until) = request.options.follow, task_logs.time_range(request.options)
-    timeout = until - time.time() + _DELIVERY_SECONDS if follow and until < math.inf else None
+    is_limited = follow and until < math.inf
+    resumes = follow and bool(control.settings.hosts)
+    positions = LogPositions(request.options, time.time_ns()) if resumes else None
     printed = False
-    try:
-        responses = control.logs.SubscribeLogs(request, timeout=timeout)
-        async for messages in in_order(responses, follow=follow):
-            for message in messages:
-                if until == math.inf or times.seconds(message.timestamp) <= until:
-                    printed = True
-                    await printer.show(message)
+    while True:
+        timeout = max(0, until - time.time()) + _DELIVERY_SECONDS if is_limited else None
+        try:
+            responses = control.logs.SubscribeLogs(request, timeout=timeout)
+            async for messages in in_order(responses, follow=follow):
+                for message in messages:
+                    is_due = until == math.inf or times.seconds(message.timestamp) <= until
+                    if is_due and not (positions and positions.is_replayed(message)):
+                        printed = True
+                        await printer.show(message)
+                        if positions:
+                            positions.record(message)
+                printer.flush()
+        except aio.AioRpcError as error:
+            if is_limited and error.code() is StatusCode.DEADLINE_EXCEEDED:
+                return printed
+            if positions is None:
+                raise
             printer.flush()
-    except aio.AioRpcError as error:
-        if timeout is None or error.code() is not StatusCode.DEADLINE_EXCEEDED:
-            raise
-    return printed
+            await wait_for_manager(control, error)
+            positions.rewind(request.options)
+        else:
+            return printed
 
 
 def _create_printer(

@@ -1,0 +1,196 @@
+"""Run `swarmctl dial-stdio` on a manager with the system's `ssh`."""
+
+import os
+import re
+import shlex
+import signal
+import socket
+import stat
+import subprocess
+import tempfile
+import time
+from hashlib import sha256
+from pathlib import Path
+from typing import Final
+
+import click
+
+from swarmd.ctl.output.table import printable_text
+from swarmd.ctl.remote.dial_stdio import MARKER
+from swarmd.ctl.remote.hosts import Host
+from swarmd.errors import UnavailableError
+
+_OPTIONS: Final = ("-T", "-a", "-x", "-oClearAllForwardings=yes", "-oRemoteCommand=none")
+_DEFAULTS: Final = {
+    # The values of `ssh -G` that mean "not configured", and the options to use in that case.
+    "connecttimeout": (("none",), "-oConnectTimeout=10"),
+    # Debian's default is 300 with BatchMode.
+    "serveraliveinterval": (("0", "300"), "-oServerAliveInterval=5"),
+}
+_PERSIST_SECONDS: Final = 60
+_MAX_DIRECTORY_CHARS: Final = 60  # leaves room for ssh's temporary name in a socket address
+_NOTICE_SECONDS: Final = 2.0
+_MAX_GREETING_BYTES: Final = 1 << 20
+_GREETING: Final = re.compile(re.escape(MARKER).encode() + rb" (ok|error) (.*)\n")
+_SSH_FAILED, _NOT_FOUND = 255, 127
+# ssh has one exit status for all of its errors, so only its messages can select the advice.
+_ADVICE: Final = {
+    "HOST IDENTIFICATION HAS CHANGED": "the host key has changed: find out why, and only then"
+    " remove the old key with `ssh-keygen -R`",
+    "Host key verification failed": "the host key is not trusted: verify it and add it to"
+    " known_hosts, for example by running `{ssh}`",
+    "Permission denied": "authentication failed: check the user name, and that the key is in"
+    " that user's authorized_keys (test with `{ssh}`)",
+    "Could not resolve hostname": "cannot resolve the host name: check the address and"
+    " ~/.ssh/config",
+    "Connection refused": "connection refused: check the port, and that sshd is running",
+    "": "the SSH connection failed: test it with `{ssh}`",
+}
+
+
+def runtime_directory() -> Path:
+    """Return a directory for sockets that only this user can access, or raise UnavailableError."""
+    name = f"swarmctl-{os.getuid()}"
+    for parent in (os.environ.get("XDG_RUNTIME_DIR"), os.environ.get("TMPDIR"), "/tmp"):  # noqa: S108 - checked below
+        path = Path(parent or "", name)
+        # ssh and gRPC give a special meaning to some other characters.
+        if len(str(path)) > _MAX_DIRECTORY_CHARS or not re.fullmatch(r"/[\w/.-]+", str(path)):
+            continue
+        try:
+            path.mkdir(0o700, exist_ok=True)
+            info = path.lstat()
+        except OSError:
+            continue
+        if info.st_uid == os.getuid() and stat.S_ISDIR(info.st_mode) and not info.st_mode & 0o077:
+            return path
+    raise UnavailableError(
+        f"cannot use /tmp/{name}: it must be a directory that only you can access; remove it, or"
+        " set XDG_RUNTIME_DIR to another directory"
+    )
+
+
+class Session:
+    """One ssh process. After `wait_ready`, `socket` is connected to the manager's API."""
+
+    def __init__(self, host: Host, api: str, *, batch: bool) -> None:
+        self.host = host
+        path = ("--socket", host.socket) if host.socket else ()
+        remote_command = shlex.join(("swarmctl", "dial-stdio", *path, api))
+        options = [*_OPTIONS, *_choose_defaults(host), *(["-oBatchMode=yes"] if batch else [])]
+        # Unlike a pipe, a file needs no reader, and a persistent connection may keep it open.
+        self._stderr = tempfile.TemporaryFile()  # noqa: SIM115 - closed by close()
+        self.socket, stdio = socket.socketpair()
+        # ssh must stay in the terminal's foreground group to prompt, but commands still need the
+        # connection to clean up after Ctrl+C.
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
+        try:
+            self._process = subprocess.Popen(  # noqa: S603 - validated arguments, no shell
+                ["ssh", *options, *_destination(host), remote_command],  # noqa: S607
+                stdin=stdio.fileno(),
+                stdout=stdio.fileno(),
+                stderr=self._stderr,
+            )
+        finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+            stdio.close()
+
+    def wait_ready(self, seconds: float) -> str:
+        """Return the API's address on the manager, or raise UnavailableError."""
+        deadline, output, shown = time.monotonic() + seconds, b"", ""
+        self.socket.settimeout(min(seconds, _NOTICE_SECONDS))
+        # Anything before the greeting is output of the shell's start-up files.
+        while not (greeting := _GREETING.search(output)):
+            if time.monotonic() > deadline or len(output) > _MAX_GREETING_BYTES:
+                raise UnavailableError(
+                    "`swarmctl dial-stdio` did not respond: check the account's shell start-up"
+                    " files and forced command"
+                )
+            try:
+                # The API's own data may follow the greeting.
+                data = self.socket.recv(4096, socket.MSG_PEEK)
+                data = self.socket.recv(data.find(b"\n") + 1 or len(data)) if data else b""
+            except TimeoutError:  # ssh may be waiting for the user, as with a security key
+                notice = self._read_stderr().removeprefix(shown)
+                click.echo(printable_text(notice), nl=False, err=True)
+                shown += notice
+                continue
+            except OSError:
+                data = b""
+            if not data:
+                raise UnavailableError(self._describe_failure(output))
+            output += data
+        self.socket.settimeout(None)
+        text = greeting[2].decode(errors="replace")
+        if greeting[1] != b"ok":
+            raise UnavailableError(text)
+        return text
+
+    def was_dropped(self) -> bool:
+        """After the end of the output, return whether SSH failed, rather than the API closing."""
+        return self._wait() != 0
+
+    def terminate(self) -> None:
+        """End the session, from any thread. A shared SSH connection stays open."""
+        self._process.terminate()
+        self._wait()
+
+    def close(self) -> None:
+        self.terminate()
+        self.socket.close()
+        self._stderr.close()
+
+    def _wait(self) -> int:
+        try:
+            return self._process.wait(_NOTICE_SECONDS)
+        except subprocess.TimeoutExpired:
+            self._process.kill()
+            return self._process.wait()
+
+    def _read_stderr(self) -> str:
+        text = os.pread(self._stderr.fileno(), _MAX_GREETING_BYTES, 0).decode(errors="replace")
+        return text.replace("\r", "")
+
+    def _describe_failure(self, output: bytes) -> str:
+        status = self._wait()
+        messages = self._read_stderr().strip() or output.decode(errors="replace").strip()
+        if status == _SSH_FAILED:
+            ssh = shlex.join(word for word in ("ssh", *_destination(self.host)) if word != "--")
+            advice = next(text for key, text in _ADVICE.items() if key in messages).format(ssh=ssh)
+        elif status == _NOT_FOUND:
+            advice = "swarmctl is not on the PATH of SSH sessions: link it into /usr/local/bin"
+        elif "No such command 'dial-stdio'" in messages:
+            return "swarmctl on that host is too old for remote access: upgrade swarmd there"
+        else:
+            advice = (
+                f"`swarmctl dial-stdio` did not start (exit status {status}): check the account's"
+                " shell and forced command"
+            )
+        return "\n    ".join((advice, *messages.splitlines()[-20:]))
+
+
+def _destination(host: Host) -> list[str]:
+    user = ["-l", host.user] if host.user else []
+    port = ["-p", str(host.port)] if host.port else []
+    return [*user, *port, "--", host.name]
+
+
+def _choose_defaults(host: Host) -> list[str]:
+    """Return options for timeouts and connection sharing, unless the user has configured them."""
+    try:
+        result = subprocess.run(  # noqa: S603 - validated arguments, no shell
+            ["ssh", "-G", *_OPTIONS, *_destination(host)],  # noqa: S607
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            check=False,  # the session reports an invalid configuration
+        )
+    except OSError as error:
+        raise UnavailableError(f"cannot run ssh ({error.strerror}): install OpenSSH") from error
+    config = dict(re.findall(r"(?m)^(\w+) (.*)$", result.stdout.decode(errors="replace")))
+    options = [option for name, (unset, option) in _DEFAULTS.items() if config.get(name) in unset]
+    if "controlpath" not in config:
+        # Unlike ssh's %C, this separates hosts that differ only in their jump host, key or agent.
+        key = sha256(result.stdout + os.environb.get(b"SSH_AUTH_SOCK", b"")).hexdigest()[:20]
+        options += ["-oControlMaster=auto", f"-oControlPath={runtime_directory() / key}"]
+        if config.get("controlpersist") == "no":
+            options.append(f"-oControlPersist={_PERSIST_SECONDS}")
+    return options
