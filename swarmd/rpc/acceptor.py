@@ -14,6 +14,7 @@ import errno
 import socket
 import ssl
 from dataclasses import dataclass
+from enum import Enum, auto
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -23,6 +24,7 @@ from swarmd.backoff import Backoff
 from swarmd.clock import Clock, sleep_aligned, time_limit, wait_readable
 from swarmd.errors import ResourceExhaustedError
 from swarmd.logs import fields, get_logger
+from swarmd.rpc.accounts import lookup_peer
 from swarmd.rpc.budgets import Account, Accounts, Budget
 from swarmd.rpc.calls import REQUEST_TIMEOUT_SECONDS, Calls
 from swarmd.rpc.etcd_handover import send_connection
@@ -46,6 +48,14 @@ _SWEEPS_TO_PING: Final = 15
 _SWEEPS_TO_CLOSE: Final = 25
 _SWEEPS_TO_REJECT: Final = REQUEST_TIMEOUT_SECONDS / _SWEEP_SECONDS
 _EVICT_AFTER_SECONDS: Final = 1.0  # a normal handshake is much faster, even on a busy loop
+
+
+class ListenerKind(Enum):
+    """How a listener's clients are authenticated."""
+
+    REMOTE = auto()  # by a node certificate
+    CONTROL = auto()  # by the socket's permissions, as admins
+    USERS = auto()  # by the kernel, as Unix users
 
 
 @dataclass(slots=True)
@@ -89,14 +99,14 @@ class Acceptor:
         self._certificates = certificates
         self.remote_tls, self.local_tls = remote_context(certificates), local_context(certificates)
 
-    async def run(self, listener: socket.socket, *, local: bool) -> None:
+    async def run(self, listener: socket.socket, kind: ListenerKind) -> None:
         """Accept connections from a listening socket until cancelled."""
         backoff = Backoff(0.05, 2.0, self._rng)
         while True:
             await wait_readable(listener.fileno())
             await self._wait_for_slot()
             try:
-                await self._start_sessions(self._accept(listener), local=local)
+                await self._start_sessions(self._accept(listener), kind)
                 backoff.reset()
             except (BlockingIOError, ConnectionAbortedError):
                 pass  # the client has already disconnected
@@ -211,9 +221,9 @@ class Acceptor:
                 clients.append(listener.accept()[0])
         return clients
 
-    async def _start_sessions(self, clients: list[socket.socket], *, local: bool) -> None:
+    async def _start_sessions(self, clients: list[socket.socket], kind: ListenerKind) -> None:
         async def start_next() -> None:
-            await self._start_session(clients.pop(0), local=local)
+            await self._start_session(clients.pop(0), kind)
 
         try:
             errors = await asyncio.gather(*(start_next() for _ in clients), return_exceptions=True)
@@ -224,9 +234,10 @@ class Acceptor:
             if error is not None:
                 raise error
 
-    async def _start_session(self, client: socket.socket, *, local: bool) -> None:
+    async def _start_session(self, client: socket.socket, kind: ListenerKind) -> None:
         loop = asyncio.get_running_loop()
-        if not local and not self._fd_limit.allows(client.fileno()):
+        local = kind is not ListenerKind.REMOTE
+        if kind is not ListenerKind.CONTROL and not self._fd_limit.allows(client.fileno()):
             client.close()
             if self._anonymous:
                 next(iter(self._anonymous)).drop("evicted to free a file descriptor")
@@ -234,10 +245,10 @@ class Acceptor:
                 errno.EMFILE,
                 f"too many connections for {self._fd_limit.descriptors} open files (ulimit -n)",
             )
-        session = TlsSession(
-            self._choose_local_tls() if local else self.remote_tls, self, local=local
-        )
         try:
+            user = await lookup_peer(client) if kind is ListenerKind.USERS else None
+            context = self._choose_local_tls() if local else self.remote_tls
+            session = TlsSession(context, self, local=local, user=user)
             if not local:
                 client.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             await loop.connect_accepted_socket(lambda: session, client)

@@ -15,7 +15,7 @@ so it returns UNAVAILABLE instead of denying the call, and the client retries.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Any
 
@@ -23,6 +23,7 @@ from google.protobuf.descriptor import MethodDescriptor
 
 from swarmd.api.protos import plugin_pb2
 from swarmd.errors import NotFoundError, PermissionDeniedError, SwarmError, UnavailableError
+from swarmd.rpc import accounts
 from swarmd.rpc.calls import Call
 from swarmd.rpc.forward import Metadata, decode_caller
 from swarmd.security.identity import MANAGER, WORKER, Caller, Identity, Peer
@@ -60,7 +61,7 @@ def get_rule(method: MethodDescriptor) -> Rule:
 class CallContext:
     """The context passed to servicers: the caller, and a subset of grpcio's ServicerContext."""
 
-    __slots__ = ("_authorizer", "_call", "_rule", "caller", "handled_locally")
+    __slots__ = ("_authorizer", "_call", "_rule", "caller", "check_roles", "handled_locally")
 
     def __init__(self, call: Call, caller: Caller, rule: Rule, authorizer: "Authorizer") -> None:
         self._call = call
@@ -69,6 +70,8 @@ class CallContext:
         self.caller = caller
         self.handled_locally = False
         """False if the call is forwarded. The leader then authorizes it with newer data."""
+        self.check_roles: Callable[[], None] | None = None
+        """Set on a stream that depends on roles. It raises once one of them is revoked."""
 
     def invocation_metadata(self) -> Metadata:
         return self._call.metadata
@@ -81,6 +84,8 @@ class CallContext:
 
     def check(self) -> None:
         """Raise if the caller is no longer authorized. Long calls repeat this check."""
+        if self.check_roles is not None:
+            self.check_roles()
         if self.handled_locally:
             self._authorizer.check_node_status(self._rule, self.caller)
         else:
@@ -118,16 +123,20 @@ class Authorizer:
         """Identify the caller, or raise PermissionDeniedError if the rule excludes it.
 
         This checks the role in the certificate; `check_node_status` checks the current role. If a
-        manager forwarded the call, the caller is taken from the metadata.
+        manager forwarded the call, the caller is taken from the metadata. So is the account, if
+        the web process or a follower acts for a user.
         """
         sender, forwarded_by = peer.identity, ""
         if sender is not None and sender.role == MANAGER and metadata:
             original_peer = decode_caller(metadata)
             if original_peer is not None and not self._rejection_reason(sender):
                 peer, forwarded_by = original_peer, sender.node_id
+        if (peer.local or forwarded_by) and (account := peer.account or accounts.decode(metadata)):
+            peer = replace(peer, identity=sender, user=account.user, account=account)
         if peer.local:
             node = self._node
-            return Caller(node.node_id, MANAGER, node.cluster_id, "", local=True, user=peer.user)
+            caller = Caller(node.node_id, MANAGER, node.cluster_id, "", local=True)
+            return replace(caller, user=peer.user, account=peer.account)
         reason = self._rejection_reason(peer.identity)
         if peer.identity is None or reason:
             if rule.insecure:
@@ -145,6 +154,7 @@ class Authorizer:
             server_host=peer.server_host,
             forwarded_by=forwarded_by,
             user=peer.user,
+            account=peer.account,
         )
 
     def current_role(self, identity: Identity) -> str | None:

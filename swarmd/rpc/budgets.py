@@ -15,14 +15,14 @@ from swarmd.errors import ResourceExhaustedError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.http2.connection import Limits
 from swarmd.rpc.throttling import TokenBucket, WorkQueue
-from swarmd.security.identity import MANAGER, WORKER, Caller, Identity, Peer
+from swarmd.security.identity import MANAGER, WORKER, Caller, Identity, Peer, UnixAccount
 
 log = get_logger(__name__)
 
 _KIB, _MIB = 1 << 10, 1 << 20
 MAX_MESSAGE_BYTES: Final = 4 * _MIB  # the same as SwarmKit
 SMALL_CALL_BYTES: Final = 4 * _KIB
-ANONYMOUS, LOCAL = "anonymous", "local"
+ANONYMOUS, LOCAL, USER = "anonymous", "local", "user"
 # Counted separately, so that long-lived streams cannot crowd out heartbeats.
 UNARY, SERVER_STREAMING, CLIENT_STREAMING = "unary", "server-streaming", "client-streaming"
 _WARNING_INTERVAL_SECONDS: Final = 60.0
@@ -82,6 +82,17 @@ BUDGETS: Final = {
         parse_share=0.1,
         http2=Limits(streams=1_024, control_burst=10_000, control_rate=500),
         total=Amounts(8_192, 30_000, 256 * _MIB),
+        reserve=Amounts(4, 16, 256 * _KIB),
+    ),
+    # All connections of one Unix user to the user socket are one client.
+    USER: Budget(
+        connections=128,
+        calls={UNARY: 256, SERVER_STREAMING: 256, CLIENT_STREAMING: 256},
+        buffered_bytes=64 * _MIB,
+        message_bytes=MAX_MESSAGE_BYTES,
+        parse_share=None,
+        http2=Limits(streams=256, control_burst=10_000, control_rate=500),
+        total=Amounts(512, 4_096, 256 * _MIB),
         reserve=Amounts(4, 16, 256 * _KIB),
     ),
     MANAGER: _MANAGER_BUDGET,
@@ -204,6 +215,8 @@ class Accounts:
 
     def for_peer(self, peer: Peer) -> Account:
         """Return the account for a new connection."""
+        if peer.account is not None:
+            return self._get(UnixAccount(peer.user))
         if peer.local:
             return Account("this control socket client", self._pools[LOCAL])
         return self._get(peer.identity or peer.remote_addr)
@@ -211,10 +224,13 @@ class Accounts:
     def for_forwarded_call(self, sender: Peer, caller: Caller) -> Account:
         """Return the original caller's account, so that it cannot exhaust the follower's budget.
 
-        A demoted manager is charged itself, because it could name any caller.
+        A demoted manager is charged itself, because it could name any caller. The web process
+        forwards calls on the control socket.
         """
-        if self._pool(sender.identity).role != MANAGER:
+        if not sender.local and self._pool(sender.identity).role != MANAGER:
             return self.for_peer(sender)
+        if caller.account is not None:
+            return self._get(UnixAccount(caller.user))
         if not caller.node_id:
             return self._get(caller.remote_addr)
         return self._get(Identity(caller.node_id, caller.role, caller.cluster_id))
@@ -227,13 +243,20 @@ class Accounts:
             elif (pool := self._pool(key)) is not account.pool:
                 account.move_to(pool)
 
-    def _get(self, key: Identity | str) -> Account:
+    def _get(self, key: Identity | UnixAccount | str) -> Account:
         account = self._accounts.get(key)
         if account is None:
-            name = f"node {key.node_id}" if isinstance(key, Identity) else f"client {key}"
-            account = self._accounts[key] = Account(name, self._pool(key))
+            account = self._accounts[key] = Account(_describe(key), self._pool(key))
         return account
 
     def _pool(self, key: Hashable) -> _Pool:
+        if isinstance(key, UnixAccount):
+            return self._pools[USER]
         role = self._role_of(key) if isinstance(key, Identity) else None
         return self._pools[role or ANONYMOUS]
+
+
+def _describe(client: Identity | UnixAccount | str) -> str:
+    if isinstance(client, UnixAccount):
+        return f"user {client.user}"
+    return f"node {client.node_id}" if isinstance(client, Identity) else f"client {client}"

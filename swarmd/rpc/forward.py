@@ -13,6 +13,7 @@ from google.protobuf.message_factory import GetMessageClass
 from grpc import aio
 
 from swarmd.errors import SwarmError
+from swarmd.rpc import accounts
 from swarmd.rpc.errors import from_rpc_error, unavailable_if_closed
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT, RECEIVE_LIMIT_KEY
 from swarmd.security.identity import Caller, Identity, Peer
@@ -81,7 +82,12 @@ def is_forwarded(metadata: Iterable[Any]) -> bool:
 
 
 def encode_caller(caller: Caller) -> Metadata:
-    """Encode the caller's identity as metadata. Empty values mean an anonymous caller."""
+    """Encode the caller's identity as metadata. Empty values mean an anonymous caller.
+
+    A caller with an account is sent as anonymous, so that a leader without roles refuses the call.
+    """
+    if caller.account is not None:
+        return (_FORWARDED, "true"), accounts.encode(caller.account)
     return (
         (_FORWARDED, "true"),
         (_NODE_ID, caller.node_id),

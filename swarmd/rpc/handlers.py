@@ -12,7 +12,13 @@ from google.protobuf.message_factory import GetMessageClass
 from grpc import aio
 
 from swarmd.clock import Clock
-from swarmd.errors import NotLeaderError, SwarmError, UnavailableError, UnimplementedError
+from swarmd.errors import (
+    NotLeaderError,
+    PermissionDeniedError,
+    SwarmError,
+    UnavailableError,
+    UnimplementedError,
+)
 from swarmd.rpc.authorize import Authorizer, CallContext, get_rule
 from swarmd.rpc.budgets import CLIENT_STREAMING, SERVER_STREAMING, UNARY, Accounts
 from swarmd.rpc.calls import Call
@@ -31,6 +37,7 @@ from swarmd.security.identity import WORKER
 
 _GENERATED_PACKAGE: Final = "swarmd.api.protos."
 _SERVED_PROTOS: Final = (
+    "access",
     "alerts",
     "artifacts",
     "autolock",
@@ -60,6 +67,8 @@ _SERVED_PROTOS: Final = (
 )
 
 ServicerMethod = Callable[[Any, Any], Any]
+Policy = Callable[[MethodDescriptor, ServicerMethod], ServicerMethod]
+"""Wraps a method for Unix users, to apply their roles on the manager that serves the call."""
 _Handler = Callable[[Call], Awaitable[None]]
 
 
@@ -68,7 +77,8 @@ class Handlers:
 
     Each of the `servicers` subclasses one or more generated `…Servicer` classes. A follower
     forwards calls through `leader`. Methods without a servicer return UNIMPLEMENTED, or the result
-    of `unavailable_error` if they are only temporarily unavailable.
+    of `unavailable_error` if they are only temporarily unavailable. Without a `policy`, callers
+    with an account are refused.
     """
 
     def __init__(
@@ -81,7 +91,9 @@ class Handlers:
         accounts: Accounts,
         unavailable_error: Callable[[], SwarmError] | None = None,
         leader: Leader | None = None,
+        policy: Policy | None = None,
     ) -> None:
+        self._policy = policy
         self._unavailable_error = unavailable_error
         self._clock = clock
         self._leader = leader
@@ -113,6 +125,7 @@ class Handlers:
             GetMessageClass(method.input_type),
             method.client_streaming,
         )
+        for_users = self._policy(method, implementation) if self._policy else implementation
         streams_out = inspect.isasyncgenfunction(implementation)
         is_node_call = rule.insecure or WORKER in rule.roles
         limit = contextlib.nullcontext() if is_node_call else self._concurrency_limit
@@ -121,7 +134,10 @@ class Handlers:
 
         async def handle(call: Call) -> None:
             caller = self._authorizer.authorize(rule, call.peer, call.metadata)
-            if caller.forwarded_by:
+            if caller.account is not None and self._policy is None:
+                raise self._unavailable_error() if self._unavailable_error else _no_roles_error()
+            serve = for_users if caller.user or caller.account else implementation
+            if caller.forwarded_by or caller.account:
                 call.account = self._accounts.for_forwarded_call(call.peer, caller)
             call.admit(call_kind)
             context = CallContext(call, caller, rule, self._authorizer)
@@ -130,12 +146,10 @@ class Handlers:
                     call.requests(request_type) if streams_in else await call.request(request_type)
                 )
                 if streams_out:
-                    await self._stream(method, implementation, request, context, call)
+                    await self._stream(method, serve, request, context, call)
                     return
                 with limit:
-                    reply = (
-                        await self._reply(method, implementation, request, context)
-                    ).SerializeToString()
+                    reply = (await self._reply(method, serve, request, context)).SerializeToString()
                     check_size(len(reply), call.metadata)
                     if read_only:  # a committed write must not be reported as rejected
                         call.check_response(len(reply))
@@ -211,6 +225,10 @@ class Handlers:
                         await self._leader.find(timeout_seconds=0.0, forwarded=False)
                     raise
             await self._leader.pause()
+
+
+def _no_roles_error() -> SwarmError:
+    return PermissionDeniedError("permission denied: this manager cannot check roles yet")
 
 
 def iter_services() -> Iterator[ServiceDescriptor]:

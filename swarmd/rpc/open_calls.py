@@ -1,15 +1,18 @@
-"""Track each node's open calls, to cancel them as soon as the node is demoted or removed."""
+"""Track open calls, to cancel them as soon as their node or user loses access."""
 
 import asyncio
 import contextlib
 from collections.abc import Iterator
+from typing import Final
 
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.rpc.authorize import CallContext
 
+_USERS: Final = "users"  # takes the place of a node ID
+
 
 class OpenCalls:
-    """The tasks of all calls that were authenticated with a node certificate."""
+    """The tasks of all calls that were authenticated with a node certificate or an account."""
 
     def __init__(self) -> None:
         self._by_node: dict[str, dict[asyncio.Task[object], CallContext]] = {}
@@ -23,7 +26,7 @@ class OpenCalls:
                 task.cancel()
 
     def check_all(self) -> None:
-        """Check the calls of every node."""
+        """Check the calls of every node and user."""
         for node_id in list(self._by_node):
             self.check(node_id)
 
@@ -31,8 +34,10 @@ class OpenCalls:
     def track(self, context: CallContext) -> Iterator[None]:
         """Track a call during the block. Raises like `context.check` if access is revoked."""
         caller = context.caller
-        node_ids = {caller.node_id, caller.forwarded_by} - {""}
-        if caller.local or not node_ids:
+        node_ids = set() if caller.local else {caller.node_id, caller.forwarded_by} - {""}
+        if caller.account is not None:
+            node_ids.add(_USERS)
+        if not node_ids:
             yield
             return
         task = asyncio.current_task()

@@ -1,4 +1,4 @@
-"""The manager's gRPC server, which listens on a remote TLS port and the control socket.
+"""The manager's gRPC server, which listens on a remote TLS port and on Unix sockets.
 
 server = make_server([ControlServer(store), …], authorizer, certificates=…, …)
 server.listen_control(Path("/var/run/swarmd.sock"))
@@ -14,14 +14,14 @@ from random import Random
 
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError
-from swarmd.rpc.acceptor import Acceptor
+from swarmd.rpc.acceptor import Acceptor, ListenerKind
 from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.budgets import Accounts
 from swarmd.rpc.calls import Calls
 from swarmd.rpc.forward import Leader
-from swarmd.rpc.handlers import Handlers
+from swarmd.rpc.handlers import Handlers, Policy
 from swarmd.rpc.open_calls import OpenCalls
-from swarmd.rpc.sockets import bind_control, bind_remote, get_port, remove_control
+from swarmd.rpc.sockets import bind_control, bind_remote, bind_users, get_port, remove_control
 from swarmd.security.certificates import NodeCertificates
 
 
@@ -31,11 +31,15 @@ class Server:
     def __init__(self, acceptor: Acceptor, open_calls: OpenCalls) -> None:
         self.open_calls = open_calls
         self._acceptor = acceptor
-        self._listeners: list[tuple[socket.socket, Path | None]] = []
+        self._listeners: list[tuple[socket.socket, ListenerKind, Path | None]] = []
 
     def listen_control(self, path: Path, group: str = "") -> None:
         """Bind the control socket and give `group` access to it. Raises CannotBootError."""
-        self._listeners.append((bind_control(path, group), path))
+        self._listeners.append((bind_control(path, group), ListenerKind.CONTROL, path))
+
+    def listen_users(self, path: Path) -> None:
+        """Bind the user socket, where roles limit the clients. Raises CannotBootError."""
+        self._listeners.append((bind_users(path), ListenerKind.USERS, path))
 
     def listen_remote(self, address: str) -> int:
         """Bind the remote port and return its number. Raises CannotBootError."""
@@ -45,7 +49,7 @@ class Server:
 
     def accept_from(self, listener: socket.socket) -> None:
         """Serve a remote port that `bind_remote` opened."""
-        self._listeners.append((listener, None))
+        self._listeners.append((listener, ListenerKind.REMOTE, None))
 
     def set_certificates(self, certificates: NodeCertificates) -> None:
         """Use these certificates and their root CA for new connections."""
@@ -56,14 +60,14 @@ class Server:
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._acceptor.sweep())
-                for listener, path in self._listeners:
-                    group.create_task(self._acceptor.run(listener, local=path is not None))
+                for listener, kind, _ in self._listeners:
+                    group.create_task(self._acceptor.run(listener, kind))
         finally:
             await self.close(grace_seconds)
 
     async def close(self, grace_seconds: float = 0.0) -> None:
         """Close listeners and connections. Call this directly only if `run` was never called."""
-        for listener, path in self._listeners:
+        for listener, _, path in self._listeners:
             if path is None:
                 listener.close()
             else:
@@ -81,6 +85,7 @@ def make_server(
     rng: Random,
     unavailable_error: Callable[[], SwarmError] | None = None,
     leader: Leader | None = None,
+    policy: Policy | None = None,
     handover_socket: Path | None = None,
 ) -> Server:
     """Create a server for the servicers.
@@ -98,6 +103,7 @@ def make_server(
         accounts=accounts,
         unavailable_error=unavailable_error,
         leader=leader,
+        policy=policy,
     )
     acceptor = Acceptor(
         Calls(handlers.dispatch),

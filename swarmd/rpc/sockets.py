@@ -225,7 +225,7 @@ def _describe_listener(path: Path) -> str:
 def peer_user(connection: socket.socket) -> str:
     """Return the name of the user at the other end of a Unix socket, or "" if it is unknown."""
     try:
-        return _user_name(peer_uid(connection))
+        return user_name(peer_uid(connection))
     except OSError:
         return ""
 
@@ -237,7 +237,7 @@ def peer_uid(connection: socket.socket) -> int:
 
 
 @functools.lru_cache(maxsize=256)  # the lookup may query a directory service
-def _user_name(uid: int) -> str:
+def user_name(uid: int) -> str:
     """Return a name that is valid in gRPC metadata."""
     try:
         name = pwd.getpwuid(uid).pw_name

@@ -18,7 +18,7 @@ from swarmd.rpc.http2.connection import Connection, Limits
 from swarmd.rpc.http2.frames import ENHANCE_YOUR_CALM, ProtocolError
 from swarmd.rpc.http2.stream import Headers, Stream
 from swarmd.rpc.sockets import peer_user, unmap_ipv4
-from swarmd.security.identity import Peer
+from swarmd.security.identity import Peer, UnixAccount
 from swarmd.security.tls import get_peer_expiry, get_peer_identity
 
 log = get_logger(__name__)
@@ -53,12 +53,20 @@ class TlsSession(asyncio.BufferedProtocol):
     transport: asyncio.Transport
     _account: Account
 
-    def __init__(self, context: ssl.SSLContext, owner: SessionOwner, *, local: bool) -> None:
+    def __init__(
+        self,
+        context: ssl.SSLContext,
+        owner: SessionOwner,
+        *,
+        local: bool,
+        user: UnixAccount | None = None,
+    ) -> None:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls: ssl.SSLObject | _NoTls
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._owner = owner
         self._local = local
+        self._user = user
         self._handshake_bytes = 0
         self._closed = False
         self._http2: Connection | None = None
@@ -69,6 +77,8 @@ class TlsSession(asyncio.BufferedProtocol):
 
     def peer(self, now: float) -> Peer:
         """Return the authenticated peer. Call this only after the handshake."""
+        if self._user is not None:
+            return Peer(None, "", local=True, user=self._user.user, account=self._user)
         user = peer_user(self.transport.get_extra_info("socket")) if self._local else ""
         if isinstance(self._tls, _NoTls):
             return Peer(None, self.remote_addr, self._local, user=user)

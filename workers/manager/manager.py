@@ -18,6 +18,9 @@ from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import Identity
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
+from workers.manager.access.audit import Audit
+from workers.manager.access.gate import Gate
+from workers.manager.access.user_sockets import UserSockets
 from workers.manager.addresses import listens_everywhere
 from workers.manager.alone_marker import AloneMarker
 from workers.manager.artifacts.uploads import Uploads
@@ -88,10 +91,13 @@ class Manager:
             clock=self._clock,
             rng=self._rng,
             leader=self._mode.leader,
+            policy=Gate(self._store, Audit(self._store, self._mode.leader)).wrap,
             handover_socket=self._mode.handoff_socket,
         )
         server.accept_from(self._listener)
         server.listen_control(self._config.listen_control_api, self._config.control_group)
+        user_sockets = UserSockets(self._config, self._store)
+        user_sockets.listen(server)
         remote = await address.refresh() or self._config.listen_remote_api
         leadership = Leadership(
             self._store,
@@ -133,6 +139,7 @@ class Manager:
         )
         readers: Sequence[Component] = (
             Revocation(self._store, server.open_calls),
+            user_sockets,
             autolock,
             AloneMarker(self._store, state_dir.alone, self._clock),
             renewer,

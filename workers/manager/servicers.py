@@ -7,6 +7,7 @@ from random import Random
 from swarmd.api.runtime import exec_requests
 from swarmd.clock import Clock
 from swarmd.store import Store
+from workers.manager.access.server import AccessApi
 from workers.manager.alerts.server import AlertsApi
 from workers.manager.apis.attachments import Attachments
 from workers.manager.apis.backup import BackupApi
@@ -43,10 +44,7 @@ from workers.manager.startup.locked import UnlockedServicer
 
 
 class Servicers:
-    """The servicers shared by the control socket and the remote port.
-
-    The two listeners differ only in how they authorize callers.
-    """
+    """The servicers shared by all listeners, which differ only in how they authorize callers."""
 
     def __init__(
         self,
@@ -111,6 +109,7 @@ class Servicers:
             RetentionApi(store),
             BackupApi(store, clock),
             SettingsApi(store),
+            AccessApi(store, rng),
             alerts,
             ConditionApi(
                 store,

@@ -207,7 +207,7 @@ Global___ExecOutput: _TypeAlias = ExecOutput  # noqa: Y015
 
 @_typing.final
 class LastCommand(_message.Message):
-    """The latest use of exec or cp. The journal records each change of this object."""
+    """The latest audited request, such as exec or cp. The journal records each change of this object."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -222,7 +222,7 @@ class LastCommand(_message.Message):
     NODE_ID_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     what: _builtins.str
-    """exec or copy"""
+    """exec, copy, requested or refused"""
     why: _builtins.str
     """The caller, and the command or path."""
     service_id: _builtins.str

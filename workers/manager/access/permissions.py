@@ -1,7 +1,7 @@
 """The roles that one Unix user has, according to the stored grants."""
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, TypeAlias
 
 from swarmd import api
 from swarmd.api import labels
@@ -9,7 +9,7 @@ from swarmd.api.protos.access_pb2 import Grant
 from swarmd.errors import PermissionDeniedError
 from swarmd.security.identity import UnixAccount
 
-Role = Grant.Role.ValueType
+Role: TypeAlias = Grant.Role.ValueType
 _MAX_ACTION_LENGTH: Final = 160  # leaves room for the missing permission in a journal entry
 
 

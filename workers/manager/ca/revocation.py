@@ -1,4 +1,4 @@
-"""Revocation of access for removed and demoted nodes.
+"""Revocation of access for removed and demoted nodes, and for users who lose a role.
 
 A node's role in the store overrides the role in its certificate. Every manager enforces this,
 whether or not it is the leader.
@@ -7,6 +7,7 @@ whether or not it is the leader.
 from typing import Protocol
 
 from swarmd import api
+from swarmd.api.protos.access_pb2 import Grant
 from swarmd.rpc.authorize import NodeStatus
 from swarmd.store import Committed, Deleted, Select, Store, Updated, Watcher, get_cluster
 from swarmd.store.events import Change
@@ -31,11 +32,11 @@ class OpenCalls(Protocol):
         """Cancel the calls that the node is no longer authorized to make."""
 
     def check_all(self) -> None:
-        """Check every node."""
+        """Check every node and user."""
 
 
 class Revocation:
-    """A component that cancels the calls of removed and demoted nodes."""
+    """A component that cancels the calls that are no longer authorized."""
 
     def __init__(self, store: Store, open_calls: OpenCalls) -> None:
         self._store = store
@@ -43,13 +44,18 @@ class Revocation:
 
     async def run(self) -> None:
         """Watch until cancelled."""
-        await self._store.follow(self._follow, Select(api.Node, where=_may_lose_access))
+        nodes = Select(api.Node, where=_may_lose_access)
+        await self._store.follow(self._follow, nodes, Select(Grant, {Deleted}))
 
     async def _follow(self, watcher: Watcher) -> None:
         self._open_calls.check_all()
         async for events in watcher:
             for event in events:
-                if not isinstance(event, Committed):
+                if isinstance(event, Committed):
+                    continue
+                if isinstance(event.object, Grant):
+                    self._open_calls.check_all()
+                else:
                     self._open_calls.check(event.object.id)
 
 

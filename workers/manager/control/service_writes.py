@@ -1,5 +1,6 @@
 """The transactions that create and update services, with the checks that need the store."""
 
+import os
 from collections import defaultdict
 from random import Random
 from typing import Final
@@ -22,6 +23,7 @@ from swarmd.errors import (
     UnimplementedError,
 )
 from swarmd.rpc import origin
+from swarmd.rpc.sockets import user_name
 from swarmd.store import ReadTx, WriteTx, by
 from swarmd.store.transaction import MAX_BYTES
 from workers.manager.control import canary_rules, port_checks, references
@@ -50,6 +52,9 @@ def get_origin(tx: ReadTx, context: Context) -> api.Service.Origin:
     result = origin.decode(context.invocation_metadata())
     node = tx.nodes.get(context.caller.node_id)
     hostname = "" if node is None else node.description.hostname
+    # Root can act for any user, as with sudo. So can the node's user, who runs the web process.
+    if context.caller.account or context.caller.user not in ("", "root", user_name(os.getuid())):
+        result.author = context.caller.user
     result.author = f"{result.author or 'API client'} on {hostname or context.caller.node_id}"
     return result
 

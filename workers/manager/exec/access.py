@@ -12,10 +12,10 @@ from swarmd.rpc.node_calls import decode
 from swarmd.security.identity import Caller
 from swarmd.store import ReadTx, Store, WriteTx
 from workers.manager import cluster_settings
+from workers.manager.access import audit
 
 log = get_logger(__name__)
 
-_ID: Final = "last"
 _MAX_NAME_LENGTH: Final = 64
 _MAX_COMMAND_LENGTH: Final = 1000
 
@@ -39,13 +39,11 @@ async def admit(store: Store, opening: CallFrame.Open, caller: Caller) -> None:
         task = tx.tasks.get(request.task_id)
         if task is None or task.node_id != opening.node_id:
             raise NotFoundError("task", request.task_id)
-        exists = tx.commands.get(_ID) is not None
-        last = tx.commands.copy(_ID) if exists else LastCommand(id=_ID)
-        last.what = "exec" if request.command else "copy"
+        last = LastCommand(what="exec" if request.command else "copy")
         last.why = _describe(tx, request, caller, is_one_off=one_off.is_one_off(task))
         last.service_id, last.service_name = one_off.service_id(task), task.service_annotations.name
         last.task_id, last.slot, last.node_id = task.id, task.slot, task.node_id
-        return tx.commands.update(last) if exists else tx.commands.create(last)
+        return audit.write(tx, last)
 
     last = await store.update(record)
     details = fields(task=last.task_id, kind=last.what, details=last.why)
@@ -64,4 +62,4 @@ def _describe(tx: ReadTx, request: ExecRequest, caller: Caller, *, is_one_off: b
     if is_one_off:
         text += " in a one-off task"
     text += f": {exec_requests.describe(request)[:_MAX_COMMAND_LENGTH]}"
-    return "".join(char if char.isprintable() else repr(char)[1:-1] for char in text)
+    return text

@@ -92,7 +92,7 @@ def describe_backup(change: Any) -> Iterable[Note]:
 
 
 def describe_command(change: Any) -> Iterable[Note]:
-    """Yield a note for each use of exec or cp."""
+    """Yield a note for each recorded request or refusal."""
     if not isinstance(change, Deleted):
         command = change.object
         yield Note(
@@ -100,6 +100,7 @@ def describe_command(change: Any) -> Iterable[Note]:
             command.why,
             command.service_id,
             command.service_name,
+            node_id="" if command.service_id or command.task_id else command.node_id,
             task_id=command.task_id,
             slot=command.slot,
             task_node_id=command.node_id,
