@@ -8,6 +8,7 @@ from swarmd.errors import InvalidArgumentError
 from workers.manager.access.permissions import describe_scope, role_name
 
 _SUBJECT: Final = re.compile(r"[^\s:](?:[^:]{0,254}[^\s:])?")  # directory services allow spaces
+_NUMBER: Final = re.compile(r"(UID )?[0-9]+")  # the second form stands for a user without a name
 _RUN_AS: Final = re.compile(r"[A-Za-z0-9_][\w.@-]{0,63}", re.ASCII)
 _STACK: Final = re.compile(r"[A-Za-z0-9][\w-]{0,62}", re.ASCII)
 _MAX_PORT: Final = 65_535
@@ -37,7 +38,7 @@ def validate_subject(grant: Grant) -> None:
     if bool(grant.user) == bool(grant.group):
         raise InvalidArgumentError("specify either a user or a group")
     name = grant.user or grant.group
-    if not (_SUBJECT.fullmatch(name) and name.isprintable()) or name.isdecimal():
+    if not (_SUBJECT.fullmatch(name) and name.isprintable()) or _NUMBER.fullmatch(name):
         raise InvalidArgumentError(f"invalid name {name[:80]!r}: use the name of a user or group")
 
 

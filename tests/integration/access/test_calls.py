@@ -1,0 +1,170 @@
+"""The gRPC rules, as a client sees them that sends any request it likes."""
+
+import asyncio
+import tempfile
+from pathlib import Path
+
+import pytest
+from google.protobuf.message_factory import GetMessageClass
+from grpc import aio
+
+from swarmd import api
+from swarmd.api.protos.access_pb2 import Grant, RemoveGrantsRequest
+from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
+from swarmd.api.protos.journal_pb2 import ListJournalRequest
+from swarmd.api.protos.node_calls_pb2 import CallFrame
+from swarmd.api.protos.signals_pb2 import SignalRequest
+from swarmd.errors import InvalidArgumentError
+from swarmd.rpc.channel import dial_control
+from tests.fakes.in_process_manager import in_process_manager
+from tests.support.role_client import METHODS, VALUE, Client
+from workers.manager.access import audit, grants, methods
+
+
+@pytest.fixture
+async def admin():
+    with tempfile.TemporaryDirectory(prefix="swd") as name:
+        async with (
+            in_process_manager(Path(name)) as manager,
+            await dial_control(manager.config.listen_control_api) as channel,
+        ):
+            yield Client(channel)
+
+
+def test_every_method_is_classified():
+    classified = {f"{service}.{name}" for service, rules in methods.RULES.items() for name in rules}
+    assert METHODS.keys() == classified
+
+
+async def test_user_without_a_role_can_call_nothing(admin):
+    await admin.grant(Grant.ADMIN)
+    for name in METHODS:
+        assert "requires a role" in await Client(admin.channel, "otto").refusal(name)
+
+
+async def test_deployer_of_the_whole_cluster_cannot_administer_it(admin):
+    deployer = await admin.grant(Grant.DEPLOYER)
+    for name in (
+        *("Access.CreateGrants", "Access.RecordRefusal", "Artifacts.ReadUpload", "Backup.Take"),
+        *("CA.GetUnlockKey", "CreateVolume", "Dispatcher.Assignments", "ListResources"),
+        *("NodeCA.IssueNodeCertificate", "NodeCalls.AnswerCall", "Quorum.Join", "RemoveNode"),
+        *("ResourceAllocator.AttachNetwork", "Settings.UpdateSettings", "UpdateCluster"),
+        *("UpdateNode", "LogBroker.ListenSubscriptions", "Discovery.Follow", "NodeCalls.CallNode"),
+    ):
+        assert (await deployer.refusal(name)).endswith("requires the admin role")
+
+
+async def test_objects_of_another_stack_cannot_be_named(admin):
+    service, config = await admin.create_service("bank"), await admin.create_config("bank")
+    task = await admin.wait_task(service)
+    deployer = await admin.grant(Grant.DEPLOYER, "shop")
+    values = {"service_id": service.id, "task_id": task.id, "config_id": config.id}
+    values |= {"services": [service.id], "task_ids": [task.id], "service_ids": [service.id]}
+    values |= {"removed_service_ids": [service.id]}
+    for name, method in METHODS.items():
+        for field in values.keys() & method.input_type.fields_by_name.keys():
+            if name != "Governor.ListBreakers":  # its response is filtered instead
+                await deployer.refusal(name, **{field: values[field]})
+    for selector in ({"service_ids": [service.id]}, {"task_ids": [task.id]}, {"node_ids": ["n"]}):
+        await deployer.refusal("Logs.SubscribeLogs", selector=selector)
+    signal = SignalRequest(task_ids=[task.id], signal=9).SerializeToString()
+    opening = CallFrame.Open(operation="signal", request=signal)
+    assert "send signal 9 to bank_web" in await deployer.refusal("NodeCalls.CallNode", open=opening)
+    for name in ("Releases.ListStackRevisions", "Releases.RestoreStack"):
+        await deployer.refusal(name, GetMessageClass(METHODS[name].input_type)(name="bank"))
+    for action in Deployment.Action.values():
+        subject = "bank_site" if action == Deployment.UPDATE_CONFIG else "bank"
+        if action != Deployment.UPDATE_SECRET:
+            await deployer.refusal("Deployments.StartDeployment", action=action, subject=subject)
+
+
+async def test_no_response_to_a_viewer_has_values_tokens_or_other_stacks(admin):
+    for stack in ("shop", "bank"):
+        service = await admin.create_service(stack, args=[VALUE])
+        await admin.wait_task(service)
+        await admin.create_config(stack)
+        stop = {"id": stack.ljust(25, "0"), "action": Deployment.STOP, "subject": stack}
+        await admin.call("Deployments.StartDeployment", **stop)
+    viewer = await admin.grant(Grant.VIEWER, "shop")
+    seen = ""
+    for name, method in METHODS.items():
+        if method.name.startswith(("Get", "List")):
+            try:
+                seen += str(await viewer.call(name))
+            except aio.AioRpcError as error:
+                seen += error.details()
+    assert "shop_web" in seen
+    assert not [text for text in ("bank", VALUE, "SWMTKN", "PRIVATE KEY") if text in seen]
+    await viewer.refusal("Deployments.GetDeployment", id="bank".ljust(25, "0"))
+
+
+async def test_watch_is_filtered_and_ends_with_the_role(admin):
+    viewer = await admin.grant(Grant.VIEWER, "shop")
+    watch = viewer.start("Watch.Watch", entries=[{"kind": "service", "action": 1}])
+    assert api.WatchMessage() == await watch.read()
+    await admin.grant(Grant.VIEWER, "shop")  # the same grant again
+    await admin.create_service("bank")
+    await admin.create_service("shop")
+    (event,) = (await watch.read()).events
+    assert "shop_web" == event.object.service.spec.annotations.name
+    assert ["KEY=REDACTED"] == event.object.service.spec.task.container.env
+    await admin.call("Access.RemoveGrants", RemoveGrantsRequest(user="anna"))
+    with pytest.raises(aio.AioRpcError, match="a role of anna was revoked"):
+        await watch.read()
+
+
+async def test_operator_cannot_add_a_change_to_a_restart(admin):
+    service = await admin.create_service("shop", user="www-data")
+    operator = await admin.grant(Grant.OPERATOR, "shop")
+    seen = (await operator.call("GetService", service_id=service.id)).service
+    seen.spec.task.force_update += 1
+    seen.spec.task.container.user = "root"
+    fields = {"service_id": service.id, "service_version": seen.meta.version, "spec": seen.spec}
+    assert "requires the deployer role" in await operator.refusal("UpdateService", **fields)
+
+
+async def test_deployer_cannot_replace_a_config_that_root_reads(admin):
+    config = await admin.create_config("shop")
+    reference = {"config_id": config.id, "config_name": "shop_site", "file": {"name": "site"}}
+    await admin.create_service("shop", configs=[reference])
+    deployer = await admin.grant(Grant.DEPLOYER, "shop")
+    request = StartDeploymentRequest(
+        id=25 * "a", action=Deployment.UPDATE_CONFIG, subject="shop_site", data=b"new"
+    )
+    await deployer.refusal("Deployments.StartDeployment", request)
+
+
+async def test_repeated_refusals_cannot_flood_the_journal(admin):
+    viewer = await admin.grant(Grant.VIEWER)
+    for number in range(3 * audit.REFUSAL_BURST):
+        await viewer.refusal("Access.HoldAdmin", action=f"act {number}")
+    await admin.grant(Grant.VIEWER, user="last")
+    async with asyncio.timeout(60):
+        while "user last" not in str(
+            journal := await admin.call("Journal.ListJournal", ListJournalRequest(limit=1000))
+        ):
+            pass
+    refused = [entry for entry in journal.entries if entry.what == "refused"]
+    assert audit.REFUSAL_BURST <= len(refused) < 2 * audit.REFUSAL_BURST
+
+
+@pytest.mark.parametrize(
+    ("fields", "message"),
+    [
+        ({"role": Grant.ADMIN, "stack": "shop"}, "cannot be limited to a stack"),
+        ({"role": Grant.DEPLOYER}, "needs --run-as"),
+        ({"role": Grant.DEPLOYER, "run_as": ["root"]}, "cannot run tasks as root"),
+        ({"role": Grant.DEPLOYER, "run_as": ["00"]}, "cannot run tasks as root"),
+        ({"role": Grant.DEPLOYER, "run_as": [str(2**32)]}, "cannot run tasks as root"),
+        ({"role": Grant.DEPLOYER, "run_as": ["www-data:root"]}, "invalid --run-as"),
+        ({"role": Grant.VIEWER, "run_as": ["www-data"]}, "only to the deployer role"),
+        ({"role": Grant.VIEWER, "stack": "*"}, "invalid stack name"),
+        ({"role": Grant.VIEWER, "group": "staff"}, "either a user or a group"),
+        ({"role": Grant.VIEWER, "user": "UID 1000"}, "invalid name"),
+        ({"role": Grant.VIEWER, "user": "root"}, "always an admin"),
+        ({"role": 9}, "must be viewer"),
+    ],
+)
+def test_invalid_grant_is_rejected(fields, message):
+    with pytest.raises(InvalidArgumentError, match=message):
+        grants.validate(Grant(**{"user": "anna", **fields}))
