@@ -37,6 +37,7 @@ class Host:
     """The name of the Unix user whose roles apply, if the client is not an admin by its socket."""
     is_limited = False
     """Whether the client must not see or change this node's tasks and files."""
+    sees_all_stacks = True
 
     def __init__(self, config: NodeConfig) -> None:
         self.config = config

@@ -56,6 +56,7 @@ class UserHost(Host):
         self.config, self.user = host.config, account.user
         self.engine, self.is_limited = None, True
         self.highest_role = Grant.NONE
+        self.sees_all_stacks = False
 
     def report(self) -> dict[str, Any]:
         return self._host.report()
@@ -97,5 +98,8 @@ async def identify(host: Host, uid: int) -> UserHost:
     roles = [grant.role for grant in identity.grants]
     user.highest_role = (
         Grant.ADMIN if identity.has_control_socket else max(roles, default=Grant.NONE)
+    )
+    user.sees_all_stacks = identity.has_control_socket or any(
+        not grant.stack for grant in identity.grants
     )
     return user

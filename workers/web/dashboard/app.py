@@ -141,7 +141,9 @@ class DashboardApp:
                 )
             case "node":
                 return json_response(
-                    await details.describe_node(cluster, channel, object_id, cached_tasks)
+                    await details.describe_node(
+                        cluster, channel, object_id, cached_tasks, explain=host.sees_all_stacks
+                    )
                 )
             case "usage":
                 return json_response(feed.usage.view(object_id, time.time()))

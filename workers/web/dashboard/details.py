@@ -12,6 +12,7 @@ from swarmd.api import tasks, times
 from swarmd.api.display import journal
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeRequest,
+    ExplainNodeResponse,
     ExplainServiceRequest,
     ExplainServiceResponse,
     NodeVerdict,
@@ -55,11 +56,18 @@ async def describe_service(
 
 
 async def describe_node(
-    cluster: Cluster, channel: aio.Channel, node_id: str, cached: Sequence[api.Task] | None
+    cluster: Cluster,
+    channel: aio.Channel,
+    node_id: str,
+    cached: Sequence[api.Task] | None,
+    *,
+    explain: bool,
 ) -> View:
-    """Return the details of a node, including the pending tasks that it cannot run."""
+    """Return the details of a node, and with `explain` the pending tasks that it cannot run."""
     task_list = cached if cached is not None else await cluster.list("task", node_ids=[node_id])
-    explanation = await ExplainStub(channel).ExplainNode(ExplainNodeRequest(node_id=node_id))
+    explanation = ExplainNodeResponse()
+    if explain:
+        explanation = await ExplainStub(channel).ExplainNode(ExplainNodeRequest(node_id=node_id))
     return {
         "tasks": _task_views(task_list),
         "count": len(task_list),

@@ -34,7 +34,7 @@ ROUTES: Final = {
     "GET /events": Scope.MIXED,
     "POST /swarmd/pages": Scope.CLUSTER,
     "DELETE /swarmd/pages": Scope.MIXED,
-    "GET /swarm": Scope.CLUSTER,
+    "GET /swarm": Scope.ADMIN,  # otherwise, `docker swarm join-token` would print an empty token
     "POST /swarm/update": Scope.ADMIN,
     "GET /swarm/unlockkey": Scope.ADMIN,
     "POST /swarm/unlock": Scope.ADMIN,

@@ -1,0 +1,114 @@
+"""Dashboard sessions of users with a role."""
+
+import contextlib
+import json
+import re
+from http.client import IncompleteRead
+from urllib.error import HTTPError
+from urllib.parse import urljoin
+from urllib.request import Request, urlopen
+
+import pytest
+
+from swarmd import api
+from swarmd.api.labels import STACK
+
+pytestmark = pytest.mark.timeout(120)
+
+
+class Session:
+    """The requests of a browser that has opened a link."""
+
+    def __init__(self, link):
+        self.link = link.strip()
+        with urlopen(self.link) as page:
+            self._token = re.search(r'name="session" content="(.+?)"', page.read().decode())[1]
+
+    def open(self, path, **body):
+        headers = {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json"}
+        data = json.dumps(body).encode() if body else None
+        return urlopen(Request(urljoin(self.link, path), data, headers), timeout=30)
+
+    def request(self, path, **body):
+        try:
+            response = self.open(path, **body)
+        except HTTPError as error:
+            response = error
+        with response:
+            return response.status, response.read().decode()
+
+
+def log_in(user):
+    return Session(user.output("ui", "--print"))
+
+
+def read_to_end(stream):
+    with contextlib.suppress(IncompleteRead):
+        stream.read()
+
+
+@pytest.fixture(scope="module")
+def services(node):
+    for name in ("shop", "bank"):
+        flags = (f"--name={name}_web", f"--label={STACK}={name}", "--env=PASSWORD=hunter2")
+        script = f"echo hello from {name}; exec sleep 1000"
+        result = node.ctl("service", "create", "--detach", *flags, "host", "sh", "-c", script)
+        assert 0 == result.returncode, result.stderr
+    node.settled()
+    listed = node.call("ListServices", api.ListServicesRequest()).services
+    return {service.spec.annotations.labels[STACK]: service.id for service in listed}
+
+
+def test_viewer_sees_only_its_stack_while_an_admin_is_connected(node, users, services):
+    admin = Session(node.ctl("ui", "--print").stdout)
+    viewer = log_in(users[0].grant("viewer", "--stack=shop"))
+    with admin.open("/live") as everything:
+        assert set(services.values()) == set(json.loads(everything.readline())["service"])
+        with viewer.open("/live") as live:
+            line = live.readline().decode()
+            snapshot = json.loads(line)
+            assert ([services["shop"]], True) == (list(snapshot["service"]), snapshot["readOnly"])
+            status, tasks = viewer.request(f"/node/{next(iter(snapshot['node']))}")
+            assert (200, True) == (status, "shop_web" in tasks)
+            assert "bank" not in line + tasks
+            for resource in ("service", "usage"):
+                assert 200 == viewer.request(f"/{resource}/{services['shop']}")[0]
+            for resource in ("service", "usage", "logs"):
+                assert 403 == viewer.request(f"/{resource}/{services['bank']}")[0]
+    status, message = viewer.request("/restart", id=services["shop"])
+    assert (403, True) == (status, "requires the operator role for stack shop" in message)
+
+
+def test_operator_acts_under_its_own_name(node, users, services):
+    operator = log_in(users[0].grant("operator", "--stack=shop"))
+    for action in ("scale", "restart", "roll-back", "stop", "start"):
+        assert (200, "{}\n") == operator.request(f"/{action}", id=services["shop"], count=2), action
+    assert "by games on " in node.ctl("explain", "shop_web").stdout
+    assert "hunter2" in node.ctl("service", "inspect", "--format=json", "shop_web").stdout
+    assert 403 == operator.request("/restart", id=services["bank"])[0]
+    assert 403 == operator.request("/drain", id=node.report["node_id"])[0]
+
+
+def test_revocation_ends_streams_and_later_requests(users, services):
+    user = users[0].grant("viewer")
+    session = log_in(user)
+    with session.open("/live") as live, session.open(f"/logs/{services['bank']}") as logs:
+        assert live.readline()
+        assert b"hello from bank" in logs.readline()
+        user.revoke()
+        read_to_end(live)
+        read_to_end(logs)
+    assert 403 == session.request("/live")[0]
+
+
+def test_limited_user_ends_only_its_own_sessions(node, users, services):
+    sessions = [log_in(user.grant("viewer")) for user in users[:2]]
+    sessions.append(Session(node.ctl("ui", "--print").stdout))
+
+    def statuses():
+        return [session.request(f"/usage/{services['shop']}")[0] for session in sessions]
+
+    users[0].output("ui", "--end")
+    assert [403, 200, 200] == statuses()
+    node.ctl("ui", "--end")
+    assert [403, 403, 403] == statuses()
