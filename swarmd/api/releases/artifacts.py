@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
+from swarmd.api import labels
 from swarmd.api.releases.artifact_sources import Source
 from swarmd.api.runtime import images
 from swarmd.api.settings import options
@@ -35,6 +36,8 @@ class Release:
     user: str
     inputs: Inputs | None = None
     """None if the service names none. The setup command then gets everything that its task has."""
+    sandbox_stack: str | None = None
+    """The stack of a sandboxed setup command, whose result must not run anywhere else."""
 
     @property
     def name(self) -> str:
@@ -45,25 +48,29 @@ class Release:
         is_since_0_4 = self.source.is_upload or self.inputs is not None
         if self.setup and self.source.directory and is_since_0_4:
             identity.append(self.source.directory)  # the setup command runs there
+        if self.sandbox_stack is not None:
+            identity.append({"stack": self.sandbox_stack})
         suffix = hashlib.sha256(json.dumps(identity).encode()).hexdigest()[:PREFIX_CHARS]
         return f"{self.source.digest[:PREFIX_CHARS]}-{suffix}"
 
 
 def of_service(spec: api.ServiceSpec) -> Release | None:
     """Return the release that a service spec needs, if any."""
-    return _release(options.of_service(spec), spec.task.container)
+    return _release(spec.annotations, spec.task.container)
 
 
 def of_task(task: api.Task) -> Release | None:
     """Return the release that a task needs, if any."""
-    return _release(options.of_task(task), task.spec.container)
+    return _release(task.service_annotations, task.spec.container)
 
 
-def _release(values: options.ServiceOptions, container: api.ContainerSpec) -> Release | None:
+def _release(service: api.Annotations, container: api.ContainerSpec) -> Release | None:
+    values = options.from_labels(service.labels, container.labels)
     if values.artifact is None:
         return None
-    inputs = _inputs(values, container)
-    return Release(values.artifact, values.artifact_setup, container.user, inputs)
+    setup, inputs = values.artifact_setup, _inputs(values, container)
+    stack = service.labels.get(labels.STACK, "") if setup and values.sandbox else None
+    return Release(values.artifact, setup, container.user, inputs, stack)
 
 
 def _inputs(values: options.ServiceOptions, container: api.ContainerSpec) -> Inputs | None:

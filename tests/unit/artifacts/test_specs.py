@@ -3,6 +3,7 @@
 import pytest
 
 from swarmd import api
+from swarmd.api.labels import STACK
 from swarmd.api.releases import artifact_sources, artifacts
 from swarmd.api.runtime import host_tasks
 from swarmd.api.settings import kinds, option_support, options
@@ -136,3 +137,13 @@ def test_working_directory_cannot_leave_the_artifact():
     spec.task.container.dir = "../other"
     with pytest.raises(InvalidArgumentError, match="outside the artifact"):
         host_tasks.check_spec(spec.task, (), spec.annotations.labels)
+
+
+def test_sandboxed_build_is_shared_only_within_its_stack():
+    def name(stack: str, **labels: str) -> str:
+        spec = spec_of(artifact=f"upload:app{PIN}", artifact_setup="make", **labels)
+        spec.annotations.labels[STACK] = stack
+        return artifacts.of_service(spec).name
+
+    sandboxed = {name(stack, sandbox="true") for stack in ("shop", "blog", "")}
+    assert 4 == len({*sandboxed, name("shop"), name("blog")})
