@@ -50,6 +50,15 @@ def resolve(user: str, groups: Sequence[str], supervisor_uid: int) -> Account:
     return account
 
 
+def reject_root_alias(user: str, account: Account) -> None:
+    """Raise RejectedError if a name other than root has UID 0, which managers cannot know."""
+    name = user.partition(":")[0]
+    if account.uid == 0 and name not in ("", "0", "root"):
+        raise RejectedError(
+            f"user: {name} has user ID 0 on this host; to run a sandbox as root, use --user root"
+        )
+
+
 def _check_permitted(account: Account, supervisor_uid: int, *, is_explicit: bool) -> None:
     if supervisor_uid == 0 or not is_explicit:
         return

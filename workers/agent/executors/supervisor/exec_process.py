@@ -69,6 +69,8 @@ def _apply_request(task: Child, request: ExecRequest, host_uid: int) -> tuple[st
     environment = dict(settings.environment)
     if request.user:
         user = account.resolve(request.user, (), host_uid)
+        if settings.sandbox:
+            account.reject_root_alias(request.user, user)
         environment = _environment_for(user, settings)
         settings = replace(settings, uid=user.uid, gid=user.gid, groups=list(user.groups))
     if request.HasField("terminal"):

@@ -45,6 +45,8 @@ def for_new_task(
 ) -> TaskContext:
     """Resolve a task that is about to start, or raise RejectedError."""
     user = account.resolve(container.user, container.groups, host.uid)
+    if options.sandbox:
+        account.reject_root_alias(container.user, user)
     try:
         variables = env_files.load(options.node_env_file)
     except OSError as error:
