@@ -129,7 +129,8 @@ FIELDS: Final[Mapping[str, Mapping[str, Rule]]] = {
     },
     "TmpfsOptions": _allowed("size_bytes mode options"),
     "SecretReference": _allowed("secret_id secret_name file"),
-    "ConfigReference": {**_allowed("config_id config_name file"), "runtime": AdminOnly()},
+    "ConfigReference": _allowed("config_id config_name file runtime"),
+    "RuntimeTarget": {},
     "FileTarget": {**_allowed("name uid gid"), "mode": rules.check_file_mode},
     # Secrets and configs
     "SecretSpec": {

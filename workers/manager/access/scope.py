@@ -36,6 +36,8 @@ class Scope:
         return options.of_service(self.service)
 
     def refuse(self, setting: str, missing: str = "the admin role") -> RefusedError:
+        if self.is_running:  # advice on how to change the spec does not apply
+            return self.permissions.refuse(f"{self.action}, which has {setting}", "the admin role")
         return self.permissions.refuse(f"{self.action} with {setting}", missing)
 
     def can_deploy(self, stack: str) -> bool:

@@ -1,5 +1,6 @@
 """Check what a user who is not an admin deploys or runs. Each function raises RefusedError."""
 
+from dataclasses import replace
 from typing import Any
 
 from swarmd import api
@@ -50,7 +51,8 @@ def check_network(
 def check_exec(tx: ReadTx, permissions: Permissions, task: api.Task, request: ExecRequest) -> None:
     """Check exec or cp against the task's own spec, which may be older than its service's."""
     spec = api.ServiceSpec(annotations=task.service_annotations, task=task.spec)
-    fields.check(_check_existing(tx, permissions, "run a command in", spec), request)
+    scope = _check_existing(tx, permissions, "run a command in", spec)
+    fields.check(replace(scope, is_running=False), request)
 
 
 def check_one_off(tx: ReadTx, permissions: Permissions, service: api.Service) -> None:

@@ -1,0 +1,107 @@
+"""A deployer's tasks run sandboxed as the granted user, and other tasks are out of reach."""
+
+import pytest
+
+from swarmd.api import labels
+from swarmd.api.releases import artifacts
+from tests.support.exec_client import run_ctl
+from tests.support.sandbox import SLEEP, Service, ctl, visible_directory
+
+RUN_AS = "www-data"
+IN_SHOP = f"--label={labels.STACK}=shop"
+CONFINED = ("--detach", "--sandbox", f"--user={RUN_AS}")
+STACK = f"""
+services:
+  web:
+    image: host
+    user: {RUN_AS}
+    command: sleep 1000
+    secrets: [key]
+    x-swarmd:
+      sandbox: true
+      data_directory: true
+      artifact: ./app
+      artifact_setup: id -un >built; echo $$FLAVOR >>built; touch /srv/escaped; true
+    environment: {{FLAVOR: $FLAVOR}}
+secrets:
+  key: {{file: ./key}}
+"""
+
+
+@pytest.fixture
+def project():
+    with visible_directory() as path:
+        (path / "app").mkdir()
+        (path / "app/code").write_text("code\n")
+        (path / "key").write_text("s3cret\n")
+        for stack in ("shop", "blog"):
+            text = STACK.replace("$FLAVOR}", f"{stack}}}").replace("/srv/", f"{path}/")
+            (path / f"{stack}.yml").write_text(text)
+        path.chmod(0o777)
+        yield path
+
+
+@pytest.fixture
+def deployer(node, users, project):
+    yield users[0].grant("deployer", "--stack=shop", f"--run-as={RUN_AS}")
+    for service_id in ctl(node, "service", "ls", "-q").split():
+        node.remove_service(service_id)
+
+
+def refusal(user, *args: str) -> str:
+    result = user.ctl(*args)
+    assert 0 != result.returncode, result.stdout
+    assert "permission denied" in result.stderr
+    return result.stderr
+
+
+def test_deployed_stack_is_confined(node, deployer, project):
+    deploy = ("stack", "deploy", "-c", str(project / "shop.yml"), "shop")
+    assert "shop_web" in deployer.output(*deploy, "--dry-run")
+    deployer.output(*deploy)
+    script = 'id -un; cat built "$CREDENTIALS_DIRECTORY/key"; touch "$DATA_DIRECTORY/file"'
+    for flags in ((), ("--one-off",)):
+        output = deployer.output("exec", *flags, "shop_web", "sh", "-c", script)
+        assert [RUN_AS, RUN_AS, "shop", "s3cret"] == output.split()
+    assert not (project / "escaped").exists()
+    assert "--user root" in refusal(deployer, "exec", "--user=root", "shop_web", "id")
+    update = ("service", "update", "shop_web")
+    assert "--sandbox" in refusal(deployer, *update, "--sandbox=false")
+
+    (project / "key").write_text("changed\n")
+    deployer.output(*deploy)
+    assert "changed" in deployer.output("exec", "shop_web", "sh", "-c", script)
+
+    # The same code, setup command and user do not give another stack the deployer's build.
+    ctl(node, "stack", "deploy", "-c", str(project / "blog.yml"), "blog")
+    assert run_ctl(node, "exec", "blog_web", "cat", "built").stdout.endswith(b"blog\n")
+
+
+def test_other_stack_and_privileged_task_are_out_of_reach(node, deployer, project):
+    (project / "app/code").write_text("private code\n")
+    other = Service(node, *CONFINED, "--name=private", f"--artifact={project}/app")
+    source = artifacts.of_task(node.tasks(other.id)[0]).source if other.pid else None
+    create = ("service", "create", *CONFINED, IN_SHOP, "--name=shop_copy")
+    assert "already uses it" in refusal(deployer, *create, f"--artifact={source}", "host", *SLEEP)
+    url = "--artifact=https://127.0.0.1:1/app"
+    assert "local address" in refusal(deployer, *create, url, "host", *SLEEP)
+
+    assert Service(node, "--name=shop_root", IN_SHOP).pid
+    for command in (
+        ("exec", f"--user={RUN_AS}", "shop_root", "id"),
+        ("cp", "shop_root:/etc/hostname", str(project)),
+    ):
+        assert "default user, root" in refusal(deployer, *command)
+    assert "root" in refusal(deployer, "service", "update", "--args=id", "shop_root")
+
+
+@pytest.mark.usefixtures("deployer")
+def test_sandbox_rejects_an_alias_of_root(node):
+    alias = "00"  # like a second name for UID 0, which the manager cannot recognize
+    rejected = Service(
+        node, "--sandbox", f"--user={alias}", "--restart-condition=none", command=["id"]
+    )
+    assert "has user ID 0" in rejected.final_status().err
+    running = Service(node, *CONFINED)
+    assert running.pid
+    assert b"has user ID 0" in run_ctl(node, "exec", f"--user={alias}", running.id, "id").stderr
