@@ -14,14 +14,13 @@ from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.releases import deployments
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.reconnection import RECONNECT_SECONDS
+from swarmd.ctl.client.reconnection import RECONNECT_SECONDS, ReconnectError
 from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable
 from swarmd.errors import (
     FailedPreconditionError,
     InvalidArgumentError,
     NotFoundError,
-    UnavailableError,
     UnimplementedError,
 )
 from swarmd.rpc.budgets import MAX_MESSAGE_BYTES
@@ -82,7 +81,7 @@ async def call(control: Control, method: str, request: Any) -> Any:
                 deadline = time.monotonic() + RECONNECT_SECONDS
                 click.echo(f"Waiting up to {RECONNECT_SECONDS:g} s for a manager", err=True)
             elif time.monotonic() > deadline:
-                raise UnavailableError(
+                raise ReconnectError(
                     f"no leader has responded for {RECONNECT_SECONDS:g} s, so the outcome of the"
                     " deployment is unknown: check `swarmd status`, then run"
                     f" `swarmctl deployment attach {request.id}` on a manager"

@@ -14,13 +14,25 @@ RECONNECT_SECONDS: Final = 60.0
 _POLL_SECONDS: Final = 0.5
 
 
+class ReconnectError(UnavailableError):
+    """No manager responded within RECONNECT_SECONDS."""
+
+
+def is_disconnected(error: Exception) -> bool:
+    """Return whether an error means that the manager is unreachable."""
+    from grpc import aio  # noqa: PLC0415 - deferred for startup time
+
+    from swarmd.rpc.errors import from_rpc_error  # noqa: PLC0415
+
+    cause = from_rpc_error(error) if isinstance(error, aio.AioRpcError) else error
+    return isinstance(cause, UnavailableError)
+
+
 async def wait_for_manager(control: Control, error: Exception) -> None:
     """Return once a manager responds. Raise `error` again if it is not a connection error."""
     import asyncio  # noqa: PLC0415 - deferred for startup time
 
     from grpc import aio  # noqa: PLC0415
-
-    from swarmd.ctl.remote.channel import is_disconnected  # noqa: PLC0415
 
     if not is_disconnected(error):
         raise error
@@ -36,4 +48,4 @@ async def wait_for_manager(control: Control, error: Exception) -> None:
                 raise
         else:
             return
-    raise UnavailableError(f"no manager has responded for {RECONNECT_SECONDS:g} s") from error
+    raise ReconnectError(f"no manager has responded for {RECONNECT_SECONDS:g} s") from error

@@ -16,10 +16,13 @@ import click
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import with_settings
 from swarmd.ctl.commands.context import engine_api_socket
+from swarmd.ctl.output.table import printable_text
 from swarmd.ctl.remote import dashboard
 from swarmd.ctl.remote.dial_stdio import ENGINE
+from swarmd.ctl.remote.hosts import Host
 from swarmd.ctl.remote.relay import Relay
 from swarmd.ctl.settings import Settings
+from swarmd.errors import UnavailableError
 from swarmd.rpc.unix_http import UnixConnection
 
 
@@ -30,26 +33,34 @@ from swarmd.rpc.unix_http import UnixConnection
 )
 @click.option("--end", is_flag=True, help="Revoke all dashboard links and sessions")
 @with_settings
-def ui(settings: Settings, read_only: bool, only_print: bool, end: bool) -> None:
+def ui(settings: Settings, read_only: bool, only_print: bool, end: bool) -> int:
     """Open the cluster dashboard in a browser
 
     With a remote manager, the command forwards a local port until you press Ctrl+C.
     """
-    method, body = ("DELETE", None) if end else ("POST", {"ReadOnly": read_only})
-    if not settings.hosts:
-        result = _request(engine_api_socket(settings), method, body)
-        if not end:
-            _show(result["Link"], only_print=only_print)
-        return
-    with Relay(settings.hosts, ENGINE) as relay:
-        host, _ = relay.ready.result()
-        result = _request(relay.path, method, body)
     if end:
-        return
+        return _revoke(settings)
+    host, result = _call(settings, "POST", {"ReadOnly": read_only})
+    if host is None:
+        _show(result["Link"], only_print=only_print)
+        return 0
     with dashboard.forward(host, result["Link"]) as link:
         _show(link, only_print=only_print)
         click.echo(f"Forwarding the dashboard of {host}. Press Ctrl+C to stop.", err=True)
         threading.Event().wait()
+    return 0
+
+
+def _revoke(settings: Settings) -> int:
+    """Revoke the links of every listed manager, because each has its own dashboard."""
+    status = 0
+    for target in [settings._replace(hosts=(host,)) for host in settings.hosts] or [settings]:
+        try:
+            _call(target, "DELETE")
+        except UnavailableError as error:
+            click.echo(printable_text(f"Error: {error}"), err=True)
+            status = 1
+    return status
 
 
 def _show(link: str, *, only_print: bool) -> None:
@@ -62,6 +73,14 @@ def _show(link: str, *, only_print: bool) -> None:
         tunnel = f"ssh -L {port}:127.0.0.1:{port} {socket.gethostname()}"
         click.echo(f"First, run this on your local machine: {tunnel}", err=True)
     click.echo("The link works once and expires in five minutes.", err=True)
+
+
+def _call(settings: Settings, method: str, body: Any = None) -> tuple[Host | None, Any]:
+    """Return the remote manager that responded, if any, and its response."""
+    if not settings.hosts:
+        return None, _request(engine_api_socket(settings), method, body)
+    with Relay(settings.hosts, ENGINE) as relay:
+        return relay.ready.result()[0], _request(relay.path, method, body)
 
 
 def _request(path: str, method: str, body: Any) -> Any:

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 
 from grpc import aio
 
+from swarmd.ctl.client.reconnection import ReconnectError, is_disconnected
 from swarmd.ctl.remote.relay import Relay
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.rpc.channel_options import OPTIONS
@@ -26,13 +27,6 @@ async def dial_relay(relay: Relay) -> AsyncIterator[aio.Channel]:
         if not relay.problem or not is_disconnected(error):
             raise
         advice = "check whether the change was made, then try again"
-        is_raw = isinstance(error, aio.AioRpcError) or relay.path in str(error)
-        raise UnavailableError(f"{relay.problem}\n{advice if is_raw else error}") from error
-
-
-def is_disconnected(error: Exception) -> bool:
-    """Return whether an error means that the manager is unreachable."""
-    from swarmd.rpc.errors import from_rpc_error  # noqa: PLC0415 - deferred for startup time
-
-    cause = from_rpc_error(error) if isinstance(error, aio.AioRpcError) else error
-    return isinstance(cause, UnavailableError)
+        raise UnavailableError(
+            f"{relay.problem}\n{error if isinstance(error, ReconnectError) else advice}"
+        ) from error

@@ -26,15 +26,20 @@ class Host(NamedTuple):
     socket: str = ""
 
     def __str__(self) -> str:
+        return f"ssh://{self.label}"
+
+    @property
+    def label(self) -> str:
+        """The address for errors, in which the user name of a URL would be masked."""
         user = f"{self.user}@" if self.user else ""
         name = f"[{self.name}]" if ":" in self.name else self.name
         port = f":{self.port}" if self.port else ""
-        return f"ssh://{user}{name}{port}{quote(self.socket)}"
+        return f"{user}{name}{port}{quote(self.socket)}"
 
 
 def parse_hosts(values: Iterable[str]) -> tuple[Host, ...]:
     """Parse comma-separated lists of addresses, or raise InvalidArgumentError."""
-    return tuple(dict.fromkeys(_parse(url.strip()) for url in ",".join(values).split(",")))
+    return tuple(dict.fromkeys(map(_parse, re.split(r"[\s,]+", ",".join(values).strip()))))
 
 
 def _parse(url: str) -> Host:

@@ -111,7 +111,7 @@ class Relay:
             except UnavailableError as error:
                 self._close(session)
                 self._record_failure(host)
-                errors.append(f"{host}: {error}")
+                errors.append(f"{host.label}: {error}")
                 continue
             for text in () if self._batch_seconds else errors:
                 click.echo(printable_text(f"Warning: skipped {text}"), err=True)
@@ -127,7 +127,7 @@ class Relay:
             sender.start()
             copy(session.socket.fileno(), client.fileno())
             if session.was_dropped():
-                self.problem = f"the SSH connection to {session.host} was lost"
+                self.problem = f"the SSH connection to {session.host.label} was lost"
                 self._record_failure(session.host)
             for connection in (client, session.socket):
                 with contextlib.suppress(OSError):

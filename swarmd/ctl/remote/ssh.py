@@ -89,6 +89,7 @@ class Session:
                 stdin=stdio.fileno(),
                 stdout=stdio.fileno(),
                 stderr=self._stderr,
+                start_new_session=batch,  # BatchMode does not apply to jump hosts
             )
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)
