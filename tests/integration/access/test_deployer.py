@@ -4,8 +4,12 @@ import pytest
 
 from swarmd.api import labels
 from swarmd.api.releases import artifacts
+from swarmd.state.state_dir import StateDir
+from tests.support.cluster import RealNode
+from tests.support.docker_engine import IMAGE, docker_daemon, remove_task_files
 from tests.support.exec_client import run_ctl
 from tests.support.sandbox import SLEEP, Service, ctl, visible_directory
+from tests.support.unix_users import NAMES, User, open_to_users
 
 RUN_AS = "www-data"
 IN_SHOP = f"--label={labels.STACK}=shop"
@@ -105,3 +109,19 @@ def test_sandbox_rejects_an_alias_of_root(node):
     running = Service(node, *CONFINED)
     assert running.pid
     assert b"has user ID 0" in run_ctl(node, "exec", f"--user={alias}", running.id, "id").stderr
+
+
+def test_container_runs_as_the_granted_user_id():
+    with docker_daemon() as engine, RealNode(f"--engine-addr={engine.address}") as node:
+        open_to_users(node)
+        node.run()
+        user = User(node, NAMES[0]).grant("deployer", "--stack=shop", "--run-as=1234")
+        create = ("service", "create", "--detach", "--no-resolve-image", "--name=shop_box", IN_SHOP)
+        create += ("--user=1234:1234", "--mount=type=volume,source=shop_data,target=/data")
+        assert "no-new-privileges" in refusal(user, *create, IMAGE, *SLEEP)
+        service_id = user.output(*create, "--security-opt=no-new-privileges", IMAGE, *SLEEP).strip()
+        node.wait_running(service_id, 1)
+        status = user.output("exec", "shop_box", "cat", "/proc/self/status")
+        for line in ("Uid:\t1234\t1234", "Gid:\t1234\t1234", "NoNewPrivs:\t1", f"CapEff:\t{0:016}"):
+            assert line in status
+        remove_task_files(StateDir(node.state_dir))

@@ -62,7 +62,6 @@ def check_one_off(tx: ReadTx, permissions: Permissions, service: api.Service) ->
 def check_artifact_source(tx: ReadTx, permissions: Permissions, url: str, secret_id: str) -> None:
     """Check a download by the manager, which sends the secret to the URL's host."""
     scope = Scope(tx, permissions, "", "download an artifact")
-    permissions.require_anywhere(Grant.DEPLOYER, scope.action)
     try:
         rules.check_url(scope, artifact_sources.parse(url).location)
     except ValueError as error:
