@@ -34,6 +34,8 @@ class Listeners:
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
         self._sockets: dict[socket.socket, Path | None] = {}
+        self.descriptors: tuple[int, ...] = ()
+        self.user_descriptors: tuple[int, ...] = ()
 
     async def __aenter__(self) -> Self:
         """Bind the sockets. Raise CannotBootError if a configured address is unavailable."""
@@ -46,10 +48,6 @@ class Listeners:
 
     async def __aexit__(self, *_: object) -> None:
         await asyncio.to_thread(self._close)
-
-    @property
-    def descriptors(self) -> tuple[int, ...]:
-        return tuple(listener.fileno() for listener in self._sockets)
 
     async def wait_client(self) -> None:
         """Wait until a connection is pending on any socket."""
@@ -80,14 +78,19 @@ class Listeners:
                 self._listen(str(default_path))
             except CannotBootError as error:
                 log.warning("the Engine API is unavailable", extra=logs.fields(reason=error))
+        self.descriptors = tuple(listener.fileno() for listener in self._sockets)
         for path in [user_socket(path) for path in self._sockets.values() if path]:
-            try:
-                self._sockets[bind_users(path)] = path
-            except CannotBootError as error:
-                log.warning(
-                    "the Engine API is unavailable to users with a role",
-                    extra=logs.fields(reason=error),
-                )
+            self._listen_users(path)
+
+    def _listen_users(self, path: Path) -> None:
+        try:
+            listener = bind_users(path)
+        except CannotBootError as error:
+            details = logs.fields(reason=error)
+            log.warning("the Engine API is unavailable to users with a role", extra=details)
+        else:
+            self._sockets[listener] = path
+            self.user_descriptors += (listener.fileno(),)
 
     def _listen(self, address: str) -> None:
         if address.startswith(TCP):

@@ -310,7 +310,9 @@ class Node:
         dependencies, command = self._dependencies, self._dependencies.command(name)
         activation = _activate_immediately if name in plan.OPTIONAL else None
         if listeners:
-            command = replace(command, listeners=listeners.descriptors)
+            command = replace(
+                command, listeners=listeners.descriptors, user_listeners=listeners.user_descriptors
+            )
         return Supervisor(
             name,
             dependencies.spawner(

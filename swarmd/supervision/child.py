@@ -82,8 +82,15 @@ class Process:
         stdin, down = os.pipe()
         up, status = os.pipe()
         try:
-            inherited = (status, lock, *command.listeners)
-            env = worker_environment(environment, limits, status, lock, command.listeners)
+            inherited = (status, lock, *command.listeners, *command.user_listeners)
+            env = worker_environment(
+                environment,
+                limits,
+                status,
+                lock,
+                command.listeners,
+                user_listeners=command.user_listeners,
+            )
             self._handle: ProcessHandle = template.fork(
                 command.module, env, {stdin: 0, **{fd: fd for fd in inherited}}
             ) or subprocess.Popen(  # noqa: S603 - a fixed command line

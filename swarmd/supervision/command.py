@@ -11,6 +11,7 @@ from swarmd.ipc.environment import (
     LOCK_FD,
     ORPHAN_SECONDS,
     STATUS_FD,
+    USER_LISTENERS,
 )
 from swarmd.launcher import IMPORT_ONLY, python_command
 from swarmd.supervision.environment import child_environment
@@ -31,6 +32,8 @@ class Command:
     """The descriptors of the listening sockets to inherit."""
     module: str = ""
     """The module to run if the subprocess is forked from the template."""
+    user_listeners: tuple[int, ...] = ()
+    """The same as `listeners`, for user sockets."""
 
 
 GRACE_SECONDS: Final[Mapping[str, float]] = {
@@ -82,6 +85,8 @@ def worker_environment(
     status: int,
     lock: int,
     listeners: Sequence[int] = (),
+    *,
+    user_listeners: Sequence[int] = (),
 ) -> dict[str, str]:
     """Return a subprocess's environment, including its descriptors and timeouts."""
     return {
@@ -91,4 +96,5 @@ def worker_environment(
         ALIVE_SECONDS: str(min(limits.alive_period_seconds, limits.alive_seconds / 3)),
         ORPHAN_SECONDS: str(limits.orphan_seconds),
         LISTENERS: " ".join(map(str, listeners)),
+        USER_LISTENERS: " ".join(map(str, user_listeners)),
     }

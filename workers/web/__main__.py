@@ -3,13 +3,14 @@
 import os
 import socket
 import ssl
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 from swarmd.clock import SystemClock
-from swarmd.config import ENGINE_API_TLS_FILES, engine_api_sockets
+from swarmd.config import ENGINE_API_TLS_FILES
 from swarmd.errors import CannotBootError
-from swarmd.ipc.environment import LISTENERS
+from swarmd.ipc.environment import LISTENERS, USER_LISTENERS
 from swarmd.ipc.messages import Ready
 from swarmd.ipc.parent_link import ParentLink
 from workers.program import run_worker
@@ -25,25 +26,28 @@ async def main(link: ParentLink) -> None:
     """Serve the inherited listeners until the server is idle or this task is cancelled."""
     clock = SystemClock()
     server = Server(clock, IDLE_SECONDS)
-    admin_paths = engine_api_sockets(link.config)
     # Users with a role have their own connection to the manager, so they cannot block admins.
     async with Host(link.config) as host, Host(link.config) as user_host:
         routes = DashboardLauncher(server, host, user_host, clock).routes
         api, user_api = EngineApi(host, *routes), EngineApi(user_host, *routes)
-        for descriptor in os.environ.pop(LISTENERS, "").split():
-            os.set_inheritable(int(descriptor), False)
-            listener = socket.socket(fileno=int(descriptor))
-            if listener.family != socket.AF_UNIX:
-                server.listen(listener, api, _create_tls_context(link.config.engine_api_tls))
-            elif Path(listener.getsockname()) in admin_paths:
-                server.listen(listener, api)
-            else:
-                server.listen(listener, user_api, is_user_socket=True)
+        for listener in _inherit(LISTENERS):
+            is_unix = listener.family == socket.AF_UNIX
+            server.listen(
+                listener, api, None if is_unix else _create_tls_context(link.config.engine_api_tls)
+            )
+        for listener in _inherit(USER_LISTENERS):
+            server.listen(listener, user_api, is_user_socket=True)
         link.report(Ready())
         try:
             await server.wait_idle()
         finally:
             await server.close()
+
+
+def _inherit(variable: str) -> Iterator[socket.socket]:
+    for descriptor in map(int, os.environ.pop(variable, "").split()):
+        os.set_inheritable(descriptor, False)
+        yield socket.socket(fileno=descriptor)
 
 
 def _create_tls_context(directory: str) -> ssl.SSLContext:

@@ -28,7 +28,12 @@ async def test_user_socket_is_private_and_removed_on_exit(directory):
 async def test_unavailable_user_socket_does_not_prevent_startup(directory):
     user_socket(directory / "a").touch()
     async with listeners(directory, directory / "a") as bound:
-        assert 1 == len(bound.descriptors)
+        assert (1, 0) == (len(bound.descriptors), len(bound.user_descriptors))
+
+
+async def test_older_web_process_is_not_given_the_user_socket(directory):
+    async with listeners(directory) as bound:
+        assert (1, 1) == (len(bound.descriptors), len(bound.user_descriptors))
 
 
 async def test_admin_socket_cannot_have_the_name_of_a_user_socket(directory):
