@@ -19,6 +19,11 @@ from tests.support.unix_users import User, open_to_users
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
 
+async def iter_reads(stream):
+    while (message := await stream.read()) is not grpc.aio.EOF:
+        yield message
+
+
 def test_follower_applies_roles_and_reports_refusals(managers: Managers):
     follower, leader = managers.followers[0], managers.leader
     open_to_users(follower)
@@ -34,8 +39,7 @@ def test_follower_applies_roles_and_reports_refusals(managers: Managers):
             await asyncio.to_thread(User(leader, "games").revoke)
             for stream in (watch, journal):
                 with pytest.raises(grpc.RpcError, match="a role of games was revoked"):
-                    while True:
-                        await stream.read()
+                    _ = [message async for message in iter_reads(stream)]
 
     try:
         assert "SWMTKN" not in user.output("cluster", "inspect")

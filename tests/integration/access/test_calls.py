@@ -94,6 +94,7 @@ async def test_no_response_to_a_viewer_has_values_tokens_or_other_stacks(admin):
             except aio.AioRpcError as error:
                 seen += error.details()
     assert "shop_web" in seen
+    assert "node_cert_expiry" in seen
     assert not [text for text in ("bank", VALUE, "SWMTKN", "PRIVATE KEY") if text in seen]
     await viewer.refusal("Deployments.GetDeployment", id="bank".ljust(25, "0"))
 

@@ -10,8 +10,9 @@ from typing import Any, Final
 from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message_factory import GetMessageClass
 
-from swarmd.errors import PermissionDeniedError
+from swarmd.errors import NotFoundError, PermissionDeniedError
 from swarmd.rpc.authorize import CallContext
+from swarmd.rpc.forward import requires_leader
 from swarmd.rpc.handlers import ServicerMethod
 from swarmd.store import Store
 from workers.manager.access import methods, targets
@@ -22,6 +23,8 @@ from workers.manager.access.responses import Filter
 from workers.manager.control.service_writes import get_origin
 
 _INLINE_BYTES: Final = 64 << 10  # filtering a larger response would stall the event loop
+_REPLICATION_POLLS: Final = 50
+_REPLICATION_POLL_SECONDS: Final = 0.1
 
 
 class Gate:
@@ -30,6 +33,7 @@ class Gate:
     def __init__(self, store: Store, audit: Audit) -> None:
         self._store = store
         self._audit = audit
+        self._filter_thread = asyncio.Lock()  # leaves the other threads to the store
 
     def wrap(self, method: MethodDescriptor, implementation: ServicerMethod) -> ServicerMethod:
         """Return a method of the same kind that applies the caller's roles."""
@@ -83,8 +87,17 @@ class Gate:
             return request, argument, None
         if not permissions.grants:
             raise permissions.refuse("use this cluster", "a role (`swarmctl role grant`)")
-        methods.get_rule(method).check(Request(tx, permissions, method, request))
+        await self._check(Request(tx, permissions, method, request))
         return request, argument, permissions
+
+    async def _check(self, request: Request) -> None:
+        """Apply the method's rule. A new object may take a moment to reach a follower."""
+        check = methods.get_rule(request.method).check
+        for _ in range(0 if requires_leader(request.method) else _REPLICATION_POLLS):
+            with contextlib.suppress(NotFoundError):
+                return check(request)
+            await self._store.clock.sleep(_REPLICATION_POLL_SECONDS)
+        return check(request)
 
     def _check_not_revoked(self, permissions: Permissions) -> None:
         stored = self._store.view().grants
@@ -99,7 +112,8 @@ class Gate:
         apply = Filter(self._store.view(), limits).apply
         if response.ByteSize() <= _INLINE_BYTES:
             return apply(response)
-        return await asyncio.to_thread(apply, response)
+        async with self._filter_thread:
+            return await asyncio.to_thread(apply, response)
 
     def _describe_change(self, method: MethodDescriptor, request: Any) -> targets.Change | None:
         """Describe a call that the journal records. Without roles, it records no requests."""

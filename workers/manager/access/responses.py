@@ -109,9 +109,11 @@ class Filter:
         public = api.RootCA(
             ca_cert=cluster.root_ca.ca_cert, ca_cert_hash=cluster.root_ca.ca_cert_hash
         )
+        expiry = cluster.spec.ca_config.node_cert_expiry.seconds
         cluster.spec.ClearField("acceptance_policy")
         cluster.CopyFrom(redact(cluster))
         cluster.root_ca.CopyFrom(public)
+        cluster.spec.ca_config.node_cert_expiry.seconds = expiry
         return True
 
     def deployment(self, deployment: Deployment) -> bool:

@@ -8,7 +8,7 @@ from swarmd.api import labels
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.releases import artifact_sources, payload_versions
-from swarmd.errors import InvalidArgumentError
+from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, by
 from workers.manager.access import fields, rules
 from workers.manager.access.permissions import Permissions, stack_of
@@ -67,7 +67,8 @@ def check_artifact_source(tx: ReadTx, permissions: Permissions, url: str, secret
     except ValueError as error:
         raise InvalidArgumentError(f"url: {error}") from error
     if secret_id:
-        secret = tx.secrets.get(secret_id) or api.Secret()
+        if (secret := tx.secrets.get(secret_id)) is None:
+            raise NotFoundError("secret", secret_id)
         scope.require_object(f"secret {secret_id}", secret.spec.annotations)
 
 

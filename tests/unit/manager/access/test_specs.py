@@ -13,6 +13,7 @@ from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.settings import options
 from swarmd.ctl.compose.stack import build_stack
+from swarmd.errors import NotFoundError
 from swarmd.security.identity import UnixAccount
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
@@ -374,8 +375,8 @@ async def test_download_cannot_send_the_secret_of_another_stack(store):
     own, other = builders.secret(labels=SHOP), builders.secret(labels=BLOG)
     await add(store, own, other)
     specs.check_artifact_source(store.view(), deployer(), "https://example.com/app", own.id)
-    for secret_id in (other.id, "not replicated yet"):
-        with pytest.raises(RefusedError, match="secret"):
+    for secret_id, error in ((other.id, RefusedError), ("not replicated yet", NotFoundError)):
+        with pytest.raises(error, match="secret"):
             specs.check_artifact_source(store.view(), deployer(), "https://example.com/", secret_id)
 
 
