@@ -21,6 +21,7 @@ from tests.support.cluster import wait
 from tests.support.doc_page import DocPage
 from tests.support.networks import Lan, NetNode, lan
 from tests.support.ssh import FORCED_COMMAND, Laptop, Sshd, account
+from workers.web.dashboard.links import MAX_LINKS_PER_USER
 
 pytestmark = pytest.mark.timeout(280)
 COUNTER = "i=0; while :; do i=$((i+1)); echo $i; sleep 0.05; done"
@@ -277,7 +278,8 @@ def test_dashboard_is_forwarded_to_this_user_only(site: Site):
         other = laptop.argv("curl", "-fs", link, user=site.admin)
         assert subprocess.run(other, check=False, capture_output=True).returncode
         assert "<html" in laptop.run("curl", "-fsS", link).stdout
-        assert "already been used" in laptop.run("curl", "-sS", link).stdout
+        for _ in range(MAX_LINKS_PER_USER + 1):  # connections must not count as links
+            assert "already been used" in laptop.run("curl", "-sS", link).stdout
         process.send_signal(signal.SIGINT)
         assert 130 == process.wait()
 

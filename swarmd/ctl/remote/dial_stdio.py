@@ -151,19 +151,17 @@ def _connect(path: Path) -> tuple[socket.socket, str]:
 
 
 def _find_dashboard_port(engine: str) -> int:
-    """Read the port from a new link, which is discarded, so that the client cannot choose it."""
+    """Ask the node for the port, so that the client cannot choose it."""
     from http.client import HTTPException  # noqa: PLC0415 - deferred for startup time
-    from urllib.parse import urlsplit  # noqa: PLC0415
 
     from swarmd.rpc.unix_http import UnixConnection  # noqa: PLC0415
 
     try:
         with contextlib.closing(UnixConnection(engine)) as connection:
-            headers = {"Content-Type": "application/json"}
-            connection.request("POST", "/swarmd/pages", '{"ReadOnly": true}', headers)
+            connection.request("GET", "/swarmd/pages")
             result = json.load(connection.getresponse())
     except (OSError, ValueError, HTTPException) as error:
         raise DialError(f"cannot find the dashboard: {error}") from error
-    if "Link" not in result:
+    if "Port" not in result:
         raise DialError(result.get("message", "cannot find the dashboard"))
-    return int(urlsplit(result["Link"]).port)
+    return int(result["Port"])

@@ -37,15 +37,26 @@ class DashboardLauncher:
     def routes(self) -> Sequence[Route]:
         """The routes that `swarmctl ui` calls."""
         path = "/swarmd/pages"
-        return Route("POST", path, self._create), Route("DELETE", path, self._revoke)
+        return (
+            Route("GET", path, self._describe),
+            Route("POST", path, self._create),
+            Route("DELETE", path, self._revoke),
+        )
+
+    def _choose_port(self, call: Call) -> "_Port":
+        return self._admins if call.request.uid is None else self._users
+
+    async def _describe(self, call: Call) -> Response:
+        return json_response({"Port": self._choose_port(call).open()})
 
     async def _create(self, call: Call) -> Response:
         body = await call.request.json()
         if unknown := [name for name in body if name.lower() != "readonly"]:
             raise HttpError(400, f"unknown field {unknown[0]}: only ReadOnly is supported")
         permissions = Permissions(any(body.values()), call.request.uid, call.host.user)
-        port = self._admins if permissions.uid is None else self._users
-        return json_response({"Link": port.create_link(permissions)}, 201)
+        port = self._choose_port(call)
+        link = f"http://{_LOOPBACK}:{port.open()}/?key={port.links.create(permissions)}"
+        return json_response({"Link": link}, 201)
 
     async def _revoke(self, call: Call) -> Response:
         if call.host.is_limited:
@@ -66,13 +77,14 @@ class _Port:
         self._app: App | None = None
         self._port = 0
 
-    def create_link(self, permissions: Permissions) -> str:
+    def open(self) -> int:
+        """Start listening if necessary, and return the port number."""
         if not self._port:
             listener = socket.create_server((_LOOPBACK, 0))
             self._port = listener.getsockname()[1]
             self._server.listen(listener, self._handle)
             asyncio.get_running_loop().call_later(_PRELOAD_DELAY, self._load_app)
-        return f"http://{_LOOPBACK}:{self._port}/?key={self.links.create(permissions)}"
+        return self._port
 
     async def _handle(self, request: Request) -> HandlerResult:
         return await self._load_app()(request)

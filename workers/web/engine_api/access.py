@@ -32,6 +32,7 @@ ROUTES: Final = {
     "GET /version": Scope.MIXED,
     "GET /info": Scope.MIXED,
     "GET /events": Scope.MIXED,
+    "GET /swarmd/pages": Scope.CLUSTER,
     "POST /swarmd/pages": Scope.CLUSTER,
     "DELETE /swarmd/pages": Scope.MIXED,
     "GET /swarm": Scope.ADMIN,  # otherwise, `docker swarm join-token` would print an empty token
