@@ -26,6 +26,12 @@ def reload(tx: WriteTx, service: api.Service, task: api.Task, now: float) -> api
     desired = service.spec.task.container
     if _targets(desired) != _targets(task.spec.container):
         return None
+    # A client can reset force_update, so that alone does not show whether the options differ.
+    started_with = api.ServiceSpec(
+        annotations=task.service_annotations, task=task.spec, endpoint=service.spec.endpoint
+    )
+    if options.task_settings(started_with) != options.task_settings(service.spec):
+        return None
     updated = tx.tasks.copy(task.id)
     container = updated.spec.container
     del container.secrets[:], container.configs[:]

@@ -58,6 +58,14 @@ async def test_new_file_name_needs_a_replacement(cluster, kind):
     assert not await is_reloaded(cluster, await deploy(cluster), edit)
 
 
+async def test_new_option_needs_a_replacement_even_without_a_forced_update(cluster):
+    assert not await is_reloaded(
+        cluster,
+        await deploy(cluster),
+        lambda spec: (rotate(spec), spec.annotations.labels.update({"swarmd.umask": "077"})),
+    )
+
+
 async def test_new_runtime_config_needs_a_replacement(cluster):
     web = service(labels={SIGNAL: "HUP"})
     web.spec.task.container.configs.add(config_id="one", runtime={})
