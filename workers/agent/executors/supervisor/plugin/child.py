@@ -181,6 +181,8 @@ class Child:
         settings = self.settings
         os.umask(settings.umask)
         try:
+            if settings.sandbox:
+                os.chdir("/")  # otherwise, /proc/self/cwd would be a directory outside the sandbox
             os.chdir(settings.directory.encode())
         except OSError as error:
             message = f"cannot enter {settings.directory}: {error.strerror}"
