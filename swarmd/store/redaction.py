@@ -9,6 +9,7 @@ from swarmd import api, masking
 from swarmd.api import conditions
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.settings_pb2 import Setting
+from swarmd.api.settings import options
 
 REDACTED: Final = "REDACTED"
 
@@ -75,6 +76,22 @@ def _redact_container(container: api.ContainerSpec) -> None:
         container.pull_options.registry_auth = REDACTED
 
 
+def _redact_commands(annotations: api.Annotations, environment: Sequence[str]) -> None:
+    for option in ("artifact_setup", "schedule_on_failure"):
+        if (label := options.OPTIONS[option].label) in annotations.labels:
+            annotations.labels[label] = masking.hide_values(annotations.labels[label], environment)
+
+
+def _redact_service_spec(spec: api.ServiceSpec) -> None:
+    _redact_commands(spec.annotations, spec.task.container.env)
+
+
+def _redact_task(task: api.Task) -> None:
+    _redact_commands(task.service_annotations, task.spec.container.env)
+    if task.status.err:
+        task.status.err = masking.hide_values(task.status.err, task.spec.container.env)
+
+
 def _redact_volume(volume: api.Volume) -> None:
     """Hide the plugin's context, which may hold a password; the volume's secrets are references."""
     for key in volume.volume_info.volume_context:
@@ -95,6 +112,8 @@ _REDACTORS: Final[dict[type, Any]] = {
     api.Config: _redact_payload,
     Deployment: _redact_deployment,
     api.ContainerSpec: _redact_container,
+    api.ServiceSpec: _redact_service_spec,
+    api.Task: _redact_task,
     api.Volume: _redact_volume,
     Setting: _redact_setting,
 }

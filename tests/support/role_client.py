@@ -10,6 +10,7 @@ from grpc import aio
 from swarmd import api
 from swarmd.api.labels import STACK
 from swarmd.api.protos.access_pb2 import CreateGrantsRequest, Grant
+from swarmd.api.settings import options
 from swarmd.rpc import accounts
 from swarmd.rpc.handlers import iter_services, method_path
 from swarmd.security.identity import UnixAccount
@@ -57,13 +58,17 @@ class Client:
         await self.call("Access.CreateGrants", CreateGrantsRequest(grants=[grant]))
         return Client(self.channel, user)
 
-    async def create_service(self, stack: str, **container) -> api.Service:
+    async def create_service(self, stack: str, name: str = "web", **container) -> api.Service:
+        """Create a service. The keywords are container fields and service options."""
+        values = {name: container.pop(name) for name in container.keys() & options.OPTIONS.keys()}
         container = {"image": "host", "command": ["true"], "env": [f"KEY={VALUE}"], **container}
         spec = api.ServiceSpec(
-            annotations=named(stack, "web"),
+            annotations=named(stack, name),
             task={"container": container},
             replicated={"replicas": 1},
         )
+        for name, text in values.items():
+            options.set_option(spec, options.OPTIONS[name], text)
         return (await self.call("CreateService", spec=spec)).service
 
     async def create_config(self, stack: str) -> api.Config:

@@ -491,22 +491,26 @@ class Service(_message.Message):
         AUTHOR_FIELD_NUMBER: _builtins.int
         CLIENT_FIELD_NUMBER: _builtins.int
         DEPLOYS_STACK_FIELD_NUMBER: _builtins.int
+        LIMITED_FIELD_NUMBER: _builtins.int
         author: _builtins.str
         """Such as "alice" or "user alice (Docker API)". The manager adds the hostname."""
         client: _builtins.str
         """Identifies the client's process, so that its changes to a stack form one revision."""
         deploys_stack: _builtins.bool
         """Set if the client's only purpose is to deploy one stack."""
+        limited: _builtins.bool
+        """Set by the manager if the client is not an admin."""
         def __init__(
             self,
             *,
             author: _builtins.str = ...,
             client: _builtins.str = ...,
             deploys_stack: _builtins.bool = ...,
+            limited: _builtins.bool = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "client", b"client", "deploys_stack", b"deploys_stack"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "client", b"client", "deploys_stack", b"deploys_stack", "limited", b"limited"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -25,6 +25,7 @@ from swarmd.ctl.output.formats import (
 )
 from swarmd.ctl.output.render import quiet_option, show_details
 from swarmd.ctl.values import PairStrings, flatten, parse_duration, parse_options, parse_pairs
+from swarmd.errors import PermissionDeniedError
 from swarmd.rpc.updates import update_object
 from swarmd.security import unlock_key as keys
 
@@ -228,6 +229,8 @@ async def join_token(control: Control, role: str, rotate: bool, quiet: bool) -> 
         request = api.UpdateClusterRequest(spec=current.spec, rotation=rotation)
         current = (await update_object(control.call, current, request)).cluster
     token = str(getattr(current.root_ca.join_tokens, role))
+    if not token:  # the manager has hidden it
+        raise PermissionDeniedError("permission denied: join tokens require the admin role")
     if quiet:
         click.echo(token)
         return

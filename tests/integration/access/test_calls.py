@@ -14,11 +14,16 @@ from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.protos.journal_pb2 import ListJournalRequest
 from swarmd.api.protos.node_calls_pb2 import CallFrame
 from swarmd.api.protos.signals_pb2 import SignalRequest
+from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
 from swarmd.rpc.channel import dial_control
+from swarmd.rpc.updates import update_object
+from swarmd.security.identity import UnixAccount
 from tests.fakes.in_process_manager import in_process_manager
 from tests.support.role_client import METHODS, VALUE, Client
 from workers.manager.access import audit, grants, methods
+from workers.manager.access.permissions import Permissions
+from workers.manager.access.responses import Filter
 
 
 @pytest.fixture
@@ -133,6 +138,51 @@ async def test_deployer_cannot_replace_a_config_that_root_reads(admin):
         id=25 * "a", action=Deployment.UPDATE_CONFIG, subject="shop_site", data=b"new"
     )
     await deployer.refusal("Deployments.StartDeployment", request)
+
+
+@pytest.mark.parametrize("way", ["previous", "revision", "stack", "removed"])
+async def test_root_revision_with_data_is_restored_only_by_an_admin(admin, way):
+    """The deployer could have left a link in the data directory, which root would follow."""
+    service = await admin.create_service("shop", data_directory="true")
+
+    async def update(client, **fields):
+        await client.wait_task(service)
+        current = (await client.call("GetService", service_id=service.id)).service
+        request = api.UpdateServiceRequest(**fields)
+        await update_object(client.call, current, request)
+
+    service.spec.task.container.user = "www-data"
+    options.set_option(service.spec, options.OPTIONS["sandbox"], "true")
+    deployer = await admin.grant(Grant.DEPLOYER, "shop")
+    with pytest.raises(aio.AioRpcError, match="cannot change service shop_web, which has"):
+        await update(deployer, spec=service.spec)
+    await update(admin, spec=service.spec)
+    if way == "removed":
+        await admin.create_service("shop", "other")  # the history ends with the last service
+        await deployer.call("RemoveService", service_id=service.id)
+
+    async def restore(client):
+        if way == "previous":
+            await update(client, spec=service.spec, rollback="PREVIOUS")
+        elif way == "revision":
+            await client.call("Releases.RestoreService", service_id=service.id, number=1)
+        else:
+            request = {"id": 25 * "a", "action": Deployment.ROLLBACK, "subject": "shop"}
+            await client.call("Deployments.StartDeployment", revision=1, **request)
+
+    with pytest.raises(aio.AioRpcError, match="cannot restore a privileged revision"):
+        await restore(deployer)
+    await restore(await admin.grant(Grant.ADMIN, user="otto"))
+
+
+async def test_viewer_sees_no_value_in_a_setup_command_or_an_error(admin):
+    service = await admin.create_service("shop")
+    options.set_option(service.spec, options.OPTIONS["artifact_setup"], f"make KEY={VALUE}")
+    task = api.Task(spec=service.spec.task, service_annotations=service.spec.annotations)
+    task.status.err = f"cannot run {VALUE}"
+    permissions = Permissions(UnixAccount("anna"), [Grant(user="anna", role=Grant.VIEWER)])
+    for response in (api.GetTaskResponse(task=task), api.GetServiceResponse(service=service)):
+        assert VALUE not in str(Filter(None, permissions).apply(response))
 
 
 async def test_repeated_refusals_cannot_flood_the_journal(admin):

@@ -76,6 +76,7 @@ def test_viewer_sees_only_its_stack_without_values(node, users):
     assert "shop_web" in outputs["stats"]
     for command, output in outputs.items():
         assert not [text for text in ("bank", PASSWORD, "SWMTKN") if text in output], command
+    assert "require the admin role" in refusal(viewer, "cluster", "join-token", "worker")
     assert "requires the operator role for stack shop" in refusal(
         viewer, "service", "restart", "shop_web"
     )
@@ -120,6 +121,14 @@ def test_refusals_and_grants_are_in_the_journal_of_the_node(node, users):
     wait(lambda: message in ctl(node, "explain", hostname), "the journal entry")
     assert "grant viewer of the whole cluster for user games" in ctl(node, "explain", hostname)
     assert message not in viewer.output("explain", hostname)
+
+
+def test_removal_is_in_the_journal_of_the_node(node, users):
+    deploy(node, "blog", 1)
+    deployer = users[0].grant("deployer", "--stack=blog", "--run-as=www-data")
+    assert "--label com.docker.stack" in refusal(deployer, "network", "create", "blog_back")
+    deployer.output("service", "rm", "blog_web")
+    wait(lambda: "remove service blog_web" in ctl(node, "explain", "self"), "the journal entry")
 
 
 def test_revoking_a_role_ends_an_idle_log_stream(node, users):

@@ -86,7 +86,7 @@ def write_object(request: Request) -> None:
     """Check the spec of a new or updated service, secret, config or network."""
     spec, current = request.message.spec, next(targets.find(request.tx, request.message), None)
     request.require_for_objects(Grant.DEPLOYER)
-    request.require(Grant.DEPLOYER, stack_of(spec.annotations))
+    request.permissions.require_anywhere(Grant.DEPLOYER, request.action)
     _check_version(request.message, current)
     _SPEC_CHECKS[type(spec)](request.tx, request.permissions, spec, current)
 

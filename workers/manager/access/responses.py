@@ -94,7 +94,7 @@ class Filter:
         key = task.spec.SerializeToString()
         if key not in self._redacted_specs:
             self._redacted_specs[key] = redact(api.TaskSpec.FromString(key))
-        task.ClearField("spec")
+        task.spec.CopyFrom(api.TaskSpec(container=api.ContainerSpec(env=task.spec.container.env)))
         task.CopyFrom(redact(task))
         task.spec.CopyFrom(self._redacted_specs[key])
         return True
@@ -116,7 +116,18 @@ class Filter:
         cluster.spec.ca_config.node_cert_expiry.seconds = expiry
         return True
 
+    def _hide_values(self, text: str, service_id: str) -> str:
+        """Mask a service's variables in a message, which may quote a task's error."""
+        service = self._tx.services.get(service_id)
+        environment = service.spec.task.container.env if service else ()
+        return masking.hide_credentials(masking.hide_values(text, environment))
+
     def deployment(self, deployment: Deployment) -> bool:
+        for failure in deployment.failures:
+            for member in deployment.members:
+                if member.name == failure.service:
+                    failure.message = self._hide_values(failure.message, member.service_id)
+                    deployment.cause = self._hide_values(deployment.cause, member.service_id)
         return all(map(self._can_view, targets.deployment_stacks(self._tx, deployment)))
 
     def journal_entry(self, entry: JournalEntry) -> bool:
@@ -124,15 +135,17 @@ class Filter:
             return entry.what not in (audit.REQUESTED, audit.REFUSED) and (
                 not entry.task_count or self._can_view("")
             )
-        if service := self._tx.services.get(entry.service_id):
-            entry.why = masking.hide_values(entry.why, service.spec.task.container.env)
-        entry.why = masking.hide_credentials(entry.why)
+        if entry.what == "exec":  # arguments can contain any credential
+            entry.why = entry.why.partition(": ")[0]
+        entry.why = self._hide_values(entry.why, entry.service_id)
         return self._can_view_service(entry.service_id)
 
     def alert(self, alert: Alert) -> bool:
+        alert.message = self._hide_values(alert.message, alert.service_id)
         return self._can_view_service(alert.service_id)
 
     def breaker(self, breaker: Breaker) -> bool:
+        breaker.reason = self._hide_values(breaker.reason, breaker.id)
         return self._can_view_service(breaker.id)
 
     def log_message(self, message: api.LogMessage) -> bool:

@@ -47,7 +47,12 @@ def check_user(scope: Scope, text: str) -> None:
         choices = f"--user {' or '.join(granted)}, or " if granted else ""
         raise scope.refuse(setting, f"{choices}a deployer grant that lists another in --run-as")
     is_numeric = user.isascii() and user.isdecimal()
-    if not (is_numeric or images.is_host(scope.service.task.container.image)):
+    is_process = images.is_host(scope.service.task.container.image)
+    if is_process and is_numeric and separator:  # a node's group with that ID may be any group
+        raise scope.refuse(
+            f"the numeric group in --user {text}", f"--user {user}, or the admin role"
+        )
+    if not (is_numeric or is_process):
         raise scope.refuse(
             f"--user {text} in a container",
             "a numeric user ID from the grant's --run-as, because an image can map a name to root",

@@ -1,18 +1,20 @@
 """Check what a user who is not an admin deploys or runs. Each function raises RefusedError."""
 
 from dataclasses import replace
-from typing import Any
+from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import labels
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.exec_pb2 import ExecRequest
-from swarmd.api.releases import artifact_sources, payload_versions
+from swarmd.api.releases import artifact_sources, canaries, payload_versions
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, by
 from workers.manager.access import fields, rules
-from workers.manager.access.permissions import Permissions, stack_of
+from workers.manager.access.permissions import Permissions, RefusedError, stack_of
 from workers.manager.access.scope import Scope
+
+_UNFINISHED: Final = (api.UpdateStatus.UPDATING, api.UpdateStatus.PAUSED)
 
 
 def check_service(
@@ -25,6 +27,18 @@ def check_service(
     if _check_identity(scope, spec, current):
         scope.require_unclaimed("this name", lambda other: other.annotations.name == name)
     _check_service_fields(scope)
+    for running in _running_specs(current) if current else ():
+        _check_existing(tx, permissions, "change", running)
+    _check_volume_users(scope)
+
+
+def is_deployable(tx: ReadTx, permissions: Permissions, spec: api.ServiceSpec) -> bool:
+    """Return whether the user could have deployed a stored spec."""
+    try:
+        _check_existing(tx, permissions, "deploy", spec)
+    except RefusedError:
+        return False
+    return True
 
 
 def check_secret(
@@ -70,6 +84,23 @@ def check_artifact_source(tx: ReadTx, permissions: Permissions, url: str, secret
         if (secret := tx.secrets.get(secret_id)) is None:
             raise NotFoundError("secret", secret_id)
         scope.require_object(f"secret {secret_id}", secret.spec.annotations)
+
+
+def _running_specs(service: api.Service) -> list[api.ServiceSpec]:
+    """Return the specs that tasks may have, or to which a failed update may return."""
+    is_updating = canaries.is_active(service) or service.update_status.state in _UNFINISHED
+    has_previous = is_updating and service.HasField("previous_spec")
+    return [service.spec, service.previous_spec] if has_previous else [service.spec]
+
+
+def _check_volume_users(scope: Scope) -> None:
+    """Refuse a volume that a privileged service also mounts."""
+    volumes = {mount.source for mount in scope.service.task.container.mounts} - {""}
+    for service in scope.tx.services.find() if volumes else ():
+        for spec in _running_specs(service):
+            shared = volumes & {mount.source for mount in spec.task.container.mounts}
+            if shared and not is_deployable(scope.tx, scope.permissions, spec):
+                raise scope.refuse(f"volume {min(shared)}, which a privileged service uses")
 
 
 def _check_service_fields(scope: Scope) -> None:

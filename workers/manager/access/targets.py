@@ -117,9 +117,13 @@ def changed_services(change: Change, response: Any) -> dict[str, str] | None:
     """Add the services in a response. Return None if the response shows that nothing happened."""
     if isinstance(response, StartDeploymentResponse) and not response.HasField("deployment"):
         return None
+    if isinstance(response, api.RemoveServiceResponse):
+        return {}  # no command shows the entries of a removed service
     if isinstance(response, api.CreateServiceResponse):
         return {response.service.id: response.service.spec.annotations.name}
     members = response.deployment.members if hasattr(response, "deployment") else ()
     return change.services | {
-        member.service_id: member.name for member in members if member.change and member.service_id
+        member.service_id: member.name
+        for member in members
+        if member.service_id and member.change not in (Deployment.NONE, Deployment.REMOVE)
     }

@@ -17,6 +17,8 @@ from swarmd.api.protos.revisions_pb2 import (
 from swarmd.api.releases import revisions
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmError
 from swarmd.store import ReadTx, WriteTx, by
+from workers.manager.access import restores
+from workers.manager.access.permissions import RefusedError
 from workers.manager.control import service_writes
 from workers.manager.control.handlers import MissingError
 from workers.manager.history import record_removal, retention, service_history, stack_history
@@ -123,11 +125,14 @@ def restore_stack(
             if key not in existing:
                 removed = history.removed.get(key)
                 spec = _with_state(_as_removed(members[key].spec, removed), target)
+                restores.check(tx, spec, note.origin)
                 created = service_writes.recreate(tx, spec, note, rng)
                 _restore_pins(tx, created, {} if removed is None else removed.pins)
                 response.created[created.id] = key
             elif _restore(tx, existing[key], members[key], note, target):
                 response.updated[existing[key].id] = key
+        except RefusedError:
+            raise
         except SwarmError as error:
             raise FailedPreconditionError(f"cannot restore service {key}: {error}") from error
     return response

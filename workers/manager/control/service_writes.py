@@ -26,6 +26,8 @@ from swarmd.rpc import origin
 from swarmd.rpc.sockets import user_name
 from swarmd.store import ReadTx, WriteTx, by
 from swarmd.store.transaction import MAX_BYTES
+from workers.manager.access import restores
+from workers.manager.access.permissions import Permissions
 from workers.manager.control import canary_rules, port_checks, references
 from workers.manager.control.dependency_checks import check_dependencies
 from workers.manager.control.handlers import Context
@@ -52,8 +54,10 @@ def get_origin(tx: ReadTx, context: Context) -> api.Service.Origin:
     result = origin.decode(context.invocation_metadata())
     node = tx.nodes.get(context.caller.node_id)
     hostname = "" if node is None else node.description.hostname
+    account = context.caller.account
+    result.limited = account is not None and not Permissions(account, tx.grants.find()).is_admin
     # Root can act for any user, as with sudo. So can the node's user, who runs the web process.
-    if context.caller.account or context.caller.user not in ("", "root", user_name(os.getuid())):
+    if account or context.caller.user not in ("", "root", user_name(os.getuid())):
         result.author = context.caller.user
     result.author = f"{result.author or 'API client'} on {hostname or context.caller.node_id}"
     return result
@@ -114,6 +118,7 @@ def update(tx: WriteTx, request: api.UpdateServiceRequest, note: RevisionNote) -
     rolls_back = request.rollback == api.UpdateServiceRequest.Rollback.PREVIOUS
     if rolls_back:
         old, service = _begin_rollback(tx, request.service_id)
+        restores.check(tx, old.previous_spec, note.origin)
     else:
         old, service = _begin_update(tx, request.service_id, request.spec, note)
     service.meta.version.CopyFrom(request.service_version)
@@ -159,6 +164,7 @@ def restore(
     tx: WriteTx, service_id: str, spec: api.ServiceSpec, version: api.Version, note: RevisionNote
 ) -> api.Service:
     """Roll a service back to an earlier spec, which had the given spec version."""
+    restores.check(tx, spec, note.origin)
     old, service = _begin_update(tx, service_id, spec, note)
     if (
         not canaries.is_active(old)

@@ -61,7 +61,9 @@ class Plan:
             sequence=max((item.sequence for item in tx.deployments.find()), default=0) + 1,
             action=request.action,
             subject=request.subject,
-            origin=api.Service.Origin(author=origin.author, client=request.id, deploys_stack=True),
+            origin=api.Service.Origin(
+                author=origin.author, client=request.id, deploys_stack=True, limited=origin.limited
+            ),
             since=times.timestamp(self.now),
             timeout_seconds=request.timeout_seconds,
             detached=request.detached,

@@ -432,3 +432,24 @@ def test_exec_in_a_confined_task_is_allowed(store):
     specs.check_one_off(store.view(), deployer(), target)
     for user in ("", "1000"):
         specs.check_exec(store.view(), deployer(), builders.task(target), ExecRequest(user=user))
+
+
+def test_numeric_group_of_a_host_process_is_refused(refusal):
+    assert "" == refusal(service(container={"user": "1000"}))
+    assert "numeric group" in refusal(service(container={"user": "1000:1000"}))
+
+
+def test_service_cannot_be_changed_until_its_privileged_tasks_are_replaced(refusal):
+    current = service()
+    current.previous_spec.CopyFrom(service(container={"user": "root"}).spec)
+    assert "" == refusal(service(), current)
+    current.update_status.state = api.UpdateStatus.PAUSED
+    assert "which has --user root" in refusal(service(), current)
+
+
+async def test_volume_of_a_privileged_service_is_refused(store, refusal):
+    mounts = {"mounts": [{"type": "VOLUME", "source": "shop_data", "target": "/data"}]}
+    new = service(container=CONTAINER | mounts, sandbox="")
+    assert "" == refusal(new)
+    await add(store, service("shop_db", container={"image": "db", "user": ""} | mounts, sandbox=""))
+    assert "which a privileged service uses" in refusal(new)

@@ -7,6 +7,7 @@ from swarmd import api
 from swarmd.api import labels
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.rpc import origin
+from swarmd.security.identity import MANAGER, Caller
 from swarmd.store import by
 from tests.unit.manager.control.calls import SingleManager
 from tests.unit.manager.control_plane import ControlPlane
@@ -18,7 +19,7 @@ def client(author="alice", token="", *, deploys_stack=False):
     """Return the call context of a client on node "a"."""
     metadata = [origin.encode(author, token, deploys_stack=deploys_stack)]
     return SimpleNamespace(
-        invocation_metadata=lambda: metadata, caller=SimpleNamespace(node_id="a")
+        invocation_metadata=lambda: metadata, caller=Caller("a", MANAGER, "", "", local=True)
     )
 
 
