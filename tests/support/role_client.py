@@ -67,8 +67,8 @@ class Client:
             task={"container": container},
             replicated={"replicas": 1},
         )
-        for name, text in values.items():
-            options.set_option(spec, options.OPTIONS[name], text)
+        for option, text in values.items():
+            options.set_option(spec, options.OPTIONS[option], text)
         return (await self.call("CreateService", spec=spec)).service
 
     async def create_config(self, stack: str) -> api.Config:
