@@ -51,7 +51,7 @@ async def dial_control(path: Path | str) -> AbstractAsyncContextManager[aio.Chan
 
 def choose_socket(path: str) -> str:
     """Return the user socket if this user can only open that one, and otherwise `path`."""
-    if os.access(path, os.W_OK, effective_ids=True):
+    if os.access(path, os.W_OK, effective_ids=True) or not os.path.exists(path):  # noqa: PTH110 - never raises
         return path
     from swarmd.config import user_socket  # noqa: PLC0415 - slow to import
 

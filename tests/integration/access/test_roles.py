@@ -62,6 +62,8 @@ def test_user_socket_is_open_only_while_a_role_is_granted():
         assert 0o600 == node.socket.stat().st_mode & 0o666 & ~0o060
         user.revoke()
         wait(lambda: path.stat().st_mode & 0o777 == 0o600, "a closed socket")
+        node.socket.unlink()  # root must not fall back to the user socket, where it has no role
+        assert "is it running?" in node.ctl("service", "ls").stderr
 
 
 def test_viewer_sees_only_its_stack_without_values(node, users):
