@@ -34,7 +34,6 @@ class Listeners:
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
         self._sockets: dict[socket.socket, Path | None] = {}
-        self.descriptors: tuple[int, ...] = ()
         self.user_descriptors: tuple[int, ...] = ()
 
     async def __aenter__(self) -> Self:
@@ -48,6 +47,12 @@ class Listeners:
 
     async def __aexit__(self, *_: object) -> None:
         await asyncio.to_thread(self._close)
+
+    @property
+    def descriptors(self) -> tuple[int, ...]:
+        """The listeners whose clients are admins."""
+        descriptors = (listener.fileno() for listener in self._sockets)
+        return tuple(number for number in descriptors if number not in self.user_descriptors)
 
     async def wait_client(self) -> None:
         """Wait until a connection is pending on any socket."""
@@ -78,7 +83,6 @@ class Listeners:
                 self._listen(str(default_path))
             except CannotBootError as error:
                 log.warning("the Engine API is unavailable", extra=logs.fields(reason=error))
-        self.descriptors = tuple(listener.fileno() for listener in self._sockets)
         for path in [user_socket(path) for path in self._sockets.values() if path]:
             self._listen_users(path)
 
