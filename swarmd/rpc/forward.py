@@ -40,6 +40,8 @@ FORCE: Final = (f"{_METADATA_PREFIX}force", "true")
 """Metadata that overrides a call's safety checks."""
 _MEET: Final = "swarmd.v1.Quorum.Meet"
 LEADER_TIMEOUT_SECONDS: Final = 8.0  # how long a call waits for a leader; longer than an election
+REPLICATION_POLLS: Final = 50  # how often a follower looks for an object that may be new
+REPLICATION_POLL_SECONDS: Final = 0.1
 Metadata = Sequence[tuple[str, Any]]
 
 

@@ -1,7 +1,7 @@
 """The `swarmctl alert` commands."""
 
-from collections.abc import Awaitable
-from typing import Any, Final
+from functools import partial
+from typing import Final
 
 import click
 
@@ -9,13 +9,15 @@ from swarmd.api.display.words import counted
 from swarmd.api.protos.alerts_pb2 import ListAlertsRequest, TestAlertRequest
 from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.client.older_releases import call_or_explain
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable_text
-from swarmd.errors import FailedPreconditionError
-from swarmd.rpc.lists import get_status_name
 
 _COLUMNS: Final = {"Time": "TIME", "Event": "EVENT", "Message": "MESSAGE"}
+_call: Final = partial(
+    call_or_explain, message="alerts need swarmd 0.3.0 on every manager: upgrade the managers"
+)
 
 
 @click.group(cls=AliasedGroup)
@@ -57,13 +59,3 @@ async def send_test(control: Control) -> int:
         result = f"failed: {printable_text(target.error)}" if target.error else "delivered"
         click.echo(f"{target.name}: {result}", err=bool(target.error))
     return int(any(target.error for target in response.targets))
-
-
-async def _call(call: Awaitable[Any]) -> Any:
-    try:
-        return await call
-    except Exception as error:
-        if get_status_name(error) == "UNIMPLEMENTED":
-            message = "alerts need swarmd 0.3.0 on every manager: upgrade the managers"
-            raise FailedPreconditionError(message) from error
-        raise

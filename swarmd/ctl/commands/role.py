@@ -1,7 +1,8 @@
 """The `swarmctl role` and `swarmctl whoami` commands."""
 
 import re
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 import click
@@ -15,11 +16,10 @@ from swarmd.api.protos.access_pb2 import (
 )
 from swarmd.ctl.click_extensions import AliasedGroup, SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.client.older_releases import call_or_explain
 from swarmd.ctl.output.formats import list_format_option, render_template, show_list
 from swarmd.ctl.output.render import echo_untrusted, quiet_option, show_details, to_json
 from swarmd.ctl.output.table import printable_text
-from swarmd.errors import FailedPreconditionError
-from swarmd.rpc.lists import get_status_name
 
 _ROLES: Final = ("viewer", "operator", "deployer", "admin")
 _COLUMNS: Final = {
@@ -33,6 +33,9 @@ _COLUMNS: Final = {
 }
 _PORT_RANGE: Final = re.compile(r"(\d{1,5})(?:-(\d{1,5}))?", re.ASCII)
 _MAX_PORT: Final = 65535
+_call: Final = partial(
+    call_or_explain, message="roles need swarmd 0.4.0 on every manager: upgrade the managers"
+)
 
 
 @click.group(cls=AliasedGroup)
@@ -56,6 +59,11 @@ def _check_stacks(_: click.Context, __: click.Parameter, names: tuple[str, ...])
     return tuple(dict.fromkeys(names))
 
 
+_stack_option: Final = partial(
+    click.option, "--stack", "stacks", metavar="STACK", multiple=True, callback=_check_stacks
+)
+
+
 @role.command(
     examples="""
     swarmctl role grant viewer --group developers
@@ -65,14 +73,7 @@ def _check_stacks(_: click.Context, __: click.Parameter, names: tuple[str, ...])
 )
 @click.argument("name", metavar="ROLE", type=click.Choice(_ROLES))
 @_subject_options
-@click.option(
-    "--stack",
-    "stacks",
-    metavar="STACK",
-    multiple=True,
-    callback=_check_stacks,
-    help="Limit the role to this stack (default: the whole cluster)",
-)
+@_stack_option(help="Limit the role to this stack (default: the whole cluster)")
 @click.option(
     "--run-as", metavar="USER", multiple=True, help="Unix user as which a deployer may run tasks"
 )
@@ -142,14 +143,7 @@ async def ls(control: Control, quiet: bool, output_format: str) -> None:
     """
 )
 @_subject_options
-@click.option(
-    "--stack",
-    "stacks",
-    metavar="STACK",
-    multiple=True,
-    callback=_check_stacks,
-    help="Revoke only the role for this stack (default: all roles)",
-)
+@_stack_option(help="Revoke only the role for this stack (default: all roles)")
 @with_control
 async def revoke(control: Control, user: str, group: str, stacks: tuple[str, ...]) -> None:
     """Revoke the roles of a user or group
@@ -238,13 +232,3 @@ def _report(verb: str, preposition: str, response: Any) -> None:
 def _warn(response: Any) -> None:
     for warning in response.warnings:
         click.echo(f"Warning: {printable_text(warning)}", err=True)
-
-
-async def _call(call: Awaitable[Any]) -> Any:
-    try:
-        return await call
-    except Exception as error:
-        if get_status_name(error) == "UNIMPLEMENTED":
-            message = "roles need swarmd 0.4.0 on every manager: upgrade the managers"
-            raise FailedPreconditionError(message) from error
-        raise

@@ -12,7 +12,7 @@ from google.protobuf.message_factory import GetMessageClass
 
 from swarmd.errors import NotFoundError, PermissionDeniedError
 from swarmd.rpc.authorize import CallContext
-from swarmd.rpc.forward import requires_leader
+from swarmd.rpc.forward import REPLICATION_POLL_SECONDS, REPLICATION_POLLS, requires_leader
 from swarmd.rpc.handlers import ServicerMethod
 from swarmd.store import Store
 from workers.manager.access import methods, targets
@@ -23,8 +23,6 @@ from workers.manager.access.responses import Filter
 from workers.manager.control.service_writes import get_origin
 
 _INLINE_BYTES: Final = 64 << 10  # filtering a larger response would stall the event loop
-_REPLICATION_POLLS: Final = 50
-_REPLICATION_POLL_SECONDS: Final = 0.1
 
 
 class Gate:
@@ -93,10 +91,10 @@ class Gate:
     async def _check(self, request: Request) -> None:
         """Apply the method's rule. A new object may take a moment to reach a follower."""
         check = methods.get_rule(request.method).check
-        for _ in range(0 if requires_leader(request.method) else _REPLICATION_POLLS):
+        for _ in range(0 if requires_leader(request.method) else REPLICATION_POLLS):
             with contextlib.suppress(NotFoundError):
                 return check(request)
-            await self._store.clock.sleep(_REPLICATION_POLL_SECONDS)
+            await self._store.clock.sleep(REPLICATION_POLL_SECONDS)
         return check(request)
 
     def _check_not_revoked(self, permissions: Permissions) -> None:

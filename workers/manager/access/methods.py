@@ -24,8 +24,8 @@ def _change(check: Callable[[Request], None]) -> Rule:
 _VIEWER, _OPERATOR, _DEPLOYER = Grant.VIEWER, Grant.OPERATOR, Grant.DEPLOYER
 _ADMIN: Final = Rule(cluster_wide(Grant.ADMIN))
 _ADMIN_CHANGE: Final = _change(_ADMIN.check)
-_FILTERED: Final = Rule(anywhere(_VIEWER))
-"""Any role may call the method, because `responses` removes what the caller may not see."""
+_FILTERED: Final = Rule(lambda _: None)
+"""`Gate` requires some role, and `responses` removes what the caller may not see."""
 _LISTS: Final = dict.fromkeys(
     (
         *("ListClusters", "ListConfigs", "ListNetworks", "ListNodes"),

@@ -16,6 +16,7 @@ from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError, SwarmError
 from swarmd.logs import get_logger
 from swarmd.rpc.authorize import get_caller
+from swarmd.rpc.forward import REPLICATION_POLL_SECONDS, REPLICATION_POLLS
 from swarmd.store import Store
 from workers.manager.artifacts.copier import Copier
 from workers.manager.artifacts.peers import Peers
@@ -24,8 +25,6 @@ from workers.manager.artifacts.survey import Survey
 from workers.manager.artifacts.uploads import Uploads
 
 log = get_logger(__name__)
-_REPLICATION_POLLS: Final = 50
-_REPLICATION_POLL_SECONDS: Final = 0.1
 _PROGRESS_SECONDS: Final = 0.5
 
 
@@ -130,10 +129,10 @@ class ArtifactsApi(ArtifactsServicer):
 
     async def _read_secret(self, secret_id: str) -> bytes:
         """Return a secret's data. A new secret may take a moment to reach a follower."""
-        for _ in range(_REPLICATION_POLLS):
+        for _ in range(REPLICATION_POLLS):
             if (secret := self._store.view().secrets.get(secret_id)) is not None:
                 return secret.spec.data
-            await self._clock.sleep(_REPLICATION_POLL_SECONDS)
+            await self._clock.sleep(REPLICATION_POLL_SECONDS)
         raise NotFoundError("secret", secret_id)
 
     def _hash_url(
