@@ -134,6 +134,13 @@ def test_published_port_is_open_on_every_node(cluster):
         wait(lambda node=node: connects(cluster.outsider, node.host.address, 8080), "the port")
 
 
+def test_no_generated_name_can_become_an_nft_keyword(cluster):
+    rules = sh(cluster.nodes[1].host, "nft list ruleset")
+    names = re.findall(r"^\s*(?:chain|set|map) (\S+) \{", rules, re.MULTILINE)
+    assert "sw-vxlan" in names
+    assert [] == [name for name in names if not name.startswith("sw-")]
+
+
 def test_subnets_avoid_the_route_of_a_node_that_joined_later(cluster):
     assert "sw" not in sh(cluster.nodes[1].host, "ip route show root 10.0.0.0/16")
 
@@ -185,7 +192,7 @@ def test_vxlan_from_outside_the_cluster_is_dropped(cluster):
         f"ip address add {db.rpartition('.')[0]}.250/24 dev vx",
     )
     assert not connects(cluster.outsider, db, 6380)
-    rules = sh(cluster.nodes[1].host, "nft list chain inet swarmd-filter vxlan")
+    rules = sh(cluster.nodes[1].host, "nft list chain inet swarmd-filter sw-vxlan")
     assert re.search(r"counter packets [1-9]", rules)
     sh(cluster.outsider, "ip link del vx")
 

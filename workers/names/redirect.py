@@ -33,24 +33,24 @@ def render_rules(addresses: Collection[str], port: int, dynamic_ports: PortMappi
         return delete
     local = ", ".join(sorted(addresses))
     match_port = "meta l4proto {tcp, udp} th dport"
-    to_dynamic_port = "dnat to ip daddr . meta l4proto . th dport map @chosen"
+    to_dynamic_port = "dnat to ip daddr . meta l4proto . th dport map @sw-chosen"
     return f"""{delete}table {TABLE} {{
-  set own {{ type ipv4_addr; flags interval; elements = {{ {local}, {LOOPBACK} }} }}
-  map chosen {{
+  set sw-own {{ type ipv4_addr; flags interval; elements = {{ {local}, {LOOPBACK} }} }}
+  map sw-chosen {{
     type ipv4_addr . inet_proto . inet_service : ipv4_addr . inet_service
     {_render_elements(dynamic_ports)}
   }}
-  chain from-tasks {{
+  chain sw-from-tasks {{
     type nat hook prerouting priority -110;
-    iifname "sw*" ip daddr @own {match_port} 53 dnat to :{port}
+    iifname "sw*" ip daddr @sw-own {match_port} 53 dnat to :{port}
     {to_dynamic_port}
   }}
-  chain from-host {{
+  chain sw-from-host {{
     type nat hook output priority -110;
-    ip daddr @own {match_port} 53 dnat to :{port}
+    ip daddr @sw-own {match_port} 53 dnat to :{port}
     {to_dynamic_port}
   }}
-  chain arriving {{
+  chain sw-arriving {{
     type filter hook input priority 0;
     udp dport {port} ct status dnat socket wildcard 1 accept
     tcp dport {port} ct status dnat accept

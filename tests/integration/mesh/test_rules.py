@@ -15,7 +15,7 @@ from workers.agent.networks.ingress.tables import Elements, Table
 
 
 def make_table(ports):
-    return Table("managed", {"ports": Elements("inet_service", set(map(str, range(ports))))})
+    return Table("managed", {"sw-ports": Elements("inet_service", set(map(str, range(ports))))})
 
 
 def modifiers_after(*tables):

@@ -179,11 +179,11 @@ def test_table_update_contains_only_differences():
     before, after = make_table(("a", "n2")), make_table(("a", "n2"), ("b", "n3"))
     assert "" == tables.render_diff(before, before)
     flush, rule = tables.render_diff(before, after).splitlines()
-    assert "flush chain ip swarmd tcp-8080" == flush
-    assert rule.startswith("add rule ip swarmd tcp-8080 ct mark set numgen inc mod 2")
+    assert "flush chain ip swarmd sw-tcp-8080" == flush
+    assert rule.startswith("add rule ip swarmd sw-tcp-8080 ct mark set numgen inc mod 2")
     removal = tables.render_diff(after, make_table()).splitlines()
-    assert removal[-1] == "delete chain ip swarmd tcp-8080"
-    assert any(line.startswith("delete element ip swarmd ports") for line in removal[:-2])
+    assert removal[-1] == "delete chain ip swarmd sw-tcp-8080"
+    assert any(line.startswith("delete element ip swarmd sw-ports") for line in removal[:-2])
 
 
 def test_node_is_unreachable_after_three_missed_probes():

@@ -68,11 +68,11 @@ class IPv6Proxy:
 
     async def _maintain_rules(self, tcp_port: int, udp_port: int) -> None:
         chains = {
-            "clients": Chain(
-                ("meta l4proto . th dport @ports fib daddr type local goto relay",),
+            "sw-clients": Chain(
+                ("meta l4proto . th dport @sw-ports fib daddr type local goto sw-relay",),
                 "type filter hook prerouting priority -90;",
             ),
-            "relay": Chain(
+            "sw-relay": Chain(
                 (
                     "socket transparent 0 accept",  # a program listens on this IPv6 port itself
                     f"meta l4proto tcp tproxy to [::1]:{tcp_port}",
@@ -86,7 +86,7 @@ class IPv6Proxy:
                 await self._updated.wait()
                 self._updated.clear()
                 keys = {f"{protocol} . {port}" for protocol, port in self._ports}
-                sets = {"ports": Elements("inet_proto . inet_service", keys)}
+                sets = {"sw-ports": Elements("inet_proto . inet_service", keys)}
                 try:
                     await table.apply(Table(TABLE, sets, chains, "ip6"))
                 except SwarmError as error:

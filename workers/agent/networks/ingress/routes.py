@@ -20,7 +20,7 @@ log = get_logger(__name__)
 _SYSCTL_DIR: Final = Path("/proc/sys/net/ipv4")
 _BRIDGE_SYSCTLS: Final = {
     "rp_filter": "2",  # forwarded packets arrive here, but the route to their client does not
-    "route_localnet": "1",  # for localhost clients; the `early` chain drops external packets
+    "route_localnet": "1",  # for localhost clients; `sw-early` drops external packets
 }
 _VIP_SYSCTLS: Final = {
     # The kernel uses the higher of this and the host's setting. Modes 1 to 3 ignore requests for

@@ -57,7 +57,7 @@ def build_table(plan: Plan) -> Table:
 
 
 def _chain_name(published: PublishedPort) -> str:
-    return f"{published.protocol}-{published.port}"
+    return f"sw-{published.protocol}-{published.port}"
 
 
 def _key(protocol: str, port: int) -> str:
@@ -68,7 +68,7 @@ def _balancing_rules(published: PublishedPort, plan: Plan) -> Iterator[str]:
     """Yield the rules that distribute a port's connections round-robin."""
     protocol = f"meta l4proto {published.protocol}"
     comment = f'comment "{published.service}"'
-    forward = f"ct mark set {_weighted_marks(published.remote_nodes)} goto onward {comment}"
+    forward = f"ct mark set {_weighted_marks(published.remote_nodes)} goto sw-onward {comment}"
     if not published.local_tasks:
         yield forward
         return
@@ -118,25 +118,25 @@ def _build_sets(plan: Plan) -> dict[str, Elements]:
     }
     return {
         # Each node's source addresses, to detect connections that return to their origin.
-        "itself": _elements(
+        "sw-itself": _elements(
             "ipv4_addr . mark",
             (f"{source} . {mark(peer):#x}" for peer in peers for source in peer.sources),
         ),
         # Each node's MAC address, to detect forwarding to the previous node.
-        "back": _elements(
+        "sw-back": _elements(
             "ether_addr . mark", (f"{mac(peer)} . {mark(peer):#x}" for peer in peers)
         ),
         # Ports that other programs use, on all addresses or on one.
-        "taken": _elements("inet_proto . inet_service", wildcard_conflicts),
-        "taken_at": _elements("ipv4_addr . inet_proto . inet_service", address_conflicts),
+        "sw-taken": _elements("inet_proto . inet_service", wildcard_conflicts),
+        "sw-taken-at": _elements("ipv4_addr . inet_proto . inet_service", address_conflicts),
         # All published ports, for connections that another node has forwarded.
-        "ports": _elements("inet_proto . inet_service : verdict", verdicts.values()),
+        "sw-ports": _elements("inet_proto . inet_service : verdict", verdicts.values()),
         # Ports that accept clients on all addresses or on one.
-        "open": _elements(
+        "sw-open": _elements(
             "inet_proto . inet_service : verdict",
             (verdict for port, verdict in verdicts.items() if port.listen is None),
         ),
-        "open_at": _elements("ipv4_addr . inet_proto . inet_service : verdict", bound_verdicts),
+        "sw-open-at": _elements("ipv4_addr . inet_proto . inet_service : verdict", bound_verdicts),
     }
 
 
@@ -147,40 +147,40 @@ def _elements(kind: str, elements: Iterable[str]) -> Elements:
 def _build_fixed_chains(plan: Plan) -> dict[str, Chain]:
     to_bridge = f'oifname "{plan.attachment.device}"'
     snat = f"snat to {plan.attachment.node.host}"
-    dispatch = "fib daddr type local jump lead"
+    dispatch = "fib daddr type local jump sw-lead"
     # A neighbour can route packets for any address here. The kernel would discard those for a
     # loopback address, but only after destination NAT has replaced it.
     arriving = (
-        f'iifname "{plan.attachment.device}" ip daddr {FORWARD_ADDRESS} {_PORT} vmap @ports',
+        f'iifname "{plan.attachment.device}" ip daddr {FORWARD_ADDRESS} {_PORT} vmap @sw-ports',
         f"ip daddr != 127.0.0.0/8 {dispatch}",
     )
     mark_rules = (f"{_FORWARDED} meta mark set ct mark", *_reply_rules(plan))
     return {
         # Dispatch a client's connection to the chain of its port.
-        "lead": Chain(
+        "sw-lead": Chain(
             (
-                f"{_PORT} @taken return",
-                f"ip daddr . {_PORT} @taken_at return",
-                f"{_PORT} vmap @open",
-                f"ip daddr . {_PORT} vmap @open_at",
+                f"{_PORT} @sw-taken return",
+                f"ip daddr . {_PORT} @sw-taken-at return",
+                f"{_PORT} vmap @sw-open",
+                f"ip daddr . {_PORT} vmap @sw-open-at",
             )
         ),
         # Forward a connection to the node in its conntrack mark.
-        "onward": Chain(
+        "sw-onward": Chain(
             (
                 # A node's own connection cannot return to it. Its retransmission is balanced again.
-                f"ip daddr {FORWARD_ADDRESS} ip saddr . ct mark @itself drop",
+                f"ip daddr {FORWARD_ADDRESS} ip saddr . ct mark @sw-itself drop",
                 # Return a connection only once, because the other node may have no task either.
-                f"ether saddr . ct mark @back ip ttl <= {_RETURNED_TTL} drop",
-                f"ether saddr . ct mark @back ip ttl set {_RETURNED_TTL}",
+                f"ether saddr . ct mark @sw-back ip ttl <= {_RETURNED_TTL} drop",
+                f"ether saddr . ct mark @sw-back ip ttl set {_RETURNED_TTL}",
                 f"meta mark set ct mark dnat to {FORWARD_ADDRESS}",
             )
         ),
         # Entry points for incoming and for locally opened connections.
-        "arriving": Chain(arriving, "type nat hook prerouting priority -105;"),
-        "asking": Chain((dispatch,), "type nat hook output priority -105;"),
+        "sw-arriving": Chain(arriving, "type nat hook prerouting priority -105;"),
+        "sw-asking": Chain((dispatch,), "type nat hook output priority -105;"),
         # Assign conntrack zones before connection tracking runs.
-        "early": Chain(
+        "sw-early": Chain(
             (
                 'iifname "sw*" ip daddr 127.0.0.0/8 drop',
                 *_zone_rules(plan),
@@ -189,10 +189,10 @@ def _build_fixed_chains(plan: Plan) -> dict[str, Chain]:
             "type filter hook prerouting priority -300;",
         ),
         # Mark incoming and locally generated packets for policy routing.
-        "note": Chain(mark_rules, "type filter hook prerouting priority -150;"),
-        "answer": Chain(mark_rules, "type route hook output priority -150;"),
+        "sw-note": Chain(mark_rules, "type filter hook prerouting priority -150;"),
+        "sw-answer": Chain(mark_rules, "type route hook output priority -150;"),
         # Prepare packets for the tunnel.
-        "fit": Chain(
+        "sw-fit": Chain(
             (
                 # Otherwise the VXLAN packet inherits the mark and loops back into the tunnel.
                 f"{to_bridge} meta mark & {MARK_MASK:#x} == {MARK:#x} meta mark set 0",
@@ -201,10 +201,10 @@ def _build_fixed_chains(plan: Plan) -> dict[str, Chain]:
             "type filter hook postrouting priority -150;",
         ),
         # Apply source NAT if replies could not return otherwise.
-        "leaving": Chain(
+        "sw-leaving": Chain(
             (
                 f"{to_bridge} ip saddr 127.0.0.0/8 {snat}",
-                f"{to_bridge} ct status dnat ip saddr . ct mark @itself {snat}",
+                f"{to_bridge} ct status dnat ip saddr . ct mark @sw-itself {snat}",
                 f"{to_bridge} ct status dnat ct original zone {_LOCAL_ZONE} {snat}",
             ),
             "type nat hook postrouting priority 95;",

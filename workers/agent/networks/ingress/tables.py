@@ -2,6 +2,9 @@
 
 Each script runs as one transaction, so a packet sees either the old table or the new one. An update
 contains only the differences, so its cost does not depend on the size of the table.
+
+The name of every chain, set and map starts with `sw-`. nft cannot quote these names, and its new
+versions turn ordinary words such as `vxlan` into keywords.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -31,6 +34,9 @@ class Table:
     sets: Mapping[str, Elements] = field(default_factory=dict)
     chains: Mapping[str, Chain] = field(default_factory=dict)
     family: str = "ip"
+
+    def __post_init__(self) -> None:
+        assert all(name.startswith("sw-") for name in (*self.sets, *self.chains))
 
     @property
     def reference(self) -> str:

@@ -113,34 +113,34 @@ def build_table(vips: Sequence[VirtualIP], process_addresses: Mapping[str, str])
     bridges = {f'{vip.address} . "{vip.attachment.device}"' for vip in vips}
     processes = {f"{process} : {node}" for process, node in process_addresses.items()}
     sets = {
-        "addresses": Elements("ipv4_addr", {vip.address for vip in vips}),
-        "bridges": Elements("ipv4_addr . ifname", bridges),
-        "services": Elements("ipv4_addr : verdict", verdicts),
-        "processes": Elements("ipv4_addr : ipv4_addr", processes),
+        "sw-addresses": Elements("ipv4_addr", {vip.address for vip in vips}),
+        "sw-bridges": Elements("ipv4_addr . ifname", bridges),
+        "sw-services": Elements("ipv4_addr : verdict", verdicts),
+        "sw-processes": Elements("ipv4_addr : ipv4_addr", processes),
     }
-    balance = "meta l4proto { tcp, udp, sctp } ip daddr vmap @services"
+    balance = "meta l4proto { tcp, udp, sctp } ip daddr vmap @sw-services"
     # An untranslated connection must not reach the host's own listeners.
-    refuse = ("ip daddr @addresses goto refuse",)
+    refuse = ("ip daddr @sw-addresses goto sw-refuse",)
     chains = {
         **{_chain_name(vip): Chain(tuple(_balancing_rules(vip))) for vip in vips},
-        "refuse": Chain(("meta l4proto icmp accept", "reject with tcp reset", "reject")),
-        "from-containers": Chain(
-            ("ip daddr @addresses ip daddr . iifname != @bridges drop", balance),
+        "sw-refuse": Chain(("meta l4proto icmp accept", "reject with tcp reset", "reject")),
+        "sw-from-containers": Chain(
+            ("ip daddr @sw-addresses ip daddr . iifname != @sw-bridges drop", balance),
             "type nat hook prerouting priority -115;",
         ),
-        "from-host": Chain((balance,), "type nat hook output priority -115;"),
+        "sw-from-host": Chain((balance,), "type nat hook output priority -115;"),
         # See Target.udp_address. This runs after the redirects for DNS and dynamic ports.
-        "to-processes": Chain(
-            ("meta l4proto udp socket wildcard 1 dnat to ip daddr map @processes",),
+        "sw-to-processes": Chain(
+            ("meta l4proto udp socket wildcard 1 dnat to ip daddr map @sw-processes",),
             "type nat hook prerouting priority -108;",
         ),
-        "refuse-containers": Chain(refuse, "type filter hook input priority -10;"),
-        "refuse-host": Chain(refuse, "type filter hook output priority -10;"),
-        "source": Chain(
+        "sw-refuse-containers": Chain(refuse, "type filter hook input priority -10;"),
+        "sw-refuse-host": Chain(refuse, "type filter hook output priority -10;"),
+        "sw-source": Chain(
             (
-                'oifname "sw*" ct original ip daddr @addresses masquerade',
+                'oifname "sw*" ct original ip daddr @sw-addresses masquerade',
                 # Keep Docker from masquerading connections between local host processes.
-                "ct original ip daddr @addresses snat to ip saddr",
+                "ct original ip daddr @sw-addresses snat to ip saddr",
             ),
             "type nat hook postrouting priority 94;",
         ),
@@ -150,17 +150,19 @@ def build_table(vips: Sequence[VirtualIP], process_addresses: Mapping[str, str])
 
 def build_arp_table(vips: Iterable[VirtualIP]) -> Table:
     """Build the table that keeps ARP for virtual IPs within each node."""
-    rules = tuple(f'iifname "vx*" arp {field} ip @addresses drop' for field in ("daddr", "saddr"))
+    rules = tuple(
+        f'iifname "vx*" arp {field} ip @sw-addresses drop' for field in ("daddr", "saddr")
+    )
     return Table(
         ARP_TABLE,
-        sets={"addresses": Elements("ipv4_addr", {vip.address for vip in vips})},
-        chains={"from-nodes": Chain(rules, "type filter hook prerouting priority -200;")},
+        sets={"sw-addresses": Elements("ipv4_addr", {vip.address for vip in vips})},
+        chains={"sw-from-nodes": Chain(rules, "type filter hook prerouting priority -200;")},
         family="bridge",
     )
 
 
 def _chain_name(vip: VirtualIP) -> str:
-    return f"vip-{vip.address}"
+    return f"sw-vip-{vip.address}"
 
 
 def _balancing_rules(vip: VirtualIP) -> Iterator[str]:

@@ -157,10 +157,10 @@ class BoundPorts:
     def _build_chains(self, bound: list[tuple[api.Task, tuple[str, ...]]]) -> dict[str, Chain]:
         rules = {task.id: rules for task, rules in bound}
         found = self._finder.find(task for task, _ in bound)
-        chains = {f"to-{process.cgroup_id}": Chain(rules[process.task_id]) for process in found}
+        chains = {f"sw-to-{process.cgroup_id}": Chain(rules[process.task_id]) for process in found}
         if chains:
             hook = "type filter hook input priority -10;"
-            chains["input"] = Chain((*_INPUT_RULES, *ruleset.dispatch(found, "to")), hook)
+            chains["sw-input"] = Chain((*_INPUT_RULES, *ruleset.dispatch(found, "to")), hook)
         return chains
 
     async def _replace(self, chains: dict[str, Chain]) -> None:

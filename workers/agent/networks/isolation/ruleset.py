@@ -54,16 +54,16 @@ def render(policy: Policy) -> str:
     groups = sorted({process.networks for process in policy.processes}, key=sorted)
     marks = {group: _MARK | number for number, group in enumerate(groups, 1)}
     chains = {
-        "vxlan": _vxlan_rules(policy),
-        "prerouting": _prerouting_rules(policy),
-        "forward": _forward_rules(policy),
-        "input": _input_rules(policy),
+        "sw-vxlan": _vxlan_rules(policy),
+        "sw-prerouting": _prerouting_rules(policy),
+        "sw-forward": _forward_rules(policy),
+        "sw-input": _input_rules(policy),
     }
     if policy.processes:
-        chains["output"] = _output_rules(policy)
+        chains["sw-output"] = _output_rules(policy)
     for process in policy.processes:
-        chains[f"to-{process.cgroup_id}"] = _inbound_rules(process, policy, marks)
-        chains[f"from-{process.cgroup_id}"] = _outbound_rules(process, policy, marks)
+        chains[f"sw-to-{process.cgroup_id}"] = _inbound_rules(process, policy, marks)
+        chains[f"sw-from-{process.cgroup_id}"] = _outbound_rules(process, policy, marks)
     return _render_table("inet", chains)
 
 
@@ -81,7 +81,7 @@ def render_bridge(policy: Policy) -> str:
         f"ip daddr {_set({str(node), *ingress.peer_addresses})} accept",
         f"iifname {_interfaces(policy.ingress_ports)} ip daddr {subnet} drop",
     )
-    return _render_table("bridge", {"prerouting": rules})
+    return _render_table("bridge", {"sw-prerouting": rules})
 
 
 def _render_table(family: str, chains: Mapping[str, Iterable[str]]) -> str:
@@ -168,7 +168,7 @@ def _forward_rules(policy: Policy) -> Iterator[str]:
 
 def _input_rules(policy: Policy) -> Iterator[str]:
     yield "type filter hook input priority -10"
-    yield f"{_match_vxlan(policy)} goto vxlan"
+    yield f"{_match_vxlan(policy)} goto sw-vxlan"
     if policy.processes:
         yield ESTABLISHED
         yield NOT_SYN
@@ -191,7 +191,7 @@ def dispatch(processes: Iterable[Process], direction: str) -> Iterator[str]:
     """Yield the rules that send each process's packets to its own chain."""
     for process in processes:
         match = f'socket cgroupv2 level {process.level} "{process.cgroup}"'
-        yield f"{match} goto {direction}-{process.cgroup_id}"
+        yield f"{match} goto sw-{direction}-{process.cgroup_id}"
 
 
 def _inbound_rules(

@@ -13,11 +13,11 @@ _TABLE: Final = "ip swarmd-resolver"
 # The queries have a loopback source address, which the kernel routes only with route_localnet.
 # That setting would let neighbors reach the container's loopback listeners, hence the filter.
 _INSTALL: Final = f"""set -e
-if nft list chain {_TABLE} destination >/dev/null 2>&1; then exit; fi
-nft 'table {_TABLE} {{ chain loopback {{ type filter hook prerouting priority -300; }}; }}
-flush chain {_TABLE} loopback
-add rule {_TABLE} loopback iifname != "lo" ip daddr 127.0.0.0/8 drop
-add rule {_TABLE} loopback iifname != "lo" ip saddr 127.0.0.0/8 drop'
+if nft list table {_TABLE} 2>/dev/null | grep -q masquerade; then exit; fi
+nft 'table {_TABLE} {{ chain sw-loopback {{ type filter hook prerouting priority -300; }}; }}
+flush chain {_TABLE} sw-loopback
+add rule {_TABLE} sw-loopback iifname != "lo" ip daddr 127.0.0.0/8 drop
+add rule {_TABLE} sw-loopback iifname != "lo" ip saddr 127.0.0.0/8 drop'
 echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet
 nft -f -
 """
@@ -32,15 +32,15 @@ async def install(namespace: int, server: str) -> None:
 def _render(server: str) -> str:
     return f"""table {_TABLE} {{
   # A new conntrack zone also moves the sockets that have already queried the engine's server.
-  chain open-sockets {{
+  chain sw-open-sockets {{
     type filter hook output priority -300;
     ip daddr {DOCKER_RESOLVER} udp dport 53 ct original zone set 53
   }}
-  chain destination {{
+  chain sw-destination {{
     type nat hook output priority -110;
     ip daddr {DOCKER_RESOLVER} meta l4proto {{ tcp, udp }} th dport 53 dnat to {server}
   }}
-  chain source {{
+  chain sw-source {{
     type nat hook postrouting priority 90;
     ip saddr 127.0.0.0/8 ip daddr {server} masquerade
   }}
