@@ -44,13 +44,19 @@ class Source:
         return [(Location(self.name, number), line) for number, line in numbered]
 
 
+def describe_unreadable(error: OSError) -> str:
+    """Return why a file or directory cannot be read, and the fix if there is one."""
+    fix = "; run the command as its owner or with sudo"
+    return f"cannot be read: {error.strerror}{fix if isinstance(error, PermissionError) else ''}"
+
+
 def read(path: Path, *, inline_comments: bool = False) -> Source:
     """Read and decode a file, or raise ConversionError."""
     try:
         with path.open("rb") as file:
             data = file.read(MAX_FILE_BYTES + 1)
     except OSError as error:
-        raise ConversionError(f"cannot be read: {error.strerror}", Location(str(path))) from error
+        raise ConversionError(describe_unreadable(error), Location(str(path))) from error
     return decode(str(path), data, inline_comments=inline_comments)
 
 

@@ -174,11 +174,27 @@ def _includes(config: Config, parser: _Parser) -> list[Path]:
     paths: list[Path] = []
     for pattern in patterns.split():
         names = sorted(glob.glob(pattern, root_dir=config.directory))  # noqa: PTH207 - may be absolute
+        location = config.locate("include", "files")
+        config.notices += (Notice(location, text) for text in _unreadable(config, pattern))
         if not names:
-            location = config.locate("include", "files")
             config.notices.append(Notice(location, f"no file matches {pattern}"))
         paths += (Path(config.directory, name) for name in names)
     return paths
+
+
+def _unreadable(config: Config, pattern: str) -> Iterator[str]:
+    """Describe each directory that glob silently skips because it lacks permission."""
+    for part in (Path(pattern), *Path(pattern).parents):
+        for name in glob.glob(str(part.parent), root_dir=config.directory):  # noqa: PTH207
+            directory = Path(config.directory, name)
+            try:
+                if glob.has_magic(part.name):
+                    os.scandir(directory).close()
+                else:
+                    (directory / part.name).lstat()
+            except OSError as error:
+                if isinstance(error, PermissionError):
+                    yield f"{directory} {sources.describe_unreadable(error)}"
 
 
 def _apply_defaults(config: Config) -> None:

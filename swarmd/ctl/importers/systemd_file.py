@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import Final, NoReturn
 
 from swarmd.ctl.importers import owners, placeholders, sources, systemd_syntax
 from swarmd.ctl.importers.directives import Directive, Notice, Section
@@ -201,7 +201,7 @@ class _Loader:
             directory = directory.parent
         local = _find([path.parent], path.name)
         if local is None and "/" in argument:
-            raise ConversionError("no such unit file", Location(argument))
+            _raise_not_found([path.parent], Location(argument))
         self._owner, self._account = None, None
         base, search_path = Path("/"), list[str](_SYSTEM_PATH)
         if run_as or directory.match("systemd/user"):
@@ -225,7 +225,7 @@ class _Loader:
             raise ConversionError(f"is a template: name an instance, as in {example}", requested)
         path = _find(self._path, name)
         if path is None:
-            raise ConversionError("no such unit file", requested)
+            _raise_not_found(self._path, requested)
         local = _find([self._directory], name)
         if is_masked := _target(path) == Path(os.devnull):
             if local is None or _target(local) == Path(os.devnull):
@@ -245,7 +245,8 @@ class _Loader:
         return unit
 
     def _aliases(self, name: str, path: Path) -> list[str]:
-        entries = (entry for directory in self._path for entry in _list(directory))
+        required = self._is_installed  # a home directory may be searchable but not readable
+        entries = (entry for parent in self._path for entry in _list(parent, required=required))
         links = (link for link in entries if link.is_symlink() and _target(link).name == path.name)
         names = {
             _instantiate(link.name, name) for link in links if not re.search(r"@[^.]", link.name)
@@ -260,7 +261,7 @@ class _Loader:
             for link in _drop_ins(self._path, unit, f".{key.lower()}"):
                 unit.sections["Unit"].add(Directive(key, link.name, Location(str(link))))
         if not self._is_installed:
-            for path in _drop_ins(self._installed_path, unit, ".d"):
+            for path in _drop_ins(self._installed_path, unit, ".d", required=False):
                 unit.warn(f"is not the installed unit file, so {path} is not applied")
 
     def _report_user(self, unit: Unit) -> None:
@@ -307,15 +308,29 @@ def _find(directories: Sequence[Path], name: str) -> Path | None:
     return next(filter(os.path.lexists, paths), None)
 
 
-def _list(directory: Path) -> list[Path]:
-    """List a directory. An unreadable one is an error, because it may hold restrictions."""
+def _raise_not_found(directories: Sequence[Path], location: Location) -> NoReturn:
+    """Report a unit as missing, unless it may be in a directory that cannot be read."""
+    for directory in directories:
+        _list(directory)
+    raise ConversionError("no such unit file", location)
+
+
+def _list(directory: Path, *, required: bool = True) -> list[Path]:
+    """List a directory. A `required` one must be readable, because it may hold restrictions."""
     try:
         return [path for path in directory.iterdir() if not path.name.startswith(".")]
     except (FileNotFoundError, NotADirectoryError):
         return []
+    except OSError as error:
+        if not required:
+            return []
+        reason = sources.describe_unreadable(error)
+        raise ConversionError(reason, Location(str(directory))) from error
 
 
-def _drop_ins(directories: Sequence[Path], unit: Unit, suffix: str) -> list[Path]:
+def _drop_ins(
+    directories: Sequence[Path], unit: Unit, suffix: str, *, required: bool = True
+) -> list[Path]:
     """Return drop-ins sorted by file name. If names are equal, the highest priority wins."""
     kind = unit.name.rpartition(".")[2]
     groups = [_drop_in_names(name) for name in (unit.name, *unit.aliases)]
@@ -323,7 +338,7 @@ def _drop_ins(directories: Sequence[Path], unit: Unit, suffix: str) -> list[Path
     for names in (*groups, [kind]):
         for directory in directories:
             for name in names:
-                for path in _list(directory / f"{name}{suffix}"):
+                for path in _list(directory / f"{name}{suffix}", required=required):
                     by_name.setdefault(path.name, path)
     return [by_name[name] for name in sorted(by_name)]
 
