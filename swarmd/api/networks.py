@@ -1,5 +1,6 @@
 """Helpers for network objects and for the network drivers that nodes support."""
 
+from ipaddress import IPv4Network
 from typing import Final
 
 from swarmd import api
@@ -18,7 +19,10 @@ MOVED_AT: Final = "swarmd.moved-at"
 HOST_SUBNET: Final = "HostSubnet"
 """The plugin type that advertises the subnets of a node's host."""
 HOST_ROUTE: Final = "HostRoute"
-"""The plugin type that advertises the other ranges to which a node's host has a route."""
+"""The plugin type that advertises a host's other routed ranges, name servers and gateways."""
+HOST_BLOCK: Final = "HostBlock"
+"""The plugin type that advertises the private blocks of the networks around a node's host."""
+PRIVATE_BLOCKS: Final = tuple(map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")))
 ROUTED_POOL: Final = "swarmd.routed-pool"
 """The driver state option of a subnet from a custom address pool that is inside a host route."""
 HOST_ADDRESS: Final = "HostAddress"

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from swarmd.system.commands import CommandError, parse_json, run
+from swarmd.system.host_network import read_name_servers, read_routes
 from workers.agent.networks.overlay.observed import HostState, parse_host_state
 
 _TOOLS: Final = ("ip", "bridge", "nft", "unshare")
@@ -70,5 +71,4 @@ def _check_support() -> str:
 def _inspect() -> HostState:
     links = run("ip", "-details", "-json", "address", "show")
     fdb = run("bridge", "-json", "fdb", "show")
-    routes = run("ip", "-4", "-json", "route", "show", "table", "all")
-    return parse_host_state(parse_json(links), parse_json(fdb), parse_json(routes))
+    return parse_host_state(parse_json(links), parse_json(fdb), read_routes(), read_name_servers())

@@ -1,16 +1,14 @@
 """The host's network state, parsed from the output of `ip -json` and `bridge -json`."""
 
-import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from ipaddress import IPv4Interface, IPv4Network, IPv6Interface
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface
 from typing import Any, Final
 
 from swarmd.api.networking import addresses
+from swarmd.system import host_network
 
 _ALIAS_PREFIX: Final = "swarmd"
-_BRIDGE_NAME: Final = re.compile(r"sw\d{4,}")  # Docker Engine recreates bridges without the alias
-_MIN_ROUTE_PREFIX: Final = 8  # shorter ones act as default routes, such as a VPN's 0.0.0.0/1
 _FLOOD_MAC: Final = "00:00:00:00:00:00"
 
 
@@ -49,7 +47,9 @@ class Device:
 
     @property
     def is_overlay(self) -> bool:
-        return self.alias.startswith(_ALIAS_PREFIX) or bool(_BRIDGE_NAME.fullmatch(self.name))
+        return self.alias.startswith(_ALIAS_PREFIX) or bool(
+            host_network.OVERLAY_BRIDGE.fullmatch(self.name)
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +62,9 @@ class HostState:
     """The learned forwarding entries of each VXLAN device, as (MAC address, peer) pairs."""
     routes: Mapping[IPv4Network, str] = field(default_factory=dict)
     """The device of each range that the host routes, without default routes and swarmd's own."""
+    gateways: Mapping[IPv4Address, str] = field(default_factory=dict)
+    """The device of each gateway in the host's routes."""
+    name_servers: frozenset[IPv4Address] = frozenset()
 
     def owned_devices(self, node_id: str) -> dict[str, str]:
         """Map the name of each device that a node created to the ID of its network."""
@@ -105,7 +108,8 @@ def alias(node_id: str, network_id: str) -> str:
 def parse_host_state(
     links: Iterable[Mapping[str, Any]],
     fdb: Iterable[Mapping[str, Any]],
-    routes: Iterable[Mapping[str, Any]] = (),
+    routes: Sequence[Mapping[str, Any]] = (),
+    name_servers: frozenset[IPv4Address] = frozenset(),
 ) -> HostState:
     """Parse the JSON output of `ip -details address`, `bridge fdb` and `ip -4 route`."""
     peers: dict[str, set[str]] = {}
@@ -119,26 +123,15 @@ def parse_host_state(
         else:
             learned.setdefault(name, set()).add((mac, destination))
     devices = [_parse_device(link) for link in links if link]
+    overlay_devices = {device.name for device in devices if device.is_overlay}
     return HostState(
         devices={device.name: device for device in devices},
         peers={name: frozenset(entries) for name, entries in peers.items()},
         learned={name: frozenset(entries) for name, entries in learned.items()},
-        routes=_parse_routes(routes, {device.name for device in devices if device.is_overlay}),
+        routes=host_network.routed_ranges(routes, overlay_devices),
+        gateways=host_network.gateways(routes, overlay_devices),
+        name_servers=name_servers,
     )
-
-
-def _parse_routes(
-    routes: Iterable[Mapping[str, Any]], overlay_devices: set[str]
-) -> dict[IPv4Network, str]:
-    ranges = {}
-    for route in routes:
-        device = route.get("nexthops", [route])[0].get("dev", "")
-        is_own = device in overlay_devices or _BRIDGE_NAME.fullmatch(device)
-        if route.get("type", "unicast") == "unicast" and route["dst"] != "default" and not is_own:
-            destination = IPv4Network(route["dst"], strict=False)
-            if destination.prefixlen >= _MIN_ROUTE_PREFIX:
-                ranges[destination] = device
-    return ranges
 
 
 def _parse_device(link: Mapping[str, Any]) -> Device:
