@@ -65,6 +65,7 @@ class TaskCondition(_Condition):
     """A node-loss policy or a pause keeps the task on a node that is down."""
     WAITING = "err", "waiting for {}"
     """The task is held up briefly by an obstacle that needs no action."""
+    DATA_LOCKED = "err", "waiting for task {} to stop: it has locked the data directory"
     NO_NETWORK_SUPPORT = "err", "network support is unavailable: {}"
     MISSING_PREREQUISITE = "err", "{}: {}", f"({'|'.join(_PREREQUISITES)}): (.*)"
     """The node lacks a file, user or group of a host process."""

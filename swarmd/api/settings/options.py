@@ -372,6 +372,15 @@ class ServiceOptions:
         rejects_task=True,
         feature=_ARTIFACTS,
     )
+    shared_data: bool = _option(
+        "swarmd.shared-data",
+        option_types.BOOLEAN,
+        Scope.PROCESS,
+        "Let a replica's old and new sandboxed task use its data and state directories at the same"
+        " time, as start-first requires; unsafe for PostgreSQL",
+        default="false",
+        example="true",
+    )
     umask: int = _option(
         labels.UMASK,
         option_types.octal(0o777),

@@ -10,7 +10,7 @@ from swarmd import api
 from swarmd.api import labels, networks, times
 from swarmd.api.networking import listening
 from swarmd.api.releases import artifacts
-from swarmd.api.runtime import images, log_drivers
+from swarmd.api.runtime import data_locks, images, log_drivers
 from swarmd.api.settings import options
 from swarmd.api.settings.options import Scope
 
@@ -166,10 +166,10 @@ def _sandbox(spec: api.ServiceSpec) -> Iterator[str]:
     if not spec.task.container.user:
         yield "the sandboxed task runs as root and can read root's files in /etc; set its user"
     starts_first = api.UpdateConfig.START_FIRST in (spec.update.order, spec.rollback.order)
-    if starts_first and (values.data_directory or values.state_directory):
+    if starts_first and data_locks.is_exclusive(values):
         yield (
-            "with start-first, two sandboxes use the same data, and a lock file with a PID, such as"
-            " PostgreSQL's, does not prevent that; use stop-first for a database"
+            "start-first is ignored: a sandboxed task locks its data and state directories; use"
+            " stop-first, or --shared-data if two processes can safely use the same data"
         )
 
 

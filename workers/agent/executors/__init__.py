@@ -59,6 +59,8 @@ class Dependencies:
     artifacts: ArtifactCache | None = None
     update_filter: Callable[[], Awaitable[None]] | None = None
     """Installs the network isolation rules of a host process, once its cgroup exists."""
+    find_task: Callable[[str], api.Task | None] = field(default=lambda _: None, compare=False)
+    """Returns another task of this node by its ID."""
 
 
 class Controller(Protocol):

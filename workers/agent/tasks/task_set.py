@@ -15,6 +15,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions, tasks
+from swarmd.api.conditions import TaskCondition
 from swarmd.clock import Clock, wait_event
 from swarmd.csi.driver import Drivers
 from swarmd.logs import fields, get_logger
@@ -44,6 +45,7 @@ log = get_logger(__name__)
 _MAX_CONCURRENT_STARTS: Final = 64
 _START_SLOT_SECONDS: Final = 5.0
 _RECHECK_SECONDS: Final = 1.0
+_SURPLUS_SECONDS: Final = 5.0  # once a task runs, its manager has this long to stop a duplicate
 
 
 class TaskSet:
@@ -341,7 +343,28 @@ class TaskSet:
             for other in self._unsupervised.values()
         ):
             await wait_event(self._changed, self._clock, _RECHECK_SECONDS)
+        if (manager := self._managers.get(task.id)) and self.contact.is_connected:
+            self._stop_lock_holder(manager)
         await self.leases.acquire(task)
+
+    def _stop_lock_holder(self, waiting: TaskManager) -> None:
+        """Stop a replica's old task if its manager waits for the new one, which needs its lock.
+
+        Managers before 0.5.0 do not know of the lock, and follow a start-first order.
+        """
+        holder = self._managers.get(TaskCondition.DATA_LOCKED.detail(waiting.status))
+        if holder is None or not same_replica(waiting.task, holder.task):
+            return
+        old = holder.snapshot()
+        is_kept = tasks.is_wanted(old) and holder.status_age >= _SURPLUS_SECONDS
+        if is_kept and tasks.is_running(old) and not waiting.started_locally:
+            log.info("stopping a task for its replacement", extra=fields(task=tasks.name(old)))
+            old.desired_state = api.TaskState.SHUTDOWN
+            self._assign(old)
+
+    def _find_task(self, task_id: str) -> api.Task | None:
+        manager = self._managers.get(task_id) or self._removing.get(task_id)
+        return manager.task if manager else None
 
     def _retry(self, task_id: str) -> None:
         if manager := self._managers.get(task_id):
@@ -404,4 +427,5 @@ class TaskSet:
         if self._networks is not None:
             update_filter = partial(self._networks.update_filter, task)
             dependencies = replace(dependencies, update_filter=update_filter)
+        dependencies = replace(dependencies, find_task=self._find_task)
         return self._engines.controller(task, dependencies, self._directory / task.id)

@@ -171,7 +171,7 @@ OPTIONS: Final[Mapping[str, Rule]] = {
     **_allowed("umask exit_codes stop_as_group notify notify_timeout wait_for_children"),
     **_allowed("sandbox hidden_path private_tmp private_devices"),
     # The directory is named after the service, and the secret must also be one of the service's.
-    **_allowed("data_directory artifact_secret"),
+    **_allowed("data_directory shared_data artifact_secret"),
     # These commands run in the task's sandbox. Sandboxes share a build only within a stack.
     **_allowed("artifact_setup artifact_setup_env artifact_setup_secrets artifact_setup_cpus"),
     **_allowed("artifact_setup_memory artifact_setup_timeout schedule_on_failure"),

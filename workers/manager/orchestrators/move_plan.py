@@ -183,7 +183,8 @@ class Planner:
         batch = []
         for move in sorted(queued, key=lambda move: move.reason is Reason.REBALANCE):
             # A restart may be the fix for an unhealthy service, and start-first costs no capacity.
-            exempt = move.reason is Reason.RESTART or update_plan.starts_first(self.service)
+            starts_first = update_plan.starts_first(self.service, move.slot)
+            exempt = move.reason is Reason.RESTART or starts_first
             if not tasks.is_running(move.old) or moving + (0 if exempt else unavailable) < limit:
                 batch.append(move)
                 moving += 1

@@ -66,7 +66,8 @@ def begin(
         return
     replacement = _build(tx, old, service, now, rng)
     keeps_old = not stop and _can_keep_running(old, service)
-    can_overlap = update_plan.starts_first(service) and not node_loss.lease_seconds(replacement)
+    starts_first = update_plan.starts_first(service, [old])
+    can_overlap = starts_first and not node_loss.lease_seconds(replacement)
     if keeps_old and not can_overlap:
         TaskLabel.REPLACES.write(replacement, old.id)
     for other_id in wanted:
@@ -129,4 +130,4 @@ def _build(tx: ReadTx, old: api.Task, service: api.Service, now: float, rng: Ran
 def _can_keep_running(old: api.Task, service: api.Service) -> bool:
     """Return whether the old task can run while its replacement is scheduled and prepared."""
     exclusive = bool(old.volumes or old.assigned_generic_resources)
-    return tasks.is_running(old) and (update_plan.starts_first(service) or not exclusive)
+    return tasks.is_running(old) and (update_plan.starts_first(service, [old]) or not exclusive)

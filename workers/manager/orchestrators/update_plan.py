@@ -21,6 +21,8 @@ from swarmd import api
 from swarmd.api import defaults, services, tasks, times
 from swarmd.api.conditions import TaskLabel, UpdateCondition
 from swarmd.api.lifecycle import moves, node_loss, reloads
+from swarmd.api.runtime import data_locks
+from swarmd.api.settings import options
 from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.new_task import belongs_to_update
 from workers.manager.placement.dirty import is_dirty
@@ -225,7 +227,7 @@ class Rollout:
         replaced_id = TaskLabel.REPLACES.read(kept)
         if not tasks.is_running(kept) and any(task.id == replaced_id for task in occupants):
             return  # DelayedStarts stops the old task once this one is prepared
-        if tasks.is_running(kept) or not starts_first(self.service):
+        if tasks.is_running(kept) or not starts_first(self.service, occupants):
             self._surplus[key] = [task for task in occupants if task is not kept]
         else:
             # The new task may come from a restart. Either way, the old one stops once it runs.
@@ -308,10 +310,13 @@ def active_config(service: api.Service) -> api.UpdateConfig:
     return spec.update if spec.HasField("update") else defaults.update_config()
 
 
-def starts_first(service: api.Service) -> bool:
-    """Return whether the new task starts before the old one stops."""
+def starts_first(service: api.Service, occupants: Sequence[api.Task]) -> bool:
+    """Return whether a slot's new task starts before its current ones stop."""
     is_configured = active_config(service).order == api.UpdateConfig.UpdateOrder.START_FIRST
-    return is_configured and not node_loss.is_at_most_one(service.spec)
+    if not is_configured or node_loss.is_at_most_one(service.spec):
+        return False
+    versions = (options.of_service(service.spec), *map(options.of_task, occupants))
+    return not any(map(data_locks.is_exclusive, versions))
 
 
 def _was_cancelled(task: api.Task) -> bool:

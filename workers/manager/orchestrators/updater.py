@@ -227,7 +227,7 @@ def replace(
     replacement = build_replacement(tx, old, service, now, rng)
     replacement.desired_state = api.TaskState.READY
     new_task.mark_update(replacement, service)
-    kept = _task_to_keep(slot) if update_plan.starts_first(service) else ""
+    kept = _task_to_keep(slot) if update_plan.starts_first(service, slot) else ""
     if not old.node_id and affinity.has_pins(service):
         kept = ""  # the replica has no node yet, so its two tasks could get different ones
     if not kept and _prepares_first(old, replacement):

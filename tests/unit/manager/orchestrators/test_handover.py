@@ -4,6 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
+from swarmd.api.runtime import confinement
 from swarmd.store import Created, Select
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import State
@@ -267,3 +268,45 @@ async def test_delay_is_dropped_if_the_clock_went_back_by_more_than_any_backoff(
     cluster.clock.set(seconds=step)
     await cluster.start_leader()
     assert waits == (cluster.get(waiting).desired_state == State.READY)
+
+
+DATA = {"swarmd.data-directory": "true"}
+SANDBOX = {"swarmd.sandbox": "true"}
+STATE = {"swarmd.state-directory": "db"}
+SHARED = DATA | SANDBOX | {"swarmd.shared-data": "true"}
+
+
+@MODES
+@pytest.mark.parametrize(
+    ("old", "new", "overlaps"),
+    [
+        (DATA | SANDBOX, DATA | SANDBOX, False),
+        (STATE | SANDBOX, STATE | SANDBOX, False),
+        (DATA, DATA | SANDBOX, False),
+        (DATA | SANDBOX, DATA, False),
+        (DATA, DATA, True),
+        (SANDBOX, SANDBOX, True),
+        (SHARED, SHARED, True),
+    ],
+)
+async def test_locked_data_overrides_start_first(cluster, replicas, old, new, overlaps):
+    def edit(spec):
+        version("v2")(spec)
+        spec.annotations.labels.clear()
+        spec.annotations.labels.update(new)
+
+    await cluster.change(
+        cluster.node("a"),
+        lambda node: confinement.describe(node.description, list(confinement.Level), ""),
+    )
+    web = await cluster.deploy(service(replicas=replicas, labels=old, update=config("START_FIRST")))
+    await cluster.behave(v2=State.STARTING)
+    await cluster.update(web, edit)
+    assert ["v1"] * overlaps == cluster.versions(web)
+    await cluster.behave()
+    assert ["v2"] == cluster.versions(web)
+    if old == new:
+        await cluster.behave(v2=State.STARTING)
+        await cluster.replace(*cluster.running(web))
+        await cluster.advance(2)
+        assert ["v2"] * overlaps == cluster.versions(web)

@@ -4,7 +4,15 @@ import asyncio
 import contextlib
 import os
 import signal
-from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterator, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Coroutine,
+    Iterator,
+    Sequence,
+)
 from contextlib import aclosing
 from dataclasses import dataclass, replace
 from functools import partial
@@ -94,6 +102,7 @@ class SupervisorController:
         checks: Checks,
         network: TaskNetwork,
         sandbox_host: SandboxHost,
+        lock_directories: Callable[[], Awaitable[None]],
         volumes: Sequence[MountedVolume] = (),
         files: TaskFiles | None = None,
     ) -> None:
@@ -110,6 +119,7 @@ class SupervisorController:
         self._log_targets = log_targets
         self._network = network
         self._sandbox_host = sandbox_host
+        self._lock_directories = lock_directories
         self._volumes = volumes
         self._plan: _Plan | None = None  # None if an earlier agent prepared the task
         self._stop_requested = False
@@ -138,6 +148,7 @@ class SupervisorController:
         if not was_started:
             if service.node_env_file and self._plan:
                 await self._reload_env_files()
+            await self._lock_directories()
             client = await self._link.wait_connected()
             await self._network.isolate(client.url)
             await client.start(self._task.id)

@@ -30,6 +30,7 @@ from workers.agent.executors.supervisor import log_targets, private_supervisord,
 from workers.agent.executors.supervisor.checks import Checks
 from workers.agent.executors.supervisor.controller import SupervisorController
 from workers.agent.executors.supervisor.credentials import CredentialStore, TaskCredentials
+from workers.agent.executors.supervisor.directory_locks import DirectoryLocks
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.messages import ProgramStatus
 from workers.agent.executors.supervisor.port_allocator import PortAllocator
@@ -87,6 +88,7 @@ class SupervisorExecutor:
         self._may_sweep = asyncio.Event()
         on_problem = partial((problems or Problems()).set, ProblemKind.PROCESSES)
         self._link = Link(self._connect, _notify_path(self._dirs), clock, rng, on_problem)
+        self._locks = DirectoryLocks(self._link)
         self._sandbox_host = SandboxHost(self._link, state_dir, config)
 
     @property
@@ -155,6 +157,7 @@ class SupervisorExecutor:
                 update_filter=dependencies.update_filter,
             ),
             sandbox_host=self._sandbox_host,
+            lock_directories=partial(self._locks.acquire, task, dependencies.find_task),
             volumes=dependencies.volumes,
             files=task_files.for_task(task, dependencies, self._link),
         )
