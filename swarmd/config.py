@@ -3,6 +3,7 @@
 import json
 import socket
 from dataclasses import asdict, dataclass, field, fields
+from ipaddress import IPv4Network
 from pathlib import Path
 from typing import Any, Final, Self
 
@@ -10,6 +11,7 @@ DEFAULT_STATE_DIR: Final = Path("/var/lib/swarmd")
 DEFAULT_CONTROL_SOCKET: Final = Path("/var/run/swarmd.sock")
 ENGINE_API_SOCKET: Final = "swarmd-docker.sock"  # in the directory of the control socket
 ENGINE_API_TLS_FILES: Final = ("ca.pem", "cert.pem", "key.pem")
+DEFAULT_POOL: Final = IPv4Network("10.0.0.0/8")
 DEFAULT_REMOTE_API: Final = "0.0.0.0:4242"
 DEFAULT_DATA_PATH_PORT: Final = 4789
 _ADDED_AFTER_0_1: Final = (

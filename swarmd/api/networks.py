@@ -102,16 +102,17 @@ def data_path_address(node: api.Node) -> str:
 
 def source_addresses(node: api.Node) -> list[str]:
     """Return the possible sources of a node's overlay traffic. 0.2.0 reports only its subnets."""
-    return _plugin_names(node, HOST_ADDRESS) or _plugin_names(node, HOST_SUBNET)
+    return plugin_names(node, HOST_ADDRESS) or plugin_names(node, HOST_SUBNET)
 
 
-def _plugin_names(node: api.Node, kind: str) -> list[str]:
+def plugin_names(node: api.Node, kind: str) -> list[str]:
+    """Return the names of the node's plugins of this type."""
     return [plugin.name for plugin in node.description.engine.plugins if plugin.type == kind]
 
 
 def _plugin_name(node: api.Node, kind: str) -> str:
     """Return the name of the node's plugin of this type, or "" if it has none."""
-    return next(iter(_plugin_names(node, kind)), "")
+    return next(iter(plugin_names(node, kind)), "")
 
 
 def has_docker_overlay(node: api.Node) -> bool:

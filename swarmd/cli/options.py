@@ -21,6 +21,7 @@ from swarmd.cli.settings_file import SettingsFileError, check, read_settings, un
 from swarmd.config import (
     DEFAULT_CONTROL_SOCKET,
     DEFAULT_ELECTION_SECONDS,
+    DEFAULT_POOL,
     DEFAULT_QUOTA_BYTES,
     DEFAULT_REMOTE_API,
     DEFAULT_RETAINED_LOG_BYTES,
@@ -419,7 +420,7 @@ _NODE_OPTIONS: Final = (
         type=Subnet(),
         multiple=True,
         help="Address pool for the overlay subnets of a new cluster. Can be repeated."
-        " Default: 10.0.0.0/8.",
+        " Default: 10.0.0.0/8, or another range if a node is in that one.",
     ),
     _option(
         "--default-addr-pool-mask-length",
@@ -506,12 +507,10 @@ def _network_settings(values: Mapping[str, Any]) -> dict[str, Any]:
             )
         if any(pool != other and pool.overlaps(other) for other in pools):
             raise click.UsageError(f"--default-addr-pool {pool} overlaps with another pool.")
-    if length and not pools:
-        pools = [ipaddress.IPv4Network("10.0.0.0/8")]  # SwarmKit ignores a length without a pool
-        if length < pools[0].prefixlen:
-            raise click.UsageError(
-                f"--default-addr-pool-mask-length {length} is too short: the pool is {pools[0]}."
-            )
+    if not pools and 0 < length < DEFAULT_POOL.prefixlen:
+        raise click.UsageError(
+            f"--default-addr-pool-mask-length {length} is too short: the pool is {DEFAULT_POOL}."
+        )
     return {
         "default_addr_pool": tuple(dict.fromkeys(map(str, pools))),
         "default_addr_pool_mask_length": length,

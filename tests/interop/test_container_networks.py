@@ -119,7 +119,7 @@ def test_inspect_shows_members_and_prune_keeps_used_networks(manager, engines, f
     )
     assert 0 == manager.ctl("network", "create", "idle").returncode
     assert ["idle"] == manager.ctl("network", "prune", "--force").stdout.split()
-    refused = manager.ctl("network", "create", "--subnet=10.0.0.0/8", "large")
+    refused = manager.ctl("network", "create", "--subnet=172.28.0.0/14", "large")
     assert "overlaps with" in refused.stderr
     assert "use another subnet" in refused.stderr
 

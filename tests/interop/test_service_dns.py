@@ -50,7 +50,7 @@ def nodes():
 
 def resolve(node, name):
     command = ("exec", node.container("mq"), "nslookup", "-type=a", f"{name}.")
-    return re.findall(r"Address: (10\.\S+)", node.engine.docker(*command, check=False))
+    return re.findall(r"Address: (172\.28\.\S+)", node.engine.docker(*command, check=False))
 
 
 def test_container_on_another_node_resolves_by_each_name(nodes):

@@ -222,7 +222,7 @@ def test_address_pool_options():
         config.data_path_port,
     )
     assert config == NodeConfig.from_json(config.to_json())
-    assert ("10.0.0.0/8",) == parse("--default-addr-pool-mask-length", "26").default_addr_pool
+    assert () == parse("--default-addr-pool-mask-length", "26").default_addr_pool
 
 
 @pytest.mark.parametrize(

@@ -154,8 +154,8 @@ class Allocator:
             isinstance(event.object, api.Node) for event in changes if isinstance(event, Deleted)
         ):
             await self._delete_orphaned_attachments()
-        if released or any(isinstance(event.object, api.Node) for event in changes):
-            await self._move_subnets()
+        if released or any(map(event_filters.may_move_subnet, changes)):
+            await self._move_subnets(changes)
         allocated = False
         if networks_changed or any(map(event_filters.adds_network_support, changes)):
             allocated = await self._allocate_subnets()
@@ -202,11 +202,12 @@ class Allocator:
         await self._add_ingress()
         return not all(isinstance(result, SwarmError) for result in results)
 
-    async def _move_subnets(self) -> None:
-        """Move unused networks out of the ranges that the nodes' hosts use."""
+    async def _move_subnets(self, changes: Iterable[Any] = ()) -> None:
+        """Move idle networks out of the ranges that the nodes' hosts use."""
         tx = self._store.view()
         with self._guard:
-            if movable := subnets.find_movable(tx):
+            blocks = {block for event in changes for block in event_filters.entered_blocks(event)}
+            if movable := subnets.find_movable(tx, blocks):
                 await self._commit([partial(subnets.move, network_id=key) for key in movable])
                 self._addresses.retain(
                     {network.id for network in tx.networks.find()} - set(movable)

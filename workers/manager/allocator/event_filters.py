@@ -1,14 +1,16 @@
 """Predicates that select and interpret store events for the allocator."""
 
 from collections.abc import Iterable
+from ipaddress import IPv4Network
 from typing import Any
 
 from swarmd import api
 from swarmd.api import networks, tasks
+from swarmd.api.lifecycle import stopping
 from swarmd.api.networking import network_addresses
 from swarmd.store import Created, Deleted, Updated
 from swarmd.store.events import AnyChange
-from workers.manager.ipam import drivers
+from workers.manager.ipam import drivers, host_ranges
 
 
 def is_relevant_task_event(event: Any) -> bool:
@@ -17,13 +19,15 @@ def is_relevant_task_event(event: Any) -> bool:
 
 
 def is_relevant_node_event(event: Any) -> bool:
-    """Return whether a node's network support or attachments may have changed."""
+    """Return whether a node's network support, addresses or attachments may have changed."""
     if not isinstance(event, Updated):
         return True
     new, old = event.object, event.old
     return (
         new.description != old.description
         or new.role != old.role
+        or new.status.addr != old.status.addr
+        or new.manager_status.addr != old.manager_status.addr
         or list(new.attachments) != list(old.attachments)
     )
 
@@ -51,6 +55,21 @@ def is_network_move(event: AnyChange) -> bool:
     if not (isinstance(event, Updated) and isinstance(event.object, api.Network)):
         return False
     return networks.has_moved(event.old, event.object)
+
+
+def may_move_subnet(event: AnyChange) -> bool:
+    """Return whether a node changed, or a stopped service may have left its networks idle."""
+    if isinstance(event.object, api.Service):
+        return stopping.is_stopped(event.object.spec)
+    return isinstance(event.object, api.Node)
+
+
+def entered_blocks(event: AnyChange) -> set[IPv4Network]:
+    """Return the private blocks that a node was not in before the event."""
+    if isinstance(event, Deleted) or not isinstance(event.object, api.Node):
+        return set()
+    before = [event.old] if isinstance(event, Updated) else []
+    return host_ranges.private_blocks([event.object]) - host_ranges.private_blocks(before)
 
 
 def adds_network_support(event: AnyChange) -> bool:

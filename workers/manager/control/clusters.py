@@ -125,7 +125,7 @@ def redact(cluster: api.Cluster) -> api.Cluster:
         root_ca=cluster.root_ca,
         blacklisted_certificates=cluster.blacklisted_certificates,
         defaultAddressPool=cluster.defaultAddressPool or [_ADDRESS_POOL],
-        subnetSize=cluster.subnetSize if cluster.defaultAddressPool else _SUBNET_SIZE,
+        subnetSize=cluster.subnetSize or (0 if cluster.defaultAddressPool else _SUBNET_SIZE),
         VXLANUDPPort=cluster.VXLANUDPPort or DEFAULT_DATA_PATH_PORT,
     )
     redacted.spec.ca_config.ClearField("signing_ca_key")

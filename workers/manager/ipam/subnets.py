@@ -3,6 +3,8 @@
 Existing allocations are read from the store in the same transaction. If no subnet is requested, the
 lowest free block of the cluster's address pools is used. Blocks that overlap a node's addresses or
 routes are skipped, because the network would make those destinations unreachable from the node.
+Without a configured pool, so are the private blocks that the nodes are in: a cloud server reaches
+the neighbouring subnets through its default route.
 """
 
 import ipaddress
@@ -11,20 +13,20 @@ from ipaddress import IPv4Network
 from typing import Final
 
 from swarmd import api
-from swarmd.api import networks
+from swarmd.api import networks, services
+from swarmd.api.lifecycle import stopping
 from swarmd.api.networking import addresses
+from swarmd.config import DEFAULT_POOL
 from swarmd.errors import InvalidArgumentError
-from swarmd.rpc.sockets import split_host_port
 from swarmd.store import ReadTx, WriteTx, by
-from workers.manager.ipam import drivers
+from workers.manager.ipam import drivers, host_ranges
 from workers.manager.ipam.address_pool import NoAddressError
 
 VXLAN_IDS: Final = "com.docker.network.driver.overlay.vxlanid_list"
 _MTU: Final = "com.docker.network.driver.mtu"
 _VXLAN_OVERHEAD: Final = 50
-DEFAULT_POOL: Final = "10.0.0.0/8"
 _FALLBACK_POOLS: Final = (IPv4Network("172.28.0.0/14"), IPv4Network("198.18.0.0/15"))
-"""For hosts that route the entire default pool. Docker Engine allocates from 172.17.0.0 upwards."""
+"""For nodes that are in the default pool. Docker Engine allocates from 172.17.0.0 upwards."""
 DEFAULT_PREFIX_LENGTH: Final = 24
 _ANY: Final = IPv4Network("0.0.0.0/0")  # 0.0.0.0/N requests any free subnet of that size
 MAX_PREFIX_LENGTH: Final = 29  # gateway, node, service and three tasks
@@ -75,7 +77,7 @@ def allocate(
     driver.options[VXLAN_IDS] = ",".join(
         map(str, _allocate_vxlan_ids(spec, others, len(ipam.configs), recently_removed))
     )
-    if driver_name == networks.NODES and _routes_around_pools(tx):
+    if driver_name == networks.NODES and host_ranges.routes_around_pools(tx):
         driver.options[networks.ROUTED_POOL] = "true"
     network.driver_state.CopyFrom(driver)
     network.ipam.CopyFrom(ipam)
@@ -97,7 +99,7 @@ def change_driver(
     if networks.CARRIER in network.spec.driver_config.options:
         network.spec.driver_config.options[networks.CARRIER] = options[networks.CARRIER]
     options[networks.MOVED_AT] = str(network.meta.version.index)
-    if keep and not configs and not _find_overlap(network.ipam.configs, _host_subnets(tx)):
+    if keep and not configs and not _find_overlap(network.ipam.configs, host_ranges.in_use(tx)):
         configs.extend(network.ipam.configs)
     try:
         if driver == networks.NODES:
@@ -117,7 +119,9 @@ def _adapt_to_native(tx: ReadTx, spec: api.NetworkSpec) -> None:
     if spec.ipv6_enabled:
         raise InvalidArgumentError("swarmd overlay networks do not support IPv6")
     # Docker keeps each network in a namespace, where it can overlap the host's.
-    if subnet := _find_overlap(spec.ipam.configs, _host_ranges(tx, networks.HOST_SUBNET)):
+    if subnet := _find_overlap(
+        spec.ipam.configs, sorted(host_ranges.reported(tx, networks.HOST_SUBNET))
+    ):
         if not spec.ingress:
             raise InvalidArgumentError(f"it overlaps {subnet}, which a host uses")
         del spec.ipam.configs[:]
@@ -133,18 +137,21 @@ def _find_overlap(
     return next((other for other in ranges if any(map(other.overlaps, own))), None)
 
 
-def find_movable(tx: ReadTx) -> list[str]:
-    """Return the IDs of unused networks whose automatic subnet conflicts with a node's host.
+def find_movable(tx: ReadTx, new_blocks: Collection[IPv4Network] = ()) -> list[str]:
+    """Return the IDs of idle networks whose automatic subnet conflicts with a node's host.
 
-    This happens if a node joins after a network was created, which is normal for ingress.
+    This happens if a node joins after a network was created, which is normal for ingress. Only the
+    private blocks that a node has just entered count, so that an upgrade changes no addresses.
     """
-    unused = [network for network in tx.networks.find() if _can_move(tx, network)]
-    taken = set(_host_subnets(tx)) if unused else set()
-    return [network.id for network in unused if _find_overlap(network.ipam.configs, taken)]
+    idle = [network for network in tx.networks.find() if _can_move(tx, network)]
+    taken = host_ranges.in_use(tx) if idle else set()
+    if not host_ranges.configured_pools(tx):
+        taken.update(new_blocks)
+    return [network.id for network in idle if _find_overlap(network.ipam.configs, taken)]
 
 
 def move(tx: WriteTx, network_id: str) -> None:
-    """Give an unused network a new subnet and detach its nodes. Raises NoAddressError."""
+    """Give an idle network a new subnet and release its addresses. Raises NoAddressError."""
     network = tx.networks.copy(network_id)
     if not _can_move(tx, network):
         return
@@ -160,15 +167,36 @@ def move(tx: WriteTx, network_id: str) -> None:
             attachment for attachment in node.attachments if attachment.network.id != network_id
         )
         tx.nodes.update(detached)
+    for service in list(_services_with_address(tx, network)):
+        released = tx.services.copy(service.id)
+        for vip in released.endpoint.virtual_ips:
+            if vip.network_id == network_id:
+                vip.native_addr = ""  # the allocator replaces a missing virtual IP
+        tx.services.update(released)
 
 
 def _can_move(tx: ReadTx, network: api.Network) -> bool:
     return (
         networks.driver(network) == networks.NODES
         and not network.spec.ipam.configs
-        and not tx.services.count_addresses(network.id)
         and not tx.tasks.count_addresses(network.id)
+        and all(
+            stopping.is_stopped(service.spec) or services.is_job(service)  # it may have finished
+            for service in _services_with_address(tx, network)
+        )
     )
+
+
+def _services_with_address(tx: ReadTx, network: api.Network) -> Iterator[api.Service]:
+    if not tx.services.count_addresses(network.id):
+        return
+    # Specs do not refer to the ingress network.
+    find = tx.services.find
+    for service in (
+        find() if networks.is_ingress(network) else find(by.referenced_network(network.id))
+    ):
+        if any(vip.network_id == network.id for vip in service.endpoint.virtual_ips):
+            yield service
 
 
 def _validate_native(spec: api.NetworkSpec) -> None:
@@ -247,7 +275,7 @@ def _find_free_subnet(
 ) -> IPv4Network:
     """Return a free block with the given prefix length, or the cluster's default for 0."""
     cluster = next(iter(tx.clusters.find()), api.Cluster())
-    pools = [IPv4Network(pool) for pool in cluster.defaultAddressPool or [DEFAULT_POOL]]
+    configured = host_ranges.configured_pools(tx)
     size = prefix_length or cluster.subnetSize or DEFAULT_PREFIX_LENGTH
     # Also avoid subnets that were requested but are not allocated yet.
     pending = (
@@ -255,18 +283,22 @@ def _find_free_subnet(
     )
     taken = [subnet for subnet, _ in _allocated_subnets(others)]
     taken += [subnet for subnets in pending for subnet in subnets]
-    taken += _host_subnets(tx)
+    taken += host_ranges.in_use(tx)
+    if not configured:
+        taken += host_ranges.private_blocks(tx.nodes.find())
     preferred = min(size, _INGRESS_PREFIX_LENGTH) if spec.ingress and not prefix_length else size
     recent = [subnet for network in recently_removed for subnet in _subnets(network.ipam.configs)]
-    for length, avoided in ((preferred, recent), (size, recent), (size, ())):
-        if block := first_free(pools, length, [*taken, *avoided]):
-            return block
-    is_default_pool = pools == [IPv4Network(DEFAULT_POOL)]
-    if is_default_pool and (block := first_free(_FALLBACK_POOLS, preferred, [*taken, *recent])):
-        return block
+    tiers = [configured or [DEFAULT_POOL]]
+    if tiers == [[DEFAULT_POOL]]:
+        tiers += [[pool] for pool in _FALLBACK_POOLS]
+    for pools in tiers:
+        for length, avoided in ((preferred, recent), (size, recent), (size, ())):
+            if block := first_free(pools, length, [*taken, *avoided]):
+                return block
+    searched = ", ".join(str(pool) for pools in tiers for pool in pools)
     raise NoAddressError(
-        f"no subnet of size /{size} is left in {', '.join(map(str, pools))}: remove unused"
-        " networks or specify a subnet. Ranges that a node has a route to are not used"
+        f"no subnet of size /{size} is left in {searched}: remove unused networks or specify a"
+        " subnet. Ranges that a node is in or has a route to are not used"
     )
 
 
@@ -279,35 +311,6 @@ def _allocated_subnets(others: Iterable[api.Network]) -> Iterator[tuple[IPv4Netw
 def _subnets(configs: Iterable[api.IPAMConfig]) -> Iterator[IPv4Network]:
     parsed = (parse(config.subnet) for config in configs if config.subnet)
     return (subnet for subnet in parsed if subnet is not None)
-
-
-def _host_ranges(tx: ReadTx, kind: str) -> Iterator[IPv4Network]:
-    for node in tx.nodes.find():
-        for plugin in node.description.engine.plugins:
-            if plugin.type == kind and (subnet := parse(plugin.name)):
-                yield subnet
-
-
-def _routes_around_pools(tx: ReadTx) -> set[IPv4Network]:
-    """Return the routes that contain a custom pool, which the administrator has set aside."""
-    texts = {pool for cluster in tx.clusters.find() for pool in cluster.defaultAddressPool}
-    return {
-        route
-        for pool in map(IPv4Network, texts - {DEFAULT_POOL})
-        for route in _host_ranges(tx, networks.HOST_ROUTE)
-        if pool != route and pool.subnet_of(route)
-    }
-
-
-def _host_subnets(tx: ReadTx) -> Iterator[IPv4Network]:
-    """Yield the addresses of all nodes and the subnets and routes of their hosts."""
-    yield from _host_ranges(tx, networks.HOST_SUBNET)
-    yield from set(_host_ranges(tx, networks.HOST_ROUTE)) - _routes_around_pools(tx)
-    for node in tx.nodes.find():
-        for text in (node.status.addr, split_host_port(node.manager_status.addr)[0]):
-            address = addresses.parse(text)
-            if isinstance(address, ipaddress.IPv4Address):
-                yield IPv4Network(address)
 
 
 def _first_host(config: api.IPAMConfig) -> ipaddress.IPv4Address:

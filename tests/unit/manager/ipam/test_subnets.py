@@ -46,7 +46,9 @@ def subnet(net: api.Network) -> str:
 
 async def test_networks_get_lowest_free_block_and_next_vxlan_id():
     """The manager's block is skipped, because containers in it could not reach the manager."""
-    allocated = await allocate_all(*(network() for _ in range(3)))
+    allocated = await allocate_all(
+        *(network() for _ in range(3)), defaultAddressPool=["10.0.0.0/8"]
+    )
     assert ["10.0.0.0/24", "10.0.1.0/24", "10.0.3.0/24"] == [subnet(net) for net in allocated]
     assert ["4096", "4097", "4098"] == [net.driver_state.options[VXLAN_IDS] for net in allocated]
     first = allocated[0]
@@ -117,7 +119,7 @@ async def test_partial_ipam_config_is_completed():
     (allocated,) = await allocate_all(network(config, {"subnet": "0.0.0.0/28"}, encrypted=""))
     first, second = allocated.ipam.configs
     assert ("192.168.7.0/24", "192.168.7.128") == (first.subnet, first.gateway)
-    assert "10.0.0.0/28" == second.subnet
+    assert "172.28.0.0/28" == second.subnet
     assert {"encrypted": "", VXLAN_IDS: "4096,4097"} == dict(allocated.driver_state.options)
 
 
