@@ -299,7 +299,7 @@ _NODE_OPTIONS: Final = (
         type=Address(),
         default=DEFAULT_REMOTE_API,
         show_default=True,
-        help="Listen address for connections from other nodes.",
+        help="Listen address for connections from other nodes. 0.0.0.0 includes IPv6.",
     ),
     _option(
         "--advertise-remote-api",

@@ -17,7 +17,7 @@ from swarmd.cli.systemd import find_unit
 from swarmd.config import NodeConfig, flag_name
 from swarmd.errors import CannotBootError, InvalidArgumentError
 from swarmd.node.listeners import TCP, check_tls
-from swarmd.rpc.sockets import bind_remote, split_host_port
+from swarmd.rpc.sockets import bind_remote, bind_remote_api, split_host_port
 from swarmd.state.state_dir import MAX_SOCKET_PATH_BYTES, StateDir, supervisord_socket
 
 _NOT_SAVED: Final = VARIABLES | {FORCE_NEW_CLUSTER, STATE_DIR}
@@ -84,8 +84,9 @@ def check_listeners(config: NodeConfig, report: NodeReport, *, manager: bool) ->
         host, _, port = address.rpartition(":")
         # Nodes before 0.3.0 do not report their options, so any port may be theirs.
         may_be_own = port in own_ports or (report.alive and not in_use)
+        bind = bind_remote_api if address == config.listen_remote_api else bind_remote
         try:
-            bind_remote(f"{host}:0" if may_be_own else address).close()
+            bind(f"{host}:0" if may_be_own else address).close()
         except CannotBootError as error:
             reason = str(error).replace(f"{host}:0", address)
             raise click.ClickException(f"{reason}. Nothing was changed") from error

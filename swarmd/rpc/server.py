@@ -21,7 +21,7 @@ from swarmd.rpc.calls import Calls
 from swarmd.rpc.forward import Leader
 from swarmd.rpc.handlers import Handlers, Policy
 from swarmd.rpc.open_calls import OpenCalls
-from swarmd.rpc.sockets import bind_control, bind_remote, bind_users, get_port, remove_control
+from swarmd.rpc.sockets import bind_control, bind_remote_api, bind_users, get_port, remove_control
 from swarmd.security.certificates import NodeCertificates
 
 
@@ -43,12 +43,12 @@ class Server:
 
     def listen_remote(self, address: str) -> int:
         """Bind the remote port and return its number. Raises CannotBootError."""
-        listener = bind_remote(address)
+        listener = bind_remote_api(address)
         self.accept_from(listener)
         return get_port(listener)
 
     def accept_from(self, listener: socket.socket) -> None:
-        """Serve a remote port that `bind_remote` opened."""
+        """Serve a remote port that `bind_remote_api` opened."""
         self._listeners.append((listener, ListenerKind.REMOTE, None))
 
     def set_certificates(self, certificates: NodeCertificates) -> None:

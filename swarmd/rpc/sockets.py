@@ -15,6 +15,7 @@ from typing import Final
 
 from swarmd.errors import CannotBootError
 
+WILDCARD_HOSTS: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - only compared
 _BACKLOG: Final = 4096
 _MAX_PATH_BYTES: Final = 107  # sun_path has 108 bytes, including the terminating NUL
 _MAX_PORT: Final = 65535  # getaddrinfo silently wraps larger values
@@ -25,11 +26,16 @@ _DEFAULT_GROUP: Final = "swarmd"
 _PEERCRED: Final = struct.Struct("3i")  # PID, UID and GID
 
 
-def bind_remote(address: str) -> socket.socket:
-    """Listen on HOST:PORT ([HOST]:PORT for IPv6), or raise CannotBootError."""
+def bind_remote(address: str, *, dual_stack: bool = False) -> socket.socket:
+    """Listen on HOST:PORT ([HOST]:PORT for IPv6), or raise CannotBootError.
+
+    With `dual_stack`, listen on all addresses of every IP version that the kernel supports.
+    """
     host, colon, port = address.rpartition(":")
     if not colon or not port.isdecimal() or int(port) > _MAX_PORT:
         raise CannotBootError(f"invalid listen address {address!r}: expected HOST:PORT")
+    if dual_stack:
+        host = "::" if socket.has_dualstack_ipv6() else "0.0.0.0"  # noqa: S104
     try:
         addresses = socket.getaddrinfo(
             host.strip("[]") or None, int(port), type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
@@ -39,7 +45,14 @@ def bind_remote(address: str) -> socket.socket:
     except OSError as error:
         raise CannotBootError(f"cannot listen on {address}: {error}") from error
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    if dual_stack and family == socket.AF_INET6:  # net.ipv6.bindv6only sets the default
+        listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
     return _listen(listener, sockaddr, address)
+
+
+def bind_remote_api(address: str) -> socket.socket:
+    """Listen for other nodes. As in SwarmKit, any wildcard address means IPv4 and IPv6."""
+    return bind_remote(address, dual_stack=split_host_port(address)[0] in WILDCARD_HOSTS)
 
 
 def get_port(listener: socket.socket) -> int:

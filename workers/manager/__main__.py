@@ -14,7 +14,7 @@ from swarmd.config import NodeConfig
 from swarmd.ipc.messages import MANAGER, CertificateRenewed, NodeChanged, Ready, StoreProblem
 from swarmd.ipc.parent_link import ParentLink
 from swarmd.logs import fields, get_logger
-from swarmd.rpc.sockets import bind_remote, get_port
+from swarmd.rpc.sockets import bind_remote_api, get_port
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import Identity
 from swarmd.state.state_dir import StateDir
@@ -22,7 +22,7 @@ from swarmd.store import Store
 from swarmd.store.etcd import EtcdClient
 from swarmd.store.write_buffer import WriteBuffer
 from swarmd.system.etcd_program import find_etcd
-from workers.manager.addresses import AdvertiseAddress, listen_address
+from workers.manager.addresses import AdvertiseAddress
 from workers.manager.manager import Manager
 from workers.manager.quorum.addresses import AddressBook
 from workers.manager.quorum.modes import ManagerMode, QuorumMode, StandaloneMode
@@ -150,7 +150,7 @@ def _listen(
     config: NodeConfig, node_id: str, book: AddressBook, clock: Clock
 ) -> tuple[socket.socket, AdvertiseAddress]:
     """Bind the remote port once the store is open, and return it with its advertised address."""
-    listener = bind_remote(listen_address(config))
+    listener = bind_remote_api(config.listen_remote_api)
     return listener, AdvertiseAddress(
         config, get_port(listener), node_id, lambda: book.members, clock
     )

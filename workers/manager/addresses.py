@@ -14,10 +14,15 @@ from typing import Final
 from swarmd.clock import Clock, sleep_aligned, time_limit
 from swarmd.config import NodeConfig
 from swarmd.logs import fields, get_logger
-from swarmd.rpc.sockets import default_route_host, join_host_port, source_host, split_host_port
+from swarmd.rpc.sockets import (
+    WILDCARD_HOSTS,
+    default_route_host,
+    join_host_port,
+    source_host,
+    split_host_port,
+)
 
 log = get_logger(__name__)
-_WILDCARD_HOSTS: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - only compared
 _CONNECT_TIMEOUT_SECONDS: Final = 1.0
 _POLL_SECONDS: Final = 2.0
 _ALONE_POLL_SECONDS: Final = 10.0
@@ -26,15 +31,7 @@ _ALONE_POLL_SECONDS: Final = 10.0
 def listens_everywhere(config: NodeConfig) -> bool:
     """Return whether the manager listens on a wildcard address and advertises none."""
     host, _ = split_host_port(config.listen_remote_api)
-    return not config.advertise_remote_api and host in _WILDCARD_HOSTS
-
-
-def listen_address(config: NodeConfig) -> str:
-    """Return the address to bind. A wildcard becomes dual-stack if IPv6 is advertised."""
-    host, port = split_host_port(config.listen_remote_api)
-    advertised = config.advertise_remote_api
-    is_ipv6 = advertised.startswith("[") or advertised.count(":") > 1
-    return f"[::]:{port}" if is_ipv6 and host in {"", "0.0.0.0"} else config.listen_remote_api  # noqa: S104
+    return not config.advertise_remote_api and host in WILDCARD_HOSTS
 
 
 def configured_address(config: NodeConfig, port: int) -> str:

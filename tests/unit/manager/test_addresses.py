@@ -10,7 +10,6 @@ from workers.manager.addresses import (
     choose_host,
     configured_address,
     is_peer_address,
-    listen_address,
     listens_everywhere,
     replace_loopback,
 )
@@ -37,19 +36,6 @@ def config(listen: str, advertise: str = "") -> NodeConfig:
 def test_configured_address_is_advertised(listen, advertise, expected):
     assert expected == configured_address(config(listen, advertise), 4242)
     assert not listens_everywhere(config(listen, advertise))
-
-
-@pytest.mark.parametrize(
-    ("listen", "advertise", "expected"),
-    [
-        ("0.0.0.0:4242", "[fd00::9]:4242", "[::]:4242"),
-        ("0.0.0.0:4242", "fd00::9", "[::]:4242"),
-        ("0.0.0.0:4242", "10.0.0.5:4242", "0.0.0.0:4242"),
-        ("10.0.0.5:4242", "[fd00::9]:4242", "10.0.0.5:4242"),
-    ],
-)
-def test_ipv6_advertise_address_enables_dual_stack_listener(listen, advertise, expected):
-    assert expected == listen_address(config(listen, advertise))
 
 
 @pytest.mark.parametrize("listen", ["0.0.0.0:4242", ":4242", "[::]:4242"])

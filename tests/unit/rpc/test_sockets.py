@@ -14,6 +14,7 @@ from swarmd.rpc import sockets
 from swarmd.rpc.sockets import (
     bind_control,
     bind_remote,
+    bind_remote_api,
     remove_control,
     source_host,
     unmap_ipv4,
@@ -165,3 +166,9 @@ def test_ipv4_client_of_dual_stack_listener_has_ipv4_address():
     assert "127.0.0.1" == unmap_ipv4(address[0])
     assert "127.0.0.1" == source_host("[::ffff:127.0.0.1]:9")
     assert "fd00::1" == unmap_ipv4("fd00::1")
+
+
+def test_remote_api_uses_ipv4_if_the_kernel_has_no_ipv6(monkeypatch):
+    monkeypatch.setattr(socket, "has_ipv6", False)
+    with bind_remote_api("0.0.0.0:0") as listener:
+        assert socket.AF_INET == listener.family

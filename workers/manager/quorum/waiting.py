@@ -19,7 +19,7 @@ from swarmd.rpc.server import make_server
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state.state_dir import StateDir
 from swarmd.store.etcd import EtcdClient
-from workers.manager.addresses import AdvertiseAddress, listen_address
+from workers.manager.addresses import AdvertiseAddress
 from workers.manager.apis.health import HealthServicer
 from workers.manager.quorum.addresses import AddressBook, AddressExchange
 from workers.manager.quorum.joining import check_membership
@@ -56,7 +56,7 @@ class StandbyServer:
             handover_socket=self._state_dir.etcd / HANDOVER_SOCKET,
         )
         server.listen_control(self._config.listen_control_api, self._config.control_group)
-        port = server.listen_remote(listen_address(self._config))
+        port = server.listen_remote(self._config.listen_remote_api)
         self.address = AdvertiseAddress(
             self._config,
             port,
