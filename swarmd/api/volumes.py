@@ -49,5 +49,7 @@ def local_data(spec: api.TaskSpec) -> list[str]:
 def _is_local_data(mount: api.Mount) -> bool:
     if mount.type == api.Mount.BIND:
         return not (mount.readonly or mount.source.endswith(".sock"))
-    is_local = mount.volume_options.driver_config.name in ("", "local")
+    driver = mount.volume_options.driver_config
+    is_elsewhere = driver.options.get("type") in ("nfs", "nfs4", "cifs", "smb3", "ceph", "tmpfs")
+    is_local = driver.name in ("", "local") and not is_elsewhere
     return mount.type == api.Mount.VOLUME and bool(mount.source) and is_local

@@ -13,7 +13,7 @@ from swarmd.api.lifecycle import moves
 from swarmd.store import Created, Deleted, ReadTx, Updated
 from workers.manager import slots
 from workers.manager.journal.entries import Note
-from workers.manager.placement import causes
+from workers.manager.placement import causes, local_data
 
 _PENDING: Final = api.TaskState.PENDING
 _ASSIGNED: Final = api.TaskState.ASSIGNED
@@ -73,7 +73,8 @@ def _describe_update(
         else:
             yield _describe_stop(new, successor, tx)
     elif new.status.state == _ASSIGNED > old.status.state:
-        yield _note(new, "placed", change.reason)
+        reasons = (local_data.left_behind(tx, new), change.reason)
+        yield _note(new, "placed", "; ".join(filter(None, reasons)))
     elif new.status.state == _ORPHANED > old.status.state:
         yield _note(new, "orphaned", "its node was removed or was down for too long")
     elif new.status.state == _PENDING and new.status.err not in ("", old.status.err):

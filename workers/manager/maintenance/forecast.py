@@ -28,6 +28,7 @@ from workers.manager.orchestrators.decision import Action
 from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.moves import begin
 from workers.manager.orchestrators.restarts import shut_down
+from workers.manager.placement import local_data
 from workers.manager.scheduler.scheduler import Scheduler
 
 _KINDS: Final = ("cluster", "node", "service", "task", "network", "volume", "pin")
@@ -197,11 +198,15 @@ def _compare(
             if tasks.belongs_to_job(old) and old.node_id in request.drained_node_ids:
                 action, reason = _Action.STOP, "it runs until it completes"
             elif tasks.is_assigned(new) and not tasks.is_assigned(old):
-                action, reason = _Action.START, "it is pending now"
+                action, reason = (
+                    _Action.START,
+                    local_data.left_behind(tx, new) or "it is pending now",
+                )
             else:
                 continue
         elif tasks.is_assigned(new) and not _is_lost(tx, new):
-            action, reason = _Action.START if old is None else _Action.MOVE, ""
+            action = _Action.START if old is None else _Action.MOVE
+            reason = local_data.left_behind(tx, new)
         else:
             action, reason = _Action.UNAVAILABLE, new.status.err or _why_unavailable(tx, new)
         is_placed = new is not None and action in (_Action.START, _Action.MOVE)

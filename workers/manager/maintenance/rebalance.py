@@ -23,7 +23,7 @@ from swarmd.clock import iter_cooperatively
 from swarmd.store import ReadTx, Store, WriteTx
 from workers.manager.orchestrators import move_plan
 from workers.manager.orchestrators.moves import request
-from workers.manager.placement import affinity, constraints
+from workers.manager.placement import affinity, constraints, local_data
 from workers.manager.placement.dirty import is_dirty
 from workers.manager.scheduler.explain_api import Snapshot
 from workers.manager.scheduler.filters import filters_for
@@ -66,7 +66,11 @@ def why_busy(tx: ReadTx, service: api.Service) -> str:
 
 
 async def rebalance(
-    store: Store, selected: Iterable[api.Service], *, dry_run: bool = False
+    store: Store,
+    selected: Iterable[api.Service],
+    *,
+    dry_run: bool = False,
+    spare_data: bool = False,
 ) -> RebalanceResponse:
     """Plan the moves of the services and, unless this is a dry run, request them."""
     tx, response = store.view(), RebalanceResponse()
@@ -77,6 +81,11 @@ async def rebalance(
             response.skipped[name] = reason
             continue
         current = [task for slot in move_plan.wanted_slots(tx, service) for task in slot]
+        if spare_data and any(map(local_data.names, current)):
+            response.skipped[name] = (
+                "it has local data; name it to move replicas without their data"
+            )
+            continue
         node_set = node_set or Snapshot.capture(tx).build_node_set()
         planned = islice(plan_moves(node_set, service, current), MAX_MOVES)
         changes = [change async for change in iter_cooperatively(planned, 1)]
@@ -138,6 +147,7 @@ def plan_moves(
             task_id=task.id,
             from_node_id=source.id,
             to_node_id=destination.id,
+            reason=local_data.notice(task, source.node),
         )
 
 

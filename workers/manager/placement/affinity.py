@@ -3,7 +3,8 @@
 A host process prefers the node it last ran on, and skips nodes that lack its executable, directory
 or user. Both facts are passed from task to task in labels. A replica of a service with `swarmd.pin`
 requires its node; that is stored as a Pin, which outlives the tasks. An imported or transferred
-replica prefers its host, and requires it if it has data there.
+replica prefers its host, and requires it if it has data there. A container prefers its node only
+if it has `local_data`.
 """
 
 from dataclasses import dataclass
@@ -18,7 +19,7 @@ from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.engines import engine_of
 from swarmd.api.settings import options
 from swarmd.store import ReadTx
-from workers.manager.placement import fit, hosts, loss_policy
+from workers.manager.placement import fit, hosts, local_data, loss_policy
 
 MAX_SKIPPED_NODES: Final = 16
 """The number of nodes that are skipped in a row before the restart policy applies."""
@@ -68,6 +69,8 @@ def resolve(tx: ReadTx, task: api.Task) -> Affinity:
         node = tx.nodes.get(hosts.node_for(tx, host, task))
         if node is not None and not nodes.is_drained(node) and fit.satisfies(task.spec, node):
             return Affinity(node.id, pinned=bool(volumes.local_data(task.spec)))
+    if previous and not tasks.is_host_process(task) and local_data.names(task):
+        return Affinity(hosts.node_for(tx, previous, task))  # even if the node is degraded
     skipped = TaskLabel.SKIPPED_NODES.read(task)
     leaves = previous in skipped or _has_healthier_node(tx, task, previous, skipped)
     return Affinity("" if leaves else previous, skipped=skipped)
@@ -90,7 +93,8 @@ def inherit(task: api.Task, previous: api.Task) -> None:
     has_arrived = tasks.is_running(previous) or tasks.was_interrupted(previous)
     if not has_arrived and TaskLabel.HOST.is_set(previous) and volumes.local_data(task.spec):
         TaskLabel.HOST.copy(previous, task)
-    if task.node_id or not (tasks.is_host_process(task) or options.of_task(task).pin):
+    keeps_data = set(local_data.names(task)).intersection(local_data.names(previous))
+    if task.node_id or not (keeps_data or tasks.is_host_process(task) or options.of_task(task).pin):
         return
     if node_id := last_node(previous):
         TaskLabel.PREVIOUS_NODE.write(task, node_id)
@@ -101,7 +105,7 @@ def inherit(task: api.Task, previous: api.Task) -> None:
 
 def last_node(task: api.Task) -> str:
     """Return the node on which the replica last ran or may be running, or "" if there is none."""
-    if tasks.has_started(task):
+    if tasks.has_started(task) or task.status.container.container_id:
         return task.node_id
     assigned = "" if task.status.state == api.TaskState.REJECTED else task.node_id
     return TaskLabel.PREVIOUS_NODE.read(task) or assigned

@@ -13,7 +13,7 @@ from typing import Any, Final, Self
 
 from swarmd import api
 from swarmd.api import nodes
-from swarmd.api.conditions import TaskCondition
+from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.networking import network_addresses
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeRequest,
@@ -173,7 +173,9 @@ def _explain_candidates(
     candidates: Sequence[NodeInfo],
     limit: int,
 ) -> Placement:
-    pinned_to = snapshot.pins.get(affinity.pin_id(group[0]), "")
+    is_held = _pin_message(group[0]) and not group[0].node_id
+    awaited = TaskLabel.PREVIOUS_NODE.read(group[0]) if is_held else ""
+    pinned_to = snapshot.pins.get(affinity.pin_id(group[0]), awaited)
     query = Query(group[0], node_set.demand(group[0]), node_set, snapshot.service_name, pinned_to)
     placement = verdicts.explain_placement(query, candidates, limit)
     placement.alike = len(group)

@@ -1,5 +1,6 @@
 """The scheduler's event loop."""
 
+import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -9,16 +10,17 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import nodes, tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.clock import Clock, iter_cooperatively
+from swarmd.clock import Clock, iter_cooperatively, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, Watcher, by
 from swarmd.store.events import AnyChange
 from workers.manager.guard import Guard
 from workers.manager.ipam.address_pool import AddressPool, NoAddressError
-from workers.manager.placement import affinity
+from workers.manager.placement import affinity, local_data
 from workers.manager.scheduler import decisions
 from workers.manager.scheduler.backlog import Backlog
+from workers.manager.scheduler.data_waits import DataWaits
 from workers.manager.scheduler.decisions import Decision
 from workers.manager.scheduler.node_info import MAX_FAILURES, NodeInfo, group_key, is_desired
 from workers.manager.scheduler.node_set import NodeSet
@@ -74,9 +76,23 @@ class Scheduler:
                     continue
             elif self._out_of_addresses:
                 continue  # retry now: other nodes may already be attached to the full network
-            for event in await watcher.next():
+            for event in await self._next_events(watcher):
                 with self._guard:
                     self._observe(event)
+            if self._waits.expire():
+                self._unassigned.retry_all()
+
+    async def _next_events(self, watcher: Watcher) -> list[Event]:
+        """Return the next events, or none if a task's wait for its data ends first."""
+        if watcher.has_pending or (seconds := self._waits.seconds_left()) is None:
+            return await watcher.next()
+        events, arrived = asyncio.create_task(watcher.next()), asyncio.Event()
+        events.add_done_callback(lambda _: arrived.set())
+        try:
+            await wait_event(arrived, self._clock, seconds)
+            return events.result() if events.done() else []
+        finally:
+            events.cancel()
 
     async def _schedule(self) -> None:
         """Place and commit the due tasks, then sleep for as long as placement took.
@@ -172,6 +188,8 @@ class Scheduler:
         if preference.pinned:
             reason = affinity.pin_message(tx, task, preference.node_id, placed.reason)
             return replace(placed, reason=reason)
+        if node is not None and (reason := self._waits.hold(tx, task, node.node, placed.reason)):
+            return replace(placed, reason=reason)
         return None
 
     def _shut_down_undesired(self, group: Iterable[api.Task]) -> Iterator[Decision]:
@@ -204,6 +222,7 @@ class Scheduler:
 
     def _reset(self) -> None:
         self._nodes = NodeSet(self._addresses.full)
+        self._waits = DataWaits(self._clock)
         self._unassigned = Backlog()
         self._preassigned = Backlog()
         self._preassigned_ids: set[str] = set()  # tasks that were created for a specific node
@@ -230,6 +249,7 @@ class Scheduler:
                 self._remove_task(task)
             case Deleted(api.Node() as node):
                 self._nodes.drop(node.id)
+                self._retry_all()
             case Updated(api.Service()):
                 self._retry_all()
             case Deleted(api.Volume() as volume):
@@ -263,6 +283,7 @@ class Scheduler:
             self._unassigned.put(task)
 
     def _dequeue(self, task_id: str) -> None:
+        self._waits.discard(task_id)
         self._unassigned.drop(task_id)
         self._preassigned.drop(task_id)
 
@@ -309,6 +330,8 @@ def _temporary_obstacle(tx: ReadTx, task: api.Task, node: NodeInfo) -> str:
 
 
 def _releases_pins(event: Any) -> bool:
+    if local_data.wait_seconds(event.old) != local_data.wait_seconds(event.object):
+        return True
     return affinity.has_pins(event.old) and not affinity.has_pins(event.object)
 
 

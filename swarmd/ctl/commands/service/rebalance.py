@@ -55,7 +55,7 @@ async def rebalance(
     if output_format == "json":
         echo_untrusted(to_json({"Changes": rows, "Skipped": skipped}, indent=2))
     elif rows:
-        task_changes.show_rows(rows, with_reasons=False)
+        task_changes.show_rows(rows, with_reasons=any(row["Reason"] for row in rows))
     elif not (names and skipped):
         click.echo("No task needs to move", err=True)
     for name, reason in skipped.items():

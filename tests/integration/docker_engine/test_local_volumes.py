@@ -1,0 +1,60 @@
+"""A replica keeps its volume while its Docker Engine or its node restarts."""
+
+import pytest
+
+from swarmd.api.conditions import TaskCondition
+from tests.support.cluster import RealNode, wait
+from tests.support.docker_engine import IMAGE, docker_daemon
+from tests.support.exec_client import run_ctl
+from tests.support.sandbox import SECONDS, ctl
+
+pytestmark = pytest.mark.timeout(240)
+
+
+@pytest.fixture
+def cluster(dockerd):
+    with RealNode(f"--engine-addr={dockerd.address}", "--hostname=one") as manager:
+        manager.run()
+        token = ctl(manager, "cluster", "join-token", "--quiet", "worker").strip()
+        join = ("--join-addr", manager.remote, "--join-token", token, "--hostname=two")
+        with (
+            docker_daemon(live_restore=False) as docker,
+            RealNode(f"--engine-addr={docker.address}", *join) as worker,
+        ):
+            worker.start()
+            yield manager, worker, docker
+
+
+def test_replica_returns_to_its_volume(cluster):
+    manager, worker, docker = cluster
+
+    def files():
+        manager.settled(seconds=SECONDS)
+        return run_ctl(manager, "exec", "db", "ls", "/data").stdout.split()
+
+    def is_waiting():
+        return any(TaskCondition.PINNED.holds(task.status) for task in manager.tasks())
+
+    flags = ("--name=db", "--mount=src=rows,dst=/data", "--restart-delay=0s", "--stop-signal=KILL")
+    ctl(manager, "node", "pause", "one")
+    ctl(manager, "service", "create", "--detach", *flags, IMAGE, "sleep", "1000")
+    assert [] == files()
+    ctl(manager, "node", "activate", "one")
+    run_ctl(manager, "exec", "db", "touch", "/data/row")
+
+    docker.stop()
+    wait(is_waiting, "the replica to wait for its engine", SECONDS)
+    docker.start()
+    assert [b"row"] == files()
+
+    assert 0 == worker.swarmd("stop", "--tasks").returncode
+    wait(is_waiting, "the replica to wait for its node", SECONDS)
+    worker.start()
+    assert [b"row"] == files()
+
+    notice = "its data (rows) stays behind on two"
+    assert notice not in ctl(manager, "explain", "db")
+    assert notice in ctl(manager, "plan", "--drain", "two")
+    ctl(manager, "node", "drain", "--wait", "two")
+    wait(lambda: notice in ctl(manager, "explain", "db"), "the journal entry")
+    manager.remove_service(manager.tasks()[0].service_id)
