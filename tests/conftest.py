@@ -15,8 +15,10 @@ from xdist.scheduler import LoadFileScheduling
 
 from tests.support import node_registry
 from tests.support.plugins.failure_summary import FailureSummary
+from tests.support.plugins.isolation import Isolation
 from tests.support.plugins.leftovers import Leftovers
 from tests.support.plugins.random_delays import RandomDelays
+from tests.support.plugins.results import CpuTimes, Results
 from tests.support.plugins.shared_fixtures import SharedFixtures
 
 # Property tests are seeded, and must not fail because the machine is busy.
@@ -90,16 +92,22 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--failure-summary", type=Path, help="append each failure and its cause to this file"
     )
+    parser.addoption("--results", type=Path, help="append each outcome and its time to this file")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     register, options = config.pluginmanager.register, config.option
     register(Leftovers(config))
+    register(isolation := Isolation())
     register(SharedFixtures())
     if options.delay_seed is not None:
         register(RandomDelays(options.delay_seed))
     if options.failure_summary and not hasattr(config, "workerinput"):
         register(FailureSummary(options.failure_summary))
+    if options.results:
+        register(CpuTimes(isolation.cpu_seconds))
+        if not hasattr(config, "workerinput"):
+            register(Results(options.results))
 
 
 def pytest_runtest_logstart() -> None:

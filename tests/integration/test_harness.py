@@ -1,6 +1,8 @@
 """The plugins and helpers on which the end-to-end tests rely."""
 
+import os
 import shutil
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -61,6 +63,15 @@ def test_reads_too_late(number):
     (timer := threading.Timer(0.05, int)).start()
     assert timer.is_alive(), "lost the race"
 """
+ISOLATED = """
+import os, pathlib, socket
+def test_uses_a_port_of_the_parent():
+    socket.create_server(("127.0.0.1", {port})).close()
+    pathlib.Path("/run/netns/{port}").touch()
+    names = [os.readlink(f"/proc/self/ns/{{kind}}") for kind in ("net", "mnt", "ipc")]
+    with open("summary", "a") as file:
+        file.write("".join(name + os.linesep for name in names))
+"""
 
 
 def run_pytest(directory: Path, source: str, *options: str) -> tuple[int, list[str]]:
@@ -91,6 +102,24 @@ def test_shared_node_is_rebuilt_and_failures_are_summarized(tmp_path: Path):
         "ERROR in setup of test_it.py::test_cannot_start",
         "    OSError: no such program",
     ]
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="namespaces require root")
+def test_each_worker_has_its_own_namespaces(tmp_path: Path):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+        status, names = run_pytest(tmp_path, ISOLATED.format(port=port), "-n2", "--dist=each")
+    assert (0, 6) == (status, len(set(names)))
+    assert not Path(f"/run/netns/{port}").exists()
+
+
+def test_teardown_kills_a_detached_process_without_markers():
+    with RealNode() as node:
+        if not node._cgroup:
+            pytest.skip("requires root and cgroup v2")
+        script = "setsid sleep 1000 >/dev/null 2>&1 & echo $!"
+        pid = int(node._run_command(["env", "-i", "sh", "-c", script]).stdout)
+    wait(lambda: not is_alive(pid), "the process to exit", 5)
 
 
 def test_random_delays_expose_a_race(tmp_path: Path):

@@ -44,7 +44,7 @@ from swarmd.rpc.channel import fetch_server_certificate
 from swarmd.state import mirror
 from swarmd.state.state_dir import StateDir, supervisord_socket, usual_supervisord_socket
 from tests.fakes.running_node import is_alive
-from tests.support import builders, fork_client, node_registry
+from tests.support import builders, cgroups, fork_client, node_registry
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
 from tests.support.settling import find_unsettled
@@ -109,6 +109,7 @@ class RealNode:
             "SWARMD_NETWORKS": "off",  # leave the host's network devices alone
         }
         self._foreground: list[subprocess.Popen[bytes]] = []
+        self._cgroup: Path | None = None
         self._log_offset = 0  # bytes
         self._connection = contextlib.ExitStack()
         self._control: Any = None
@@ -117,12 +118,16 @@ class RealNode:
 
     def __enter__(self) -> Self:
         node_registry.add(self)
+        self._cgroup = cgroups.create(self.root.name)
         return self
 
     def __exit__(self, *_: object) -> None:
         self._connection.close()
         node_registry.finish(self)
         self.kill_all()
+        if self._cgroup:
+            cgroups.remove(self._cgroup)
+            self._cgroup = None
         for directory in (self.state_dir, self.state_dir / "supervisor"):
             StateDir(directory).remove_volatile()
         shutil.rmtree(self.root, ignore_errors=True)
@@ -139,7 +144,7 @@ class RealNode:
     def spawn(self) -> "subprocess.Popen[bytes]":
         """Start `swarmd run` without waiting for readiness. Its output goes to `log`."""
         with self.log_path.open("ab") as log:
-            process = fork_client.spawn(self.argv(), self.environment, log)
+            process = fork_client.spawn(self.argv(), self.environment, log, self._cgroup)
         self._foreground.append(process)
         return process
 
@@ -183,7 +188,7 @@ class RealNode:
 
     def _run_command(self, argv: list[str]) -> "subprocess.CompletedProcess[str]":
         return subprocess.run(
-            argv,
+            cgroups.wrap(self._cgroup, argv),
             env=self.environment,
             cwd=ROOT,
             capture_output=True,
@@ -417,7 +422,19 @@ class RealNode:
         return [path for name in names for path in (*root.glob(name), *root.glob(f"*/{name}"))]
 
     def kill_all(self) -> None:
-        """Kill all of the node's processes and remove its cgroups."""
+        """Kill all of the node's processes in one step, and remove the cgroups of its tasks."""
+        # If the node runs outside its cgroup, it would see its tasks exit.
+        if self._cgroup and not cgroups.is_empty(self._cgroup):
+            groups = cgroups.kill([self._cgroup, *self.cgroups()])
+            wait(lambda: all(map(cgroups.is_empty, groups)), "the killed processes to exit")
+        self._kill_marked()
+        for process in self._foreground:
+            process.wait(10)
+        for base in self.cgroups():
+            cgroups.remove(base)
+
+    def _kill_marked(self) -> None:
+        """Suspend and then kill the processes that have no cgroup, as for a regular user."""
         deadline, killed = time.monotonic() + 10, []
         while (remaining := self.processes()) and time.monotonic() < deadline:
             for pid in _freeze(remaining):
@@ -428,10 +445,6 @@ class RealNode:
         # An exiting process loses its environment, and so its marker, before it closes its files.
         while not all(map(_has_exited, killed)) and time.monotonic() < deadline:
             time.sleep(0.02)
-        for process in self._foreground:
-            process.wait(10)
-        for base in self.cgroups():
-            _remove_cgroups(base)
         assert not remaining, f"processes survived SIGKILL: {remaining}"
 
     @property
@@ -493,9 +506,3 @@ def _read(path: str) -> bytes:
             return file.read()
     except OSError:
         return b""  # the process exited or belongs to another user
-
-
-def _remove_cgroups(base: Path) -> None:
-    for directory, _, _ in os.walk(base, topdown=False):
-        with contextlib.suppress(OSError):
-            Path(directory).rmdir()

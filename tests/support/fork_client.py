@@ -17,10 +17,12 @@ import subprocess
 import sys
 import threading
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import IO, Any, Final
 
 from swarmd.supervision.template import as_subreaper
 from swarmd.system import libc
+from tests.support import cgroups
 from tests.support.paths import ROOT
 from tests.support.process_marks import get_mark
 
@@ -67,15 +69,19 @@ class ForkedProcess:
         self.send_signal(signal.SIGKILL)
 
 
-def spawn(argv: Sequence[str], environment: Mapping[str, str], log: IO[bytes]) -> Any:
+def spawn(
+    argv: Sequence[str], environment: Mapping[str, str], log: IO[bytes], cgroup: Path | None
+) -> Any:
     """Start a command with its output in `log`, using the fork server if possible."""
     program, network = list(argv), ""
     if argv[0] == "nsenter" and argv[2] == "--":
         network, program = argv[1].removeprefix("--net="), program[3:]
     if program[: len(_PROGRAM)] != _PROGRAM:
-        return subprocess.Popen(argv, stdout=log, stderr=log, env=environment, cwd=ROOT)
+        return subprocess.Popen(
+            cgroups.wrap(cgroup, argv), stdout=log, stderr=log, env=environment, cwd=ROOT
+        )
     request = {"argv": program, "environment": dict(environment), "network": network}
-    request["mark"] = get_mark()
+    request |= {"mark": get_mark(), "cgroup": str(cgroup or "")}
     with _lock, as_subreaper():
         server = _start_server(frozenset(_startup_variables(environment).items()))
         socket.send_fds(server, [json.dumps(request).encode()], [log.fileno()])

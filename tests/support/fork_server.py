@@ -18,6 +18,7 @@ import ssl
 import sys
 import traceback
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from supervisor import rpcinterface, supervisord  # noqa: F401  preload for supervisord
@@ -26,6 +27,7 @@ from swarmd.supervision import template as template_manager
 from swarmd.supervision import template_process
 from swarmd.supervision.environment import child_environment
 from swarmd.system.libc import LIBC
+from tests.support import cgroups
 from tests.support.delays import SEED_VARIABLE, delay_node
 from tests.support.fork_client import MAX_REQUEST_BYTES, SOCKET_FD_VARIABLE, ForkedProcess
 from tests.support.namespaces import enter_network_namespace
@@ -58,10 +60,12 @@ def _serve(link: socket.socket) -> None:
 
 
 def _run_node(
-    argv: list[str], environment: dict[str, str], network: str, mark: int, log: int
+    *, argv: list[str], environment: dict[str, str], network: str, mark: int, cgroup: str, log: int
 ) -> NoReturn:
     """Run `python -m swarmd run` in this forked process."""
     set_mark(mark)
+    if cgroup:
+        cgroups.join(Path(cgroup))
     if seed := environment.get(SEED_VARIABLE):
         delay_node(seed)
     if network:

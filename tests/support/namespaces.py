@@ -6,10 +6,10 @@ from typing import Final
 
 from swarmd.system.libc import LIBC
 
-_CLONE_NEWNET: Final = 0x40000000
+CLONE_NEWNET: Final = 0x40000000
 
 
 def enter_network_namespace(path: str) -> None:
     with Path(path).open("rb") as namespace:
-        if LIBC.setns(namespace.fileno(), _CLONE_NEWNET):
+        if LIBC.setns(namespace.fileno(), CLONE_NEWNET):
             raise OSError(ctypes.get_errno(), f"cannot enter {path}")
