@@ -9,13 +9,13 @@ import asyncio
 import contextlib
 import resource
 import socket
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Iterable
 from typing import Any, Final
 
 from swarmd.clock import Clock, time_limit, wait_readable
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
-from workers.agent.networks.ingress.plan import Plan
+from workers.agent.networks.ingress.plan import Plan, PortKey
 from workers.agent.networks.ingress.rules import ManagedTable
 from workers.agent.networks.ingress.tables import Chain, Elements, Table
 
@@ -36,7 +36,8 @@ class IPv6Proxy:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._host = ""
-        self._ports: set[tuple[str, int]] = set()
+        self._ports: set[PortKey] = set()
+        self._direct: frozenset[PortKey] = frozenset()
         self._updated = asyncio.Event()
         self._flows: set[asyncio.Task[None]] = set()
         self._udp_upstreams: dict[tuple[_Address, _Address], socket.socket] = {}
@@ -46,8 +47,9 @@ class IPv6Proxy:
     def update(self, plan: Plan) -> None:
         """Serve the ports that are open on all addresses and not used by another program."""
         self._host = plan.attachment.node.host  # not loopback, which a task might trust
-        taken = {(protocol, port) for _, protocol, port in plan.conflicts}
-        self._ports = {port.key for port in plan.ports if port.listen is None} - taken
+        self._ports = {port.key for port in plan.ports if port.listen is None}
+        self._ports -= plan.conflicts.foreign
+        self._direct = plan.conflicts.direct
         self._updated.set()
 
     async def run(self) -> None:
@@ -74,7 +76,7 @@ class IPv6Proxy:
             ),
             "sw-relay": Chain(
                 (
-                    "socket transparent 0 accept",  # a program listens on this IPv6 port itself
+                    "meta l4proto . th dport @sw-direct socket transparent 0 accept",
                     f"meta l4proto tcp tproxy to [::1]:{tcp_port}",
                     f"meta l4proto udp tproxy to [::1]:{udp_port}",
                 )
@@ -85,8 +87,7 @@ class IPv6Proxy:
             while True:
                 await self._updated.wait()
                 self._updated.clear()
-                keys = {f"{protocol} . {port}" for protocol, port in self._ports}
-                sets = {"sw-ports": Elements("inet_proto . inet_service", keys)}
+                sets = {"sw-ports": _port_set(self._ports), "sw-direct": _port_set(self._direct)}
                 try:
                     await table.apply(Table(TABLE, sets, chains, "ip6"))
                 except SwarmError as error:
@@ -154,6 +155,11 @@ class IPv6Proxy:
             log.debug("IPv6 flow ended", extra=fields(reason=errors.exceptions[0]))
         finally:
             del self._udp_upstreams[source, target]
+
+
+def _port_set(ports: Iterable[PortKey]) -> Elements:
+    keys = {f"{protocol} . {port}" for protocol, port in ports}
+    return Elements("inet_proto . inet_service", keys)
 
 
 def _bind(kind: socket.SocketKind, address: _Address) -> socket.socket:

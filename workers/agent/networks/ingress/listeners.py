@@ -1,13 +1,16 @@
 """Find listening sockets and the processes that own them by reading /proc."""
 
+import contextlib
 import os
 import re
 import socket
 import sys
-from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
+
+import psutil
 
 _PROC: Final = Path("/proc")
 _LISTEN: Final = "0A"
@@ -15,34 +18,37 @@ _UNCONNECTED: Final = "07"
 _FILES: Final = {"tcp": ("tcp", "tcp6"), "udp": ("udp", "udp6")}
 _IPV4_MAPPED: Final = "0000000000000000FFFF0000"
 _ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104  not used for binding
-_MAX_ANCESTORS: Final = 64
+_TASK_CGROUP: Final = re.compile(r"/swarmd/[^/\n]+/([^/\n]+)")
 
 
 @dataclass(frozen=True, slots=True)
 class Listener:
-    """A listening socket. The address 0.0.0.0 means all addresses."""
+    """A listening socket. The address 0.0.0.0 means all addresses, and "" one IPv6 address."""
 
     protocol: str
     address: str
     port: int
     inode: str
-    backlog: int = 0
+    backlog: int = field(default=0, compare=False)
     """The number of connections that are waiting to be accepted."""
 
 
 @dataclass(frozen=True, slots=True)
 class Owner:
-    """The process that owns a socket."""
+    """The process that owns a socket. It is empty if none is visible, as for a kernel service."""
 
-    pid: int
-    name: str
+    name: str = ""
+    lineage: tuple[int, ...] = ()
+    """Its PID, followed by those of its ancestors."""
+    program_id: str = ""
+    """The ID of the task or setup command whose cgroup it is in."""
 
     def __str__(self) -> str:
-        return f"{self.name} (process {self.pid})"
+        return f"{self.name} (process {self.lineage[0]})" if self.lineage else "another program"
 
 
 def list_listeners(protocol: str, process: str = "self") -> Iterator[Listener]:
-    """Yield the IPv4 and dual-stack listeners in the network namespace of a process."""
+    """Yield the listeners in the network namespace of a process."""
     for name in _FILES.get(protocol, ()):
         try:
             with (_PROC / process / "net" / name).open() as file:
@@ -64,10 +70,8 @@ def _parse_listeners(protocol: str, rows: Iterable[str]) -> Iterator[Listener]:
         address, port = fields[1].split(":")
         if protocol == "udp" and int(port, 16) in ephemeral:
             continue  # a client socket that is waiting for a response
-        if ipv4 := _parse_address(address):
-            yield Listener(
-                protocol, ipv4, int(port, 16), fields[9], int(fields[4].split(":")[1], 16)
-            )
+        backlog = int(fields[4].split(":")[1], 16)
+        yield Listener(protocol, _parse_address(address), int(port, 16), fields[9], backlog)
 
 
 def _ephemeral_ports() -> range:
@@ -93,37 +97,23 @@ def find_owners(inodes: Collection[str]) -> dict[str, Owner]:
     for process in _PROC.iterdir() if inode_by_link else ():
         if process.name.isdecimal():
             for target in _open_files(process):
-                if inode := inode_by_link.get(target):
-                    owners.setdefault(inode, Owner(int(process.name), _process_name(process)))
+                if (inode := inode_by_link.get(target)) and inode not in owners:
+                    with contextlib.suppress(OSError):  # the process has exited
+                        owners[inode] = _describe(process)
     return owners
 
 
 def _open_files(process: Path) -> Iterator[str]:
-    try:
+    with contextlib.suppress(OSError):  # the process has exited
         for entry in os.scandir(process / "fd"):
-            yield str(Path(entry.path).readlink())
-    except OSError:
-        return  # the process exited or closed the file during the scan
+            with contextlib.suppress(OSError):  # it has closed this file
+                yield str(Path(entry.path).readlink())
 
 
-def _process_name(process: Path) -> str:
-    try:
-        return (process / "comm").read_text().strip()
-    except OSError:
-        return "a process"
-
-
-def find_service(pid: int, services_by_pid: Mapping[int, str]) -> str:
-    """Return the service of a process or its nearest ancestor, or "" if there is none."""
-    for _ in range(_MAX_ANCESTORS):
-        if pid in services_by_pid:
-            return services_by_pid[pid]
-        try:
-            stat = (_PROC / str(pid) / "stat").read_text()
-        except OSError:
-            return ""
-        match = re.match(r".*\) \S (\d+)", stat, re.DOTALL)
-        pid = int(match[1]) if match else 0
-        if pid <= 1:
-            return ""
-    return ""
+def _describe(process: Path) -> Owner:
+    name = (process / "comm").read_text(errors="replace").strip()
+    cgroup = _TASK_CGROUP.search((process / "cgroup").read_text(errors="replace"))
+    lineage = [int(process.name)]
+    with contextlib.suppress(psutil.Error):
+        lineage += [parent.pid for parent in psutil.Process(lineage[0]).parents()]
+    return Owner(name, tuple(lineage), cgroup[1] if cgroup else "")

@@ -29,12 +29,13 @@ from workers.agent.networks.ingress.ipv6_proxy import IPv6Proxy
 from workers.agent.networks.ingress.plan import (
     Attachment,
     Backend,
+    Conflicts,
     LocalState,
     Peer,
     Plan,
     PublishedPort,
 )
-from workers.agent.networks.ingress.port_conflicts import ConflictDetector, Conflicts
+from workers.agent.networks.ingress.port_conflicts import ConflictDetector
 from workers.agent.networks.ingress.readiness import ReadinessTracker, TaskPort
 from workers.agent.networks.ingress.rules import ManagedTable
 from workers.agent.session.session import first_error
@@ -74,7 +75,7 @@ class RoutingMesh(TrafficRouter):
         self._is_installed = False
         self._peers: tuple[Peer, ...] = ()
         self._needs_resync = True  # also check for changes made by other programs
-        self._conflicts: Conflicts = frozenset()
+        self._conflicts = Conflicts()
         self._wakeup = asyncio.Event()
         self._requested_generation = self._applied_generation = 0
         self._applied = asyncio.Event()
@@ -240,18 +241,13 @@ class RoutingMesh(TrafficRouter):
             ((task.id, pid) for task, pid in self._processes()),
             plan.tcp_ports(self._discovery, self._node_id),
         )
-        published = plan.list_published_ports(self._discovery, self._local_state())
+        published = await self._list_ports()
         all_peers = plan.list_peers(self._discovery)
         others = (peer for node_id, peer in all_peers.items() if node_id != self._node_id)
         peers = tuple(sorted(others, key=lambda peer: peer.address))
         targets = plan.forwarding_targets(published)
         self._probe_targets = tuple(peer for peer in peers if peer.address in targets)
         ports = plan.exclude_unreachable(published, self._unreachable)
-        names = {port.key: port.service for port in ports}
-        if self._needs_resync or names.keys() - {port.key for port in self._ports}:
-            self._conflicts = await asyncio.to_thread(
-                self._conflict_detector.scan, names, self._services_by_pid()
-            )
         desired = Plan(
             attachment=attachment,
             peers=peers,
@@ -273,6 +269,17 @@ class RoutingMesh(TrafficRouter):
         self._error, self._is_installed = "", True
         old_ports, self._ports = self._ports, ports
         await asyncio.to_thread(_flush_conntrack, old_ports, ports, self._find_newly_dead(peers))
+
+    async def _list_ports(self) -> tuple[PublishedPort, ...]:
+        """Return the ports that need rules. Scan for conflicts if one has opened or closed."""
+        local, contested = self._local_state(), self._conflicts.contested
+        ports = plan.list_published_ports(self._discovery, local, contested)
+        if not self._needs_resync and _served(ports) == _served(self._ports):
+            return ports
+        self._conflicts = await asyncio.to_thread(
+            self._conflict_detector.scan, plan.port_owners(self._discovery), list(self._processes())
+        )
+        return plan.list_published_ports(self._discovery, local, self._conflicts.contested)
 
     def _local_state(self) -> LocalState:
         tasks = list(self._tasks())
@@ -300,10 +307,6 @@ class RoutingMesh(TrafficRouter):
 
     def _processes(self) -> Iterable[tuple[api.Task, int]]:
         return ((task, status.container.pid) for task, status in self._tasks())
-
-    def _services_by_pid(self) -> dict[int, str]:
-        """Map the main PID of each local task to the name of its service."""
-        return {pid: task.service_annotations.name for task, pid in self._processes() if pid}
 
     def _find_newly_dead(self, peers: Iterable[Peer]) -> list[str]:
         """Return, once each, the unreachable nodes for which the managers list no more tasks."""
@@ -350,6 +353,10 @@ def _ingress_address(task: api.Task) -> str:
     return next((attachment.addresses[0].partition("/")[0] for attachment in attachments), "")
 
 
+def _served(ports: Iterable[PublishedPort]) -> set[plan.PortKey]:
+    return {port.key for port in ports if port.has_backend}
+
+
 def _flush_conntrack(
     old: Iterable[PublishedPort], new: Iterable[PublishedPort], dead: Iterable[str]
 ) -> None:
@@ -358,11 +365,6 @@ def _flush_conntrack(
     removed |= {Backend("tcp", node=address, is_dead=True) for address in dead}
     if removed:
         conntrack.delete_stale(removed)
-    old_keys = {published.key for published in old}
-    opened = [
-        published.port
-        for published in new
-        if published.protocol == "udp" and published.key not in old_keys
-    ]
+    opened = [port for protocol, port in _served(new) - _served(old) if protocol == "udp"]
     if opened:
         conntrack.delete_untranslated("udp", opened)

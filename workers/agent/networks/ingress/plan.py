@@ -1,7 +1,7 @@
 """Choose the backends of each published port: local tasks and the other nodes that have tasks."""
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address
@@ -15,6 +15,8 @@ from workers.agent.networks.discovery import Discovery
 
 INGRESS: Final = api.PortConfig.PublishMode.INGRESS
 _PROTOCOLS: Final = {number: name.lower() for name, number in api.PortConfig.Protocol.items()}
+PortKey = tuple[str, int]
+"""A protocol and a port number."""
 
 
 def node_number(address: str) -> int:
@@ -59,11 +61,15 @@ class PublishedPort:
     prefer_local: bool = False
 
     @property
+    def has_backend(self) -> bool:
+        return bool(self.local_tasks or self.remote_nodes)
+
+    @property
     def uses_remote_nodes(self) -> bool:
         return bool(self.remote_nodes) and not (self.prefer_local and self.local_tasks)
 
     @property
-    def key(self) -> tuple[str, int]:
+    def key(self) -> PortKey:
         return self.protocol, self.port
 
 
@@ -76,14 +82,27 @@ class Attachment:
 
 
 @dataclass(frozen=True, slots=True)
+class Conflicts:
+    """The local listeners on published ports."""
+
+    taken: frozenset[tuple[str, str, int]] = frozenset()
+    """Each address, protocol and port that is left to its listener. 0.0.0.0 is any address."""
+    foreign: frozenset[PortKey] = frozenset()
+    """The ports on which one of the host's own programs accepts IPv4 clients."""
+    direct: frozenset[PortKey] = frozenset()
+    """The ports whose listeners may accept IPv6 clients themselves."""
+    contested: frozenset[PortKey] = frozenset()
+    """The ports on which another service's task listens."""
+
+
+@dataclass(frozen=True, slots=True)
 class Plan:
     """The input from which this node's rules and routes are generated."""
 
     attachment: Attachment
     peers: tuple[Peer, ...] = ()
     ports: tuple[PublishedPort, ...] = ()
-    conflicts: frozenset[tuple[str, str, int]] = field(default_factory=frozenset)
-    """The address, protocol and port of other programs' listeners. 0.0.0.0 is any address."""
+    conflicts: Conflicts = Conflicts()
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,18 +181,36 @@ def find_attachment(node: Peer, addresses: Mapping[str, Sequence[str]]) -> Attac
     return Attachment(device, replace(node, host=external[0] if external else node.address))
 
 
-def list_published_ports(discovery: Discovery, local: LocalState) -> tuple[PublishedPort, ...]:
-    """Return the published ports that have a backend. Connections to the others are refused."""
+def port_owners(discovery: Discovery) -> dict[PortKey, str]:
+    """Return the name of the service that publishes each port."""
+    return {
+        (_PROTOCOLS[port.protocol], port.published_port): service.name
+        for service, port in _ingress_ports(discovery)
+    }
+
+
+def _ingress_ports(discovery: Discovery) -> Iterator[tuple[FoundService, api.PortConfig]]:
     network = ingress_id(discovery)
-    nodes = {node_id: peer.address for node_id, peer in list_peers(discovery).items()}
-    ports = (
-        _plan_port(service, port, discovery.service_tasks(service.id), nodes, network, local)
+    return (
+        (service, port)
         for service in discovery.services.values()
         if any(attachment.id == network for attachment in service.networks)
         for port in service.ports
         if port.publish_mode == INGRESS and port.published_port
     )
-    served = (published for published in ports if published.local_tasks or published.remote_nodes)
+
+
+def list_published_ports(
+    discovery: Discovery, local: LocalState, contested: AbstractSet[PortKey] = frozenset()
+) -> tuple[PublishedPort, ...]:
+    """Return the published ports that have a backend or are contested. The others need no rule."""
+    network = ingress_id(discovery)
+    nodes = {node_id: peer.address for node_id, peer in list_peers(discovery).items()}
+    ports = (
+        _plan_port(service, port, discovery.service_tasks(service.id), nodes, network, local)
+        for service, port in _ingress_ports(discovery)
+    )
+    served = (port for port in ports if port.has_backend or port.key in contested)
     return tuple(sorted(served, key=lambda published: published.key))
 
 

@@ -1,26 +1,27 @@
-"""Detect published ports that another program is using. The routing mesh skips those ports."""
+"""Decide who gets a published port on which a local program listens.
 
-from collections.abc import Iterable, Iterator, Mapping
+One of the host's own programs keeps it, so that publishing port 22 does not lock anyone out. A task
+never gets another service's port.
+"""
 
+from collections.abc import Iterable, Mapping, Sequence
+
+from swarmd import api
+from swarmd.api.networking import endpoints
 from swarmd.logs import fields, get_logger
-from workers.agent.networks.ingress.listeners import (
-    Listener,
-    Owner,
-    find_owners,
-    find_service,
-    list_listeners,
-)
+from workers.agent.networks.ingress.listeners import Listener, Owner, find_owners, list_listeners
+from workers.agent.networks.ingress.plan import Conflicts, PortKey
 
 log = get_logger(__name__)
-Conflicts = frozenset[tuple[str, str, int]]
 
 
 class ConflictDetector:
     """A scanner for port conflicts that caches the owner of each socket while it is open."""
 
     def __init__(self) -> None:
-        self._owners: dict[str, Owner | None] = {}
-        self._reported: dict[tuple[str, int], str] = {}
+        self._owners: dict[Listener, Owner] = {}
+        self._reported: dict[PortKey, str] = {}
+        self._contested: set[PortKey] = set()
 
     @property
     def summary(self) -> str:
@@ -28,56 +29,87 @@ class ConflictDetector:
             f"{port}/{protocol}: {program}" for (protocol, port), program in self._reported.items()
         )
 
-    def scan(self, published: Mapping[tuple[str, int], str], tasks: Mapping[int, str]) -> Conflicts:
-        """Return the address, protocol and port of each conflicting listener.
+    def scan(
+        self, published: Mapping[PortKey, str], tasks: Sequence[tuple[api.Task, int]]
+    ) -> Conflicts:
+        """Classify the listeners on the `published` ports, which map to their services' names.
 
-        `published` maps ports, and `tasks` maps PIDs, to service names. A task that listens on a
-        port that its own service publishes is not a conflict.
+        `tasks` has each local task with its main PID, which is 0 until the task is running.
         """
-        listeners = [
-            listener
-            for listener in _list_all_listeners(published)
-            if (listener.protocol, listener.port) in published
-        ]
-        new = {listener.inode for listener in listeners} - self._owners.keys()
-        self._owners = {listener.inode: self._owners.get(listener.inode) for listener in listeners}
-        self._owners |= find_owners(new)
-        conflicts = {
-            listener: owner
+        self._update_owners(published)
+        taken: set[tuple[str, str, int]] = set()
+        direct: set[PortKey] = set()
+        contested: set[PortKey] = set()
+        programs: dict[PortKey, str] = {}
+        for listener, owner in self._owners.items():
+            key = listener.protocol, listener.port
+            task, pid = _find_task(owner, tasks)
+            is_own = task.service_annotations.name == published[key]
+            if (task.id or owner.program_id) and not is_own:
+                contested.add(key)
+                # The task stays reachable on its own networks.
+                taken |= {(ip, *key) for ip in endpoints.addresses(task.networks).values()}
+                continue
+            direct.add(key)
+            # Until a task is running, its health check must not be balanced to another replica.
+            if listener.address and not pid:
+                taken.add((listener.address, *key))
+                programs |= {} if is_own else {key: str(owner)}
+        self._log_changes(programs, contested, published)
+        return Conflicts(
+            frozenset(taken),
+            frozenset(programs),
+            frozenset(direct - (contested - programs.keys())),
+            frozenset(contested),
+        )
+
+    def _update_owners(self, published: Iterable[PortKey]) -> None:
+        listeners = _list_listeners(published)
+        found = find_owners({listener.inode for listener in listeners - self._owners.keys()})
+        if listeners - self._owners.keys():
+            listeners &= _list_listeners(published)  # a closed socket has no owner either
+        self._owners = {
+            listener: self._owners.get(listener) or found.get(listener.inode, Owner())
             for listener in listeners
-            if (owner := self._owners[listener.inode]) is None
-            or find_service(owner.pid, tasks) != published[listener.protocol, listener.port]
         }
-        self._log_changes(
-            {
-                (listener.protocol, listener.port): str(owner or "another program")
-                for listener, owner in conflicts.items()
-            },
-            published,
-        )
-        return frozenset(
-            (listener.address, listener.protocol, listener.port) for listener in conflicts
-        )
 
     def _log_changes(
-        self, current: dict[tuple[str, int], str], published: Mapping[tuple[str, int], str]
+        self, programs: dict[PortKey, str], contested: set[PortKey], names: Mapping[PortKey, str]
     ) -> None:
-        for (protocol, port), program in current.items() - self._reported.items():
+        for (protocol, port), program in programs.items() - self._reported.items():
             details = fields(
-                port=f"{port}/{protocol}", service=published[protocol, port], program=program
+                port=f"{port}/{protocol}", service=names[protocol, port], program=program
             )
             log.warning(
                 "published port is in use by another program; skipping it on this node",
                 extra=details,
             )
-        for protocol, port in self._reported.keys() - current.keys():
+        for protocol, port in self._reported.keys() - programs.keys():
             log.info(
                 "published port is available again on this node",
                 extra=fields(port=f"{port}/{protocol}"),
             )
-        self._reported = current
+        for protocol, port in contested - self._contested:
+            log.warning(
+                "a task listens on another service's published port, and gets none of its clients",
+                extra=fields(port=f"{port}/{protocol}", service=names[protocol, port]),
+            )
+        self._reported, self._contested = programs, contested
 
 
-def _list_all_listeners(published: Iterable[tuple[str, int]]) -> Iterator[Listener]:
-    for protocol in {protocol for protocol, _ in published}:
-        yield from list_listeners(protocol)
+def _find_task(owner: Owner, tasks: Iterable[tuple[api.Task, int]]) -> tuple[api.Task, int]:
+    """Return the task that a process belongs to and its PID, or an empty task."""
+    for task, pid in tasks:
+        if task.id == owner.program_id or pid in owner.lineage:
+            return task, pid
+    return api.Task(), 0
+
+
+def _list_listeners(ports: Iterable[PortKey]) -> set[Listener]:
+    keys = set(ports)
+    return {
+        listener
+        for protocol in {protocol for protocol, _ in keys}
+        for listener in list_listeners(protocol)
+        if (protocol, listener.port) in keys
+    }

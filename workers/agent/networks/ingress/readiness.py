@@ -85,4 +85,6 @@ def _is_alive(pid: int) -> bool:
 
 
 def _listening_ports(pid: int) -> frozenset[int]:
-    return frozenset(listener.port for listener in list_listeners("tcp", str(pid)))
+    return frozenset(
+        listener.port for listener in list_listeners("tcp", str(pid)) if listener.address
+    )

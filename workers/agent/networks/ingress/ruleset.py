@@ -68,6 +68,10 @@ def _balancing_rules(published: PublishedPort, plan: Plan) -> Iterator[str]:
     """Yield the rules that distribute a port's connections round-robin."""
     protocol = f"meta l4proto {published.protocol}"
     comment = f'comment "{published.service}"'
+    if not published.has_backend:
+        # No program can listen on port 0. A UDP flow would stay there after the service is back.
+        yield f"{protocol} {'drop' if published.protocol == 'udp' else 'dnat to :0'} {comment}"
+        return
     forward = f"ct mark set {_weighted_marks(published.remote_nodes)} goto sw-onward {comment}"
     if not published.local_tasks:
         yield forward
@@ -100,7 +104,7 @@ def _weighted_marks(nodes: Iterable[tuple[str, int]]) -> str:
 
 
 def _build_sets(plan: Plan) -> dict[str, Elements]:
-    peers, conflicts = plan.peers, plan.conflicts
+    peers, conflicts = plan.peers, plan.conflicts.taken
     wildcard_conflicts = {
         _key(protocol, port) for address, protocol, port in conflicts if address == ANY_ADDRESS
     }

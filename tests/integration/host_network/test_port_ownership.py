@@ -1,0 +1,25 @@
+"""A published port stays with its service."""
+
+import pytest
+
+from tests.support.cluster import wait
+from tests.support.two_hosts import ask, sh
+
+NEVER_HEALTHY = ("--health-cmd=false", "--health-start-period=1h")
+
+
+@pytest.mark.parametrize("flags", [(), NEVER_HEALTHY], ids=["running", "starting"])
+def test_another_services_task_gets_no_client(site, flags):
+    node = site.first
+    site.serve("other", node, 8080, "--network=back", "--no-isolate", *flags)
+    wait(lambda: ":8080" in sh(node, "ss -ltn"), "the listener")
+    wait(lambda: ask(site.task("app"), "all-tasks.other") == "other", "the task's own address")
+    clients = [(site.client, node.host.address), (site.client, "fd77::1"), (node, "127.0.0.1")]
+    assert ["web"] * 3 == [ask(*client) for client in clients]
+
+    site.ctl("service", "scale", "--detach", "web=0")
+    wait(lambda: ask(*clients[0]) == "ConnectionRefusedError", "the port to close")
+    assert "other" not in [ask(*client) for client in clients]
+    site.ctl("service", "rm", "other")
+    site.ctl("service", "scale", "--detach", "web=1")
+    node.settled()
