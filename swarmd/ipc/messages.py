@@ -98,6 +98,13 @@ class StoreProblem:
 
 
 @dataclass(frozen=True, slots=True)
+class DnsProblem:
+    """Why the DNS server does not work, or "". The agent reports it as the node's problem."""
+
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
 class NoManager:
     """This node's manager cannot start, so the agent should not wait for it."""
 
@@ -173,6 +180,7 @@ Down = (
     | CertificateRenewed
     | StopTasks
     | StoreProblem
+    | DnsProblem
     | NoManager
 )
 
@@ -206,6 +214,7 @@ _DOWN: Final[Mapping[str, type[Down]]] = {
         CertificateRenewed,
         StopTasks,
         StoreProblem,
+        DnsProblem,
         NoManager,
     )
 }

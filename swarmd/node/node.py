@@ -331,6 +331,8 @@ class Node:
 
     def _on_worker_change(self, state: WorkerState) -> None:
         self._workers[state.name] = state
+        if state.name == plan.NAMES_WORKER:
+            self._facts = plan.with_dns_state(self._facts, state)
         self._changed.set()
         self._report_change()
 

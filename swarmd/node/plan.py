@@ -12,6 +12,7 @@ from swarmd.ipc.messages import (
     MANAGER,
     WORKER,
     Configure,
+    DnsProblem,
     Down,
     Failed,
     Locked,
@@ -25,6 +26,7 @@ from swarmd.ipc.messages import (
     UnlockKey,
     Up,
 )
+from swarmd.supervision.supervisor import WorkerState
 
 AGENT_WORKER: Final = "agent"
 MANAGER_WORKER: Final = "manager"
@@ -67,6 +69,7 @@ class NodeFacts:
     unlock_key: str = field(default="", repr=False)
     has_tasks: bool | None = None  # None until the agent has reported them
     store_problem: str | None = None  # None until the manager has reported
+    dns_problem: str | None = None  # None until the DNS server has had one
     failures: Mapping[str, str] = field(default_factory=dict)  # transient ones, by subprocess
 
 
@@ -108,6 +111,14 @@ def with_health(facts: NodeFacts, worker: str, news: Up) -> NodeFacts:
         others = {name: reason for name, reason in facts.failures.items() if name != worker}
         return replace(facts, failures=others)
     return facts
+
+
+def with_dns_state(facts: NodeFacts, state: WorkerState) -> NodeFacts:
+    """Apply the DNS server's own report, or the reason why it keeps exiting."""
+    problem = state.facts.get("problem", "")
+    if state.reason and state.restarts > 1:
+        problem = f"failed to run the DNS server: {state.reason}"
+    return replace(facts, dns_problem=problem) if problem or facts.dns_problem else facts
 
 
 def missing(facts: NodeFacts, running: Collection[str]) -> str:
@@ -179,15 +190,17 @@ def config_messages(
         if messages[name] and name == AGENT_WORKER and facts.remote_addr:
             messages[name] += (Managers((facts.remote_addr,)),)
         if messages[name] and name == AGENT_WORKER:
-            messages[name] += _manager_health(facts)
+            messages[name] += _health_messages(facts)
     return messages
 
 
-def _manager_health(facts: NodeFacts) -> tuple[Down, ...]:
+def _health_messages(facts: NodeFacts) -> tuple[Down, ...]:
     has_manager = MANAGER_WORKER in _required_workers(facts)
     messages: tuple[Down, ...] = ()
     if facts.store_problem is not None:
         messages += (StoreProblem(facts.store_problem if has_manager else ""),)
+    if facts.dns_problem is not None:
+        messages += (DnsProblem(facts.dns_problem if facts.networked else ""),)
     if has_manager and MANAGER_WORKER in facts.failures:
         messages += (NoManager(),)
     return messages

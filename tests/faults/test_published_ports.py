@@ -89,7 +89,7 @@ def test_connections_to_dead_host_are_retried_on_another(net: MeshLan):
 def test_flushed_rules_are_restored_and_logged(net: MeshLan):
     first = net.nodes[0]
     subprocess.run(first.enter("nft", "flush", "ruleset"), check=True)
-    wait(lambda: "routing mesh rules were modified" in first.log.read_text(), "the log message")
+    wait(lambda: "nftables rules were modified" in first.log.read_text(), "the log message")
     wait(lambda: net.probe(net.client, first, count=1, seconds=1)[0][1] != "-", "a response")
     assert 'by="nft (process' in first.log.read_text()
 

@@ -193,7 +193,7 @@ def test_full_disk_delays_the_link_but_not_the_task(site):
             for number in range(8):
                 Path(disk, f".{number}").touch()
         site.service("update", site.artifact("two"), "web")
-        wait(lambda: "cannot update the link" in site.node.log, "the warning")
+        wait(lambda: "failed to update the link" in site.node.log, "the warning")
         assert before == site.link.readlink()
         (disk / ".0").unlink()
         wait(lambda: site.link.readlink() != before, "the new link")

@@ -277,7 +277,7 @@ async def test_ineffective_renewal_backs_off(swarm, tmp_path, monkeypatch, caplo
 
     monkeypatch.setattr(Renewal, "_renew", renew_nothing)
     async with worker.run_renewal():
-        await asyncio.to_thread(wait, lambda: "cannot renew the certificate" in caplog.text)
+        await asyncio.to_thread(wait, lambda: "failed to renew the certificate" in caplog.text)
     assert 1 == len(attempts)
 
 

@@ -35,13 +35,13 @@ async def main(node_id: str, directory: str) -> None:
             case "learn":
                 await discovery.apply([FollowResponse.FromString(Path(argument).read_bytes())])
                 mesh.refresh()
-                await mesh._wait_applied(mesh._requested_generation)
+                await mesh._loop.sync()
                 await mesh._balancer.wait_installed(())
             case "tasks":
                 snapshot = api.StoreSnapshot.FromString(Path(argument).read_bytes())
                 running[:] = snapshot.tasks
                 mesh.refresh()
-                await mesh._wait_applied(mesh._requested_generation)
+                await mesh._loop.sync()
             case "close":
                 await mesh.drain(
                     next((task for task in running if task.id == argument), api.Task())

@@ -21,6 +21,7 @@ from swarmd import api
 from swarmd.api import equality
 from swarmd.api.conditions import NodeCondition
 from swarmd.api.lifecycle import shutdown
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, run_in_task, wait_event
 from swarmd.errors import (
@@ -43,6 +44,7 @@ from workers.agent.session.reporter import Reporter
 from workers.agent.session.session import MetadataSource, Session, first_error
 from workers.agent.task_logs.retained import RetainedLogs
 from workers.agent.tasks.task_set import TaskSet
+from workers.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
 
@@ -54,7 +56,6 @@ _ANNOUNCE_SECONDS: Final = 2.0
 _MIN_REJECTED_RETRY_SECONDS: Final = 1.0
 _MAX_REJECTED_RETRY_SECONDS: Final = 60.0
 _FIRST_DESCRIBE_SECONDS: Final = 0.5
-_SAVE_RETRY_SECONDS: Final = 10.0
 _DESCRIBE_SECONDS: Final = 20.0
 _EXPIRY_MARGIN_SECONDS: Final = 3 * _DESCRIBE_SECONDS  # Reconnect before the manager disconnects.
 _SESSION_EXPIRED: Final = "node not registered"  # The response to a node that was marked down.
@@ -119,7 +120,9 @@ class Agent:
         self._remotes = remotes
         self._peers = peers
         self._listed_peers: list[Remote] = []
-        self._new_peers = asyncio.Event()
+        self._peers_loop = ReconcileLoop(
+            "save the list of managers", self._save_peers, clock, kind=ProblemKind.AGENT
+        )
         self._clock = clock
         self._rng = rng
         self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
@@ -174,7 +177,7 @@ class Agent:
         """Maintain a session with a manager until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._configure_engines())
-            group.create_task(self._save_peers())
+            group.create_task(self._peers_loop.run())
             while True:
                 if not self._remotes.weights:
                     log.info("no manager is known yet")
@@ -309,20 +312,11 @@ class Agent:
         self._remotes.retain(listed)
         if sorted(listed) != self._listed_peers:
             self._listed_peers = sorted(listed)
-            self._new_peers.set()
+            self._peers_loop.wake()
 
-    async def _save_peers(self) -> None:
-        while True:
-            await self._new_peers.wait()
-            self._new_peers.clear()
-            try:
-                await asyncio.to_thread(peers_file.save, self._peers, self._listed_peers)
-            except OSError as error:
-                log.warning(
-                    "cannot save the list of managers", extra=fields(file=self._peers, reason=error)
-                )
-                await self._clock.sleep(_SAVE_RETRY_SECONDS)
-                self._new_peers.set()
+    async def _save_peers(self, _is_resync: bool) -> None:
+        if self._listed_peers:
+            await asyncio.to_thread(peers_file.save, self._peers, self._listed_peers)
 
     async def _configure_engines(self) -> None:
         while True:

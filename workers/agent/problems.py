@@ -2,11 +2,13 @@
 
 import asyncio
 from collections.abc import AsyncIterator
+from typing import Final
 
 from swarmd.api.scheduling.node_problems import ProblemKind, clean
 from swarmd.logs import fields, get_logger
 
 log = get_logger(__name__)
+_MAX_LISTED: Final = 10
 
 
 class Problems:
@@ -40,7 +42,20 @@ class Problems:
     @property
     def current(self) -> dict[ProblemKind, str]:
         """The message of each current problem."""
-        return {kind: next(iter(texts.values())) for kind, texts in self._messages.items() if texts}
+        return {
+            kind: texts[0] + (f" (and {len(texts) - 1} more)" if texts[1:] else "")
+            for kind in ProblemKind
+            if (texts := self._distinct(kind))
+        }
+
+    @property
+    def details(self) -> list[tuple[ProblemKind, str]]:
+        """The current problems, with a separate message for each action that keeps failing."""
+        return [(kind, text) for kind in ProblemKind for text in self._distinct(kind)[:_MAX_LISTED]]
+
+    def _distinct(self, kind: ProblemKind) -> list[str]:
+        texts = list(dict.fromkeys(self._messages[kind].values()))
+        return texts if kind.is_repeated_failure else texts[:1]
 
     async def changes(self) -> AsyncIterator[None]:
         """Yield immediately, and then whenever a problem has changed since the previous yield."""

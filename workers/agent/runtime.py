@@ -15,7 +15,15 @@ from swarmd.api.scheduling import pairs
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock
 from swarmd.csi.driver import Drivers
-from swarmd.ipc.messages import Down, Networked, NoManager, StopTasks, StoreProblem, TasksStopped
+from swarmd.ipc.messages import (
+    DnsProblem,
+    Down,
+    Networked,
+    NoManager,
+    StopTasks,
+    StoreProblem,
+    TasksStopped,
+)
 from swarmd.ipc.parent_link import ParentLink
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
@@ -43,6 +51,7 @@ from workers.agent.tasks.config_cache import ConfigCache
 from workers.agent.tasks.node_shutdown import shut_down
 from workers.agent.tasks.task_db import TaskDb
 from workers.agent.tasks.task_set import TaskSet
+from workers.reconcile import reporting_to
 
 
 class Runtime:
@@ -99,7 +108,7 @@ class Runtime:
             retain_logs=self.log_archive.retain,
             router=self._mesh,
             artifacts=self._artifacts,
-            config_cache=ConfigCache(state_dir.tasks_db.with_name("configs")),
+            config_cache=ConfigCache(state_dir.tasks_db.with_name("configs"), clock),
             boot_time=psutil.boot_time(),
             is_alone=os.path.exists(state_dir.alone),  # noqa: PTH110 - never raises
             guard=GuardClient(state_dir, engines.url_of),
@@ -128,6 +137,8 @@ class Runtime:
             self.tasks.contact.give_up()
         elif isinstance(message, StoreProblem):
             self._problems.set(ProblemKind.STORAGE, message.reason, source="store")
+        elif isinstance(message, DnsProblem):
+            self._problems.set(ProblemKind.NETWORK, message.reason, source="DNS server")
 
     @contextlib.asynccontextmanager
     async def running(
@@ -148,26 +159,27 @@ class Runtime:
             mesh=self._mesh,
             problems=self._problems,
         )
-        async with (
-            self._volumes,
-            asyncio.TaskGroup() as base,
-            asyncio.TaskGroup() as group,  # Exits first: its cleanup needs the other group.
-        ):
-            base.create_task(self._engines.run())
-            base.create_task(self._db.run())
-            group.create_task(tasks.run())
-            group.create_task(self._mesh.run(tasks.task_statuses))
-            group.create_task(
-                local_endpoints.publish(agent, tasks, networks, self.discovery, clock)
-            )
-            group.create_task(self.log_archive.run(tasks.assigned))
-            group.create_task(self._artifacts.run(tasks.live, links))
-            group.create_task(links.run(tasks.changes()))
-            group.create_task(self._stop_tasks_on_request(agent))
-            group.create_task(status.run(clock))
-            group.create_task(self._disk_monitor.run())
-            group.create_task(self._report_dns_demand())
-            yield group, status
+        with reporting_to(self._problems.set):
+            async with (
+                self._volumes,
+                asyncio.TaskGroup() as base,
+                asyncio.TaskGroup() as group,  # Exits first: its cleanup needs the other group.
+            ):
+                base.create_task(self._engines.run())
+                base.create_task(self._db.run())
+                group.create_task(tasks.run())
+                group.create_task(self._mesh.run(tasks.task_statuses))
+                group.create_task(
+                    local_endpoints.publish(agent, tasks, networks, self.discovery, clock)
+                )
+                group.create_task(self.log_archive.run(tasks.assigned))
+                group.create_task(self._artifacts.run(tasks.live, links))
+                group.create_task(links.run(tasks.changes()))
+                group.create_task(self._stop_tasks_on_request(agent))
+                group.create_task(status.run(clock))
+                group.create_task(self._disk_monitor.run())
+                group.create_task(self._report_dns_demand())
+                yield group, status
 
     async def _stop_tasks_on_request(self, agent: Agent) -> None:
         await self._stop_requested.wait()

@@ -64,7 +64,7 @@ class StatusReporter:
         agent, networks, mesh = self._agent, self._networks, self._mesh
         states = self._tasks.states()
         by_state = [f"{count} {task_helpers.state_name(state)}" for state, count in states.items()]
-        problems = self._problems.current.items()
+        problems = self._problems.details
         status = {
             "tasks": str(states.total()),
             "task_states": ", ".join(sorted(by_state)),
@@ -72,7 +72,7 @@ class StatusReporter:
             "engines": ", ".join(self._engines.names),
             "networks": networks.unavailable_reason or "carried",
             "ports": mesh.unavailable_reason or mesh.port_conflicts or networks.ingress_error,
-            "exposed": networks.bound_ports.warning,
+            "exposed": networks.warning,
             "manager": agent.manager,
             "refused": agent.rejection,
             "problems": json.dumps(

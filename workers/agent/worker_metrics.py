@@ -7,31 +7,26 @@ from typing import Final
 
 from swarmd.clock import Clock
 from swarmd.errors import CannotBootError
-from swarmd.logs import fields, get_logger
 from swarmd.security.identity import MANAGER
 from workers.agent.tasks.task_set import TaskSet
-
-log = get_logger(__name__)
+from workers.reconcile import Failures
 
 _POLL_SECONDS: Final = 1.0
-_QUIET_ATTEMPTS: Final = 10  # after a demotion, the manager holds the address until it exits
 
 
 async def serve_metrics(
     address: str, tasks: TaskSet, role: Callable[[], str], clock: Clock
 ) -> None:
     """Serve the task metrics whenever this node is a worker. A busy address is retried."""
-    failures = 0
-    while address:
-        if role() != MANAGER:
-            try:
-                await _serve_until_promoted(address, tasks, role, clock)
-                failures = 0
-            except CannotBootError as error:
-                failures += 1
-                if failures == _QUIET_ATTEMPTS:
-                    log.warning("cannot serve metrics; retrying", extra=fields(reason=error))
-        await clock.sleep(_POLL_SECONDS)
+    with Failures("serve metrics", clock, quiet=True) as failures:
+        while address:
+            failures.clear_unless_repeated()
+            if role() != MANAGER:
+                try:
+                    await _serve_until_promoted(address, tasks, role, clock)
+                except CannotBootError as error:
+                    failures.add(error)
+            await clock.sleep(_POLL_SECONDS)
 
 
 async def _serve_until_promoted(

@@ -1,15 +1,13 @@
 """Entry point of the DNS server process: python -m workers.names."""
 
 import asyncio
-import contextlib
 
 from swarmd.clock import SystemClock
-from swarmd.ipc.messages import Ready
+from swarmd.ipc.messages import Ready, Status
 from swarmd.ipc.parent_link import ParentLink
 from swarmd.logs import fields, get_logger
 from swarmd.state.dynamic_ports import DynamicPorts
 from swarmd.state.state_dir import StateDir
-from swarmd.system.commands import CommandError
 from workers.names import standby
 from workers.names.redirect import Redirect, remove
 from workers.names.server import Server
@@ -17,6 +15,7 @@ from workers.names.setup import create_resolver, load_snapshot
 from workers.names.shared_address import SHARED_ADDRESS, SharedAddress, is_used_by_host
 from workers.names.state_files import watch_file
 from workers.program import run_worker
+from workers.reconcile import reporting_to
 
 log = get_logger(__name__)
 
@@ -24,13 +23,18 @@ log = get_logger(__name__)
 async def main(link: ParentLink) -> None:
     """Serve until cancelled. The redirect rules stay installed if services or tasks remain."""
     state_dir = StateDir(link.config.state_dir)
+
+    def report(_kind: object, message: str, **_: str) -> None:
+        link.report(Status({"problem": message}))
+
+    report(None, "")  # The previous process may have reported one.
     try:
-        await _serve(link, state_dir)
+        with reporting_to(report):
+            await _serve(link, state_dir)
     finally:
         discovery = load_snapshot(state_dir).discovery
         if not (discovery.services or discovery.tasks):
-            with contextlib.suppress(CommandError):
-                await remove()
+            await remove()
 
 
 async def _serve(link: ParentLink, state_dir: StateDir) -> None:
@@ -55,7 +59,7 @@ async def _serve(link: ParentLink, state_dir: StateDir) -> None:
         with watch_file(state_dir.discovery, reload), watch_file(ports_file, reload):
             reload()  # the files may have changed before the watches were set up
             group.create_task(redirect.run())
-            await redirect.applied.wait()
+            await redirect.wait_applied()
             link.report(Ready())
             try:
                 await asyncio.get_running_loop().create_future()

@@ -25,15 +25,31 @@ class ProblemKind(StrEnum):
     """supervisord is unreachable, or cannot fork or open files."""
     CONTAINERS = "containers"
     """Docker Engine is unreachable."""
+    NETWORK = "network"
+    """Overlay networks, isolation rules, load balancing or DNS cannot be set up."""
+    TASKS = "tasks"
+    """A step of a task keeps failing."""
+    AGENT = "agent"
+    """Other work of the agent keeps failing."""
     DISK_SPACE = "disk-space"
     """A file system is nearly full."""
     STATE = "state"
     """A damaged file was set aside."""
 
     @property
+    def is_repeated_failure(self) -> bool:
+        """Whether the kind covers any number of unrelated actions that keep failing."""
+        return self in (ProblemKind.NETWORK, ProblemKind.TASKS, ProblemKind.AGENT)
+
+    @property
     def is_warning(self) -> bool:
         """Whether the node still runs tasks normally."""
-        return self in (ProblemKind.DISK_SPACE, ProblemKind.STATE)
+        return self in (
+            ProblemKind.TASKS,
+            ProblemKind.AGENT,
+            ProblemKind.DISK_SPACE,
+            ProblemKind.STATE,
+        )
 
 
 _OBSTACLES: Final = {

@@ -93,9 +93,11 @@ async def explain(
         _show_node(subject, explanation, usage_section(conditions[0]) if conditions else None)
     if kind != "node":
         tasks = [subject] if kind == "task" else await list_tasks(control, service_ids=[subject.id])
-        if problems := explanations.problem_lines(await list_all(control, "node"), tasks):
-            click.echo("\nNode problems:")
-            click.echo("\n".join(f"  {printable(line)}" for line in problems))
+        if kind == "service":
+            _show_lines("Task errors", explanations.step_errors(tasks))
+        _show_lines(
+            "Node problems", explanations.problem_lines(await list_all(control, "node"), tasks)
+        )
         if lines := await describe_last_failure(control, tasks):
             click.echo("\n" + "\n".join(lines))
     _show_journal(journal, nodes)
@@ -192,6 +194,11 @@ def _show_node(node: api.Node, explanation: Any, usage: dict[str, str] | None) -
     if explanation.waiting:
         click.echo("\nPending tasks that cannot run on this node:")
         show_table(("tasks", "example", "reason"), explanations.rejected_task_rows(explanation))
+
+
+def _show_lines(title: str, lines: list[str]) -> None:
+    if lines:
+        click.echo("\n  ".join([f"\n{title}:", *map(printable, lines)]))
 
 
 def _show_verdicts(placement: Placement) -> None:

@@ -134,14 +134,27 @@ def _acceptance(node: api.Node) -> str:
     return "; ".join(limits) or "accepted"
 
 
-def problem_lines(nodes: Iterable[api.Node], subjects: Iterable[api.Task]) -> list[str]:
-    """Return the problems of the nodes that have one of the tasks."""
-    node_ids = {task.node_id for task in subjects}
+def step_errors(subjects: Iterable[api.Task]) -> list[str]:
+    """Return the distinct errors of the tasks that a node is still trying to start or stop."""
+    names: dict[str, list[str]] = {}
+    for task in subjects:
+        if task.status.err and _State.ASSIGNED <= task.status.state <= _State.RUNNING:
+            names.setdefault(task.status.err, []).append(tasks.name(task))
     return sorted(
-        f"{node.description.hostname or node.id}: {summary}"
+        f"{min(group)}{f' and {len(group) - 1} more' if group[1:] else ''}: {error}"
+        for error, group in names.items()
+    )
+
+
+def problem_lines(nodes: Iterable[api.Node], subjects: Sequence[api.Task]) -> list[str]:
+    """Return the problems of the nodes that have one of the tasks or publish its ports."""
+    node_ids = {task.node_id for task in subjects}
+    is_published = any(task.endpoint.ports for task in subjects)
+    return sorted(
+        f"{node.description.hostname or node.id}: {kind}: {message}"
         for node in nodes
-        if node.id in node_ids
-        for summary in node_problems.summaries(node)
+        for kind, message in node_problems.of(node).items()
+        if node.id in node_ids or (is_published and kind is ProblemKind.NETWORK)
     )
 
 

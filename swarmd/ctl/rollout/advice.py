@@ -2,7 +2,7 @@
 
 import contextlib
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from swarmd import api
@@ -15,16 +15,18 @@ from swarmd.api.protos.explain_pb2 import ExplainServiceRequest, NodeVerdict, Pl
 from swarmd.api.releases import canaries
 from swarmd.api.releases.reports import describe_exit, describe_failure, has_output, summarize
 from swarmd.api.releases.verdicts import Progress
+from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.placement_keys import unmet
 from swarmd.clock import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks
+from swarmd.ctl.output.explanations import problem_lines
 from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.waiting import get_dependency_waits
 
 _MAX_LOG_LINES: Final = 5
-_LOG_TIMEOUT_SECONDS: Final = 3.0  # logs are optional and must not delay the error for long
+_OPTIONAL_SECONDS: Final = 3.0  # logs and node problems must not delay the result for long
 _MAX_NODES: Final = 3
 _INACTIVE: Final = ("drained", "paused")
 _Update = api.UpdateStatus.UpdateState
@@ -53,7 +55,8 @@ async def explain_wait(control: Control, service: api.Service, progress: Progres
     if not progress.reasons:
         states = {state.lower(): count for state, count in progress.states.items()}
         others = [f"{count} {state}" for state, count in states.items() if state != progress.goal]
-        return ", ".join((summarize(service, progress), *others))
+        summary = ", ".join((summarize(service, progress), *others))
+        return "; ".join((summary, *await list_node_problems(control, [service.id])))
     name = service.spec.annotations.name
     with contextlib.suppress(aio.AioRpcError):
         request = ExplainServiceRequest(service_id=service.id, max_nodes=_MAX_NODES)
@@ -61,6 +64,23 @@ async def explain_wait(control: Control, service: api.Service, progress: Progres
         if explanation.waiting and explanation.waiting[0].reason:
             return f"no suitable node: {explain_placement(name, explanation.waiting[0])}"
     return f"{'; '.join(progress.reasons)} (swarmctl explain {name})"
+
+
+async def list_node_problems(control: Control, service_ids: Collection[str]) -> list[str]:
+    """Describe the problems of nodes that have repeated failures and concern the services."""
+    from grpc import aio  # noqa: PLC0415 - deferred for startup time
+
+    with contextlib.suppress(aio.AioRpcError, TimeoutError):
+        async with time_limit(_OPTIONAL_SECONDS):
+            failing = [
+                node
+                for node in (await list_all(control, "node") if service_ids else ())
+                if any(kind.is_repeated_failure for kind in node_problems.of(node))
+            ]
+            tasks = await list_tasks(control, service_ids=list(service_ids)) if failing else []
+            lines = problem_lines(failing, list(filter(api_tasks.is_wanted_job, tasks)))
+            return [f"node {line}" for line in lines[:_MAX_NODES]]
+    return []
 
 
 def explain_placement(name: str, placement: Placement) -> str:
@@ -159,7 +179,7 @@ async def _fetch_log_tail(control: Control, task: api.Task) -> list[str]:
     )
     data = bytearray()
     with contextlib.suppress(aio.AioRpcError, TimeoutError):
-        async with time_limit(_LOG_TIMEOUT_SECONDS):
+        async with time_limit(_OPTIONAL_SECONDS):
             async for response in control.logs.SubscribeLogs(request):
                 data += b"".join(message.data for message in response.messages)
     return last_lines(data.decode(errors="replace").splitlines())

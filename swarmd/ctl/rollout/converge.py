@@ -30,7 +30,7 @@ from swarmd.ctl.commands.service.resume import list_breakers
 from swarmd.ctl.output.next_run import format_next_run
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout import scaling
-from swarmd.ctl.rollout.advice import explain_failure, explain_wait
+from swarmd.ctl.rollout.advice import explain_failure, explain_wait, list_node_problems
 from swarmd.ctl.rollout.progress import ProgressDisplay
 from swarmd.errors import ExitStatus
 
@@ -92,11 +92,18 @@ async def converge(
             click.echo(f"{name} has no tasks yet: no available node is suitable", err=True)
     for warning in filter(None, (waiter.warning for waiter in waiters)):
         click.echo(f"Warning: {warning}", err=True)
+    await warn_of_node_problems(control, service_ids)
     failed = [entry for entry in display.last.values() if entry[1].verdict is Verdict.FAILED]
     for service, progress in failed:
         for line in await explain_failure(control, service, progress):
             click.echo(printable(line), err=True)
     return 1 if failed else 0
+
+
+async def warn_of_node_problems(control: Control, service_ids: Collection[str]) -> None:
+    """Print the failures that can affect services even if their tasks are running."""
+    for line in await list_node_problems(control, service_ids):
+        click.echo(f"Warning: {printable(line)}", err=True)
 
 
 async def _run_waiters(waiters: Iterable["_ServiceWaiter"], *, stop_on_failure: bool) -> None:

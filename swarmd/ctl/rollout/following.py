@@ -24,7 +24,7 @@ from swarmd.ctl.ignored_flags import IndependentOption
 from swarmd.ctl.output import deployments as output
 from swarmd.ctl.output.next_run import format_next_run
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.converge import Advisor
+from swarmd.ctl.rollout.converge import Advisor, warn_of_node_problems
 from swarmd.ctl.rollout.progress import ProgressDisplay
 from swarmd.errors import ExitStatus
 from swarmd.timeouts import Timeout
@@ -160,6 +160,8 @@ async def follow(control: Control, deployment: Deployment, options: Options) -> 
     finally:
         display.close()
     output.show_outcome(deployment, is_json=options.is_json)
+    if not options.detach:
+        await warn_of_node_problems(control, [member.service_id for member in deployment.members])
     if deployment.state == Deployment.SUCCEEDED:
         await _show_next_runs(control, deployment)
     return 0 if deployment.state in (Deployment.SUCCEEDED, Deployment.RUNNING) else 1

@@ -26,7 +26,7 @@ from swarmd.artifacts import limits
 from swarmd.artifacts.incoming import PARTIAL_SUFFIX
 from swarmd.artifacts.limits import ArtifactError
 from swarmd.clock import Clock, wait_event
-from swarmd.errors import SwarmError
+from swarmd.errors import SwarmError, UnavailableError
 from swarmd.launcher import python_command
 from swarmd.logs import fields, get_logger
 from swarmd.state.artifact_dirs import RECORD_SUFFIX, ArtifactDirs
@@ -35,6 +35,7 @@ from swarmd.system.libc import LIBC
 from swarmd.system.trees import remove_tree
 from workers.agent.artifacts.links import CurrentLinks
 from workers.agent.artifacts.managers import Managers
+from workers.reconcile import Failures
 
 log = get_logger(__name__)
 
@@ -132,14 +133,18 @@ class ArtifactCache:
 
     async def run(self, live_tasks: Callable[[], Iterable[api.Task]], links: CurrentLinks) -> None:
         """Delete unused artifacts until cancelled. Nothing is deleted without a leader."""
-        while True:
-            await self._clock.sleep(_SWEEP_DELAY_SECONDS)
-            self._sweep_requested.clear()
-            try:
-                await self.sweep(live_tasks, links)
-            except (SwarmError, OSError) as error:
-                log.info("cannot delete unused artifacts now", extra=fields(reason=error))
-            await wait_event(self._sweep_requested, self._clock, _SWEEP_SECONDS)
+        with Failures("delete unused artifacts", self._clock) as failures:
+            while True:
+                await self._clock.sleep(_SWEEP_DELAY_SECONDS)
+                self._sweep_requested.clear()
+                try:
+                    await self.sweep(live_tasks, links)
+                    failures.clear()
+                except UnavailableError as error:  # The lack of a leader is reported elsewhere.
+                    log.info("cannot delete unused artifacts now", extra=fields(reason=error))
+                except (SwarmError, OSError) as error:
+                    failures.add(error)
+                await wait_event(self._sweep_requested, self._clock, _SWEEP_SECONDS)
 
     async def sweep(
         self, live_tasks: Callable[[], Iterable[api.Task]], links: CurrentLinks

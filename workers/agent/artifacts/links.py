@@ -24,6 +24,7 @@ from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.state.artifact_dirs import ArtifactDirs, make_traversable
 from swarmd.state.state_dir import fsync_path
+from workers.reconcile import Failures
 
 log = get_logger(__name__)
 
@@ -60,7 +61,7 @@ class CurrentLinks:
         self._clock = clock
         self._lock = asyncio.Lock()
         self._applied: dict[str, str] = {}  # the ID of the task that each link follows
-        self._errors: dict[str, str] = {}
+        self._failures = Failures("update the link to a release", clock)
 
     async def run(self, changes: AsyncIterator[None]) -> None:
         """Update the links after each change to the tasks, until cancelled."""
@@ -68,12 +69,12 @@ class CurrentLinks:
             while True:
                 is_final = not any(map(_is_on_probation, self._local_tasks()))
                 await self.update()
-                await self._clock.sleep(_RETRY_SECONDS if self._errors else _PAUSE_SECONDS)
-                if is_final and not self._errors:
+                await self._clock.sleep(_RETRY_SECONDS if self._failures.error else _PAUSE_SECONDS)
+                if is_final and not self._failures.error:
                     break
 
     async def update(self) -> None:
-        """Point the links at the releases that work. A failure is logged, and affects no task."""
+        """Point the links at the releases that work. A failure is reported, and affects no task."""
         async with self._lock:
             chosen, errors = choose(self._local_tasks()), {}
             for service, task in chosen.items():
@@ -81,12 +82,12 @@ class CurrentLinks:
                     if self._applied.get(service) != task.id:
                         await asyncio.to_thread(self._write, service, artifacts.of_task(task))
                 except OSError as error:
-                    errors[service] = reason = error.strerror or str(error)
-                    if self._errors.get(service) != reason:
-                        details = fields(path=self._dirs.current / service, reason=reason)
-                        log.warning("cannot update the link to a release: retrying", extra=details)
+                    errors[service] = f"{self._dirs.current / service}: {error.strerror or error}"
             self._applied = {name: chosen[name].id for name in chosen.keys() - errors.keys()}
-            self._errors = errors
+            if errors:
+                self._failures.add("; ".join(errors.values()))
+            else:
+                self._failures.clear()
 
     def read(self) -> dict[str, str]:
         """Return the name of the linked release for each service."""

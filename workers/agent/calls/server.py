@@ -15,6 +15,7 @@ from swarmd.clock import Clock
 from swarmd.errors import Status, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.node_calls import NodeStream
+from workers.reconcile import Failures
 
 log = get_logger(__name__)
 
@@ -51,23 +52,25 @@ class CallServer:
     async def follow(self, channel: aio.Channel) -> None:
         """Start and cancel calls during a session. Return if the manager does not support them."""
         stub: Any = NodeCallsStub(channel)
-        while True:
-            watch = stub.WatchCalls(WatchCallsRequest())
-            try:
-                async for message in watch:
-                    self._backoff.reset()
-                    self._update(stub, message.call_ids if message is not None else ())
-            except aio.AioRpcError as error:
-                if error.code() is StatusCode.UNIMPLEMENTED:
-                    self._update(stub, ())
-                    return
-                log.debug("cannot watch for calls: retrying", extra=fields(reason=error.details()))
-            finally:
-                watch.cancel()
-            task = asyncio.current_task()
-            if task is not None and task.cancelling():  # grpcio can raise its own error instead
-                raise asyncio.CancelledError
-            await self._clock.sleep(self._backoff.next())
+        with Failures("watch for calls", self._clock, quiet=True) as failures:
+            while True:
+                failures.clear_unless_repeated()
+                watch = stub.WatchCalls(WatchCallsRequest())
+                try:
+                    async for message in watch:
+                        self._backoff.reset()
+                        self._update(stub, message.call_ids if message is not None else ())
+                except aio.AioRpcError as error:
+                    if error.code() is StatusCode.UNIMPLEMENTED:
+                        self._update(stub, ())
+                        return
+                    failures.add(error.details() or error.code().name)
+                finally:
+                    watch.cancel()
+                task = asyncio.current_task()
+                if task is not None and task.cancelling():  # grpcio can raise its own error instead
+                    raise asyncio.CancelledError
+                await self._clock.sleep(self._backoff.next())
 
     def _update(self, stub: Any, call_ids: Iterable[str]) -> None:
         previous, self._listed = self._listed, set(call_ids)

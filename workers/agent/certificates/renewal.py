@@ -6,7 +6,6 @@ manager process renews the certificate instead.
 
 import asyncio
 import contextlib
-import math
 from collections.abc import AsyncIterator, Awaitable, Callable
 from datetime import datetime
 from random import Random
@@ -33,6 +32,7 @@ from workers.agent.certificates.enrollment import (
 )
 from workers.agent.session.dialer import Dialer
 from workers.agent.session.remotes import BAD, Remotes
+from workers.reconcile import Failures
 
 log = get_logger(__name__)
 
@@ -89,7 +89,6 @@ class Renewal:
         self._announced_root = b""
         self._rotate = False
         self._warned = False
-        self._quiet_until = -math.inf
 
     def handle_message(self, message: api.SessionMessage) -> None:
         """Schedule an update if the manager announces a new root CA, role or rotation."""
@@ -115,27 +114,27 @@ class Renewal:
         removed from the quorum, so that its manager process cannot renew it.
         """
         backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, self._rng)
-        while True:
-            await self._wait_due()
-            previous = self._dialer.certificates
-            try:
-                await self._update_certificates()
-                if self._dialer.certificates is previous:  # Avoid a busy loop.
-                    raise UnavailableError("the certificate did not change")
-                self._check_not_due(previous)
-                backoff.reset()
-            except (SwarmError, OSError) as error:
-                await self._back_off(error, backoff.next())
+        with Failures("renew the certificate", self._clock) as failures:
+            while True:
+                failures.clear_unless_repeated()  # The manager process may have renewed it.
+                await self._wait_due()
+                previous = self._dialer.certificates
+                try:
+                    await self._update_certificates()
+                    if self._dialer.certificates is previous:  # Avoid a busy loop.
+                        raise UnavailableError("the certificate did not change")
+                    self._check_not_due(previous)
+                    backoff.reset()
+                    failures.clear()
+                except (SwarmError, OSError) as error:
+                    failures.add(error)
+                    await self._back_off(backoff.next())
 
-    async def _back_off(self, error: Exception, delay: float) -> None:
+    async def _back_off(self, delay: float) -> None:
         """Wait before the next attempt, but only briefly while the certificate is invalid.
 
         A clock on this or another host can be corrected at any time.
         """
-        now = self._clock.monotonic()
-        if now >= self._quiet_until:
-            self._quiet_until = now + delay
-            log.warning("cannot renew the certificate", extra=fields(reason=error))
         while delay > 0:
             await self._clock.sleep(min(delay, _MAX_SLEEP_SECONDS))
             delay = delay - _MAX_SLEEP_SECONDS if self._dialer.is_valid else 0

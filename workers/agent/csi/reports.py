@@ -8,9 +8,7 @@ from typing import Final, NoReturn
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError, NotFoundError, SwarmError, UnauthenticatedError
-from swarmd.logs import fields, get_logger
-
-log = get_logger(__name__)
+from workers.reconcile import Failures
 
 _MIN_RETRY_SECONDS: Final = 0.1
 _MAX_RETRY_SECONDS: Final = 8.0
@@ -38,19 +36,21 @@ class VolumeReports:
     async def run(self, send: Callable[[Sequence[str]], Awaitable[None]]) -> NoReturn:
         """Send reports for one session, until cancelled or a session error is raised."""
         backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, self._rng)
-        while True:
-            while not self._unsent:
-                self._wake.clear()
-                await self._wake.wait()
-            batch = list(self._unsent)
-            try:
-                await send(batch)
-            except _SESSION_ERRORS:
-                raise
-            except SwarmError as error:
-                log.warning("cannot report volumes: retrying", extra=fields(reason=error))
-                await self._clock.sleep(backoff.next())
-            else:
-                backoff.reset()
-                for volume_id in batch:
-                    self.drop(volume_id)
+        with Failures("report volumes", self._clock) as failures:
+            while True:
+                while not self._unsent:
+                    failures.clear()
+                    self._wake.clear()
+                    await self._wake.wait()
+                batch = list(self._unsent)
+                try:
+                    await send(batch)
+                except _SESSION_ERRORS:
+                    raise
+                except SwarmError as error:
+                    failures.add(error)
+                    await self._clock.sleep(backoff.next())
+                else:
+                    backoff.reset()
+                    for volume_id in batch:
+                        self.drop(volume_id)

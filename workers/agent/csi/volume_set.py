@@ -20,6 +20,7 @@ from workers.agent.csi.reports import VolumeReports
 from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.session.assignments import VolumeChanges
+from workers.reconcile import Failures
 
 log = get_logger(__name__)
 
@@ -125,26 +126,27 @@ class VolumeSet:
         """Run until this node has released the volume."""
         backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, self._rng)
         volume_id = volume.assignment.id
-        while volume_id in self._volumes:
-            volume.changed.clear()
-            try:
-                await self._reconcile(volume)
-            except (SwarmError, OSError) as error:
-                delay = backoff.next()
-                if isinstance(error, UnavailableError):
-                    delay = min(delay, _UNAVAILABLE_RETRY_SECONDS)
-                volume.error = str(error)
-                details = fields(volume=volume_id, reason=error, retry_seconds=round(delay, 1))
-                log.warning("cannot mount or unmount a volume", extra=details)
-                self._on_change(volume_id)
-                await wait_event(volume.changed, self._clock, delay)
-            else:
-                backoff.reset()
-                if volume_id in self._volumes:
-                    awaits_release = volume.assigned is False
-                    await wait_event(
-                        volume.changed, self._clock, _POLL_SECONDS if awaits_release else None
-                    )
+        with Failures(f"mount or unmount volume {volume_id}", self._clock) as failures:
+            while volume_id in self._volumes:
+                volume.changed.clear()
+                try:
+                    await self._reconcile(volume)
+                except (SwarmError, OSError) as error:
+                    delay = backoff.next()
+                    if isinstance(error, UnavailableError):
+                        delay = min(delay, _UNAVAILABLE_RETRY_SECONDS)
+                    volume.error = str(error)
+                    failures.add(error)
+                    self._on_change(volume_id)
+                    await wait_event(volume.changed, self._clock, delay)
+                else:
+                    backoff.reset()
+                    failures.clear()
+                    if volume_id in self._volumes:
+                        awaits_release = volume.assigned is False
+                        await wait_event(
+                            volume.changed, self._clock, _POLL_SECONDS if awaits_release else None
+                        )
 
     async def _reconcile(self, volume: _Volume) -> None:
         if volume.assigned and not volume.is_published:

@@ -18,7 +18,7 @@ from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.node_loss_pb2 import RenewLeasesRequest, RenewLeasesResponse
 from swarmd.api.protos.node_loss_pb2_grpc import NodeLossStub
 from swarmd.clock import Clock, wait_event
-from swarmd.errors import UnimplementedError
+from swarmd.errors import SwarmError, UnimplementedError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.errors import from_rpc_error
 from workers.agent.executors.errors import (
@@ -27,6 +27,7 @@ from workers.agent.executors.errors import (
     RejectedError,
     TemporaryError,
 )
+from workers.reconcile import Failures
 
 log = get_logger(__name__)
 
@@ -158,29 +159,37 @@ class LeaseHolder:
 
     async def keep_guard_running(self) -> None:
         """Restart the guard if it exits while a lease is held, until cancelled."""
-        while True:
-            await self._needs_guard.wait()
-            if all(lease.deadline is None for lease in self._leases.values()):
-                self._needs_guard.clear()
-                continue
-            try:
-                await self._guard.ensure_running()
-            except OSError as error:
-                log.warning("cannot start the lease guard", extra=fields(reason=error))
-            await self._clock.sleep(_GUARD_CHECK_SECONDS)
+        with Failures("start the lease guard", self._clock) as failures:
+            while True:
+                await self._needs_guard.wait()
+                if all(lease.deadline is None for lease in self._leases.values()):
+                    self._needs_guard.clear()
+                    failures.clear()
+                    continue
+                try:
+                    await self._guard.ensure_running()
+                except OSError as error:
+                    failures.add(error)
+                else:
+                    failures.clear()
+                await self._clock.sleep(_GUARD_CHECK_SECONDS)
 
     async def renew(self, channel: aio.Channel, session_id: str) -> None:
         """Exchange leases with the leader for the duration of a session."""
         stub = NodeLossStub(channel)
-        while True:
-            self._changed.clear()
-            seconds = None
-            if self._leases or self._released:
-                succeeded = await self._exchange(stub, session_id)
-                seconds = self._renewal_seconds() if succeeded else _RETRY_SECONDS
-            await wait_event(self._changed, self._clock, seconds)
+        with Failures("renew leases", self._clock, quiet=True) as failures:
+            while True:
+                self._changed.clear()
+                seconds = None
+                if self._leases or self._released:
+                    if error := await self._exchange(stub, session_id):
+                        failures.add(error)
+                    else:
+                        failures.clear()
+                    seconds = _RETRY_SECONDS if error else self._renewal_seconds()
+                await wait_event(self._changed, self._clock, seconds)
 
-    async def _exchange(self, stub: NodeLossStub, session_id: str) -> bool:
+    async def _exchange(self, stub: NodeLossStub, session_id: str) -> SwarmError | None:
         sent_at = self._guard.now()
         request = RenewLeasesRequest(
             session_id=session_id,
@@ -191,9 +200,8 @@ class LeaseHolder:
             response: RenewLeasesResponse = await stub.RenewLeases(request, timeout=_CALL_SECONDS)  # type: ignore[misc]
         except aio.AioRpcError as failure:
             error = from_rpc_error(failure)
-            log.debug("failed to renew leases", extra=fields(reason=error))
             if not isinstance(error, UnimplementedError):
-                return False
+                return error
             response = RenewLeasesResponse(refusals=dict.fromkeys(request.task_ids, _UNSUPPORTED))
         for task_id in request.released_task_ids:
             self._released.pop(task_id, None)
@@ -207,7 +215,7 @@ class LeaseHolder:
                 self._set_deadline(lease, deadline, is_new=lease.deadline is None)
         self._answered.set()
         self._answered = asyncio.Event()
-        return True
+        return None
 
     def _set_deadline(self, lease: _Lease, deadline: float, *, is_new: bool) -> None:
         try:

@@ -31,11 +31,11 @@ from swarmd.rpc.errors import from_rpc_error
 from swarmd.state.mirror import MirroredFile
 from swarmd.state.state_dir import swap_file
 from workers.agent.networks import cache_files, node_addresses
+from workers.reconcile import Failures
 
 log = get_logger(__name__)
 _FIRST_RETRY_SECONDS: Final = 0.1
 _MAX_RETRY_SECONDS: Final = 8.0
-_FAILURES_BEFORE_WARNING: Final = 2  # one failure is normal when the leader changes
 
 
 class Discovery:
@@ -79,34 +79,28 @@ class Discovery:
         """Stream updates from a manager. Return only if it does not support service discovery."""
         backoff = Backoff(_FIRST_RETRY_SECONDS, _MAX_RETRY_SECONDS, self._rng)
         follow: Any = DiscoveryStub(channel).Follow
-        failures = 0
-        while True:
-            reason = SwarmError("the manager ended the stream")
-            messages: list[FollowResponse] = []
-            try:
-                async for message in follow(FollowRequest()):
-                    messages.append(message)
-                    if not message.more:
-                        await self.apply(messages)
-                        messages = []
-                        backoff.reset()
-                        if failures >= _FAILURES_BEFORE_WARNING:
-                            log.info("service discovery stream restored")
-                        failures = 0
-            except aio.AioRpcError as error:
-                reason = from_rpc_error(error)
-            if isinstance(reason, UnimplementedError):
-                log.debug(
-                    "the manager does not support service discovery", extra=fields(reason=reason)
-                )
-                return
-            failures += 1
-            report = log.warning if failures == _FAILURES_BEFORE_WARNING else log.debug
-            report(
-                "service discovery stream failed; DNS and load balancing may be stale",
-                extra=fields(reason=reason),
-            )
-            await self._clock.sleep(backoff.next())
+        with Failures("follow service discovery", self._clock, quiet=True) as failures:
+            while True:
+                reason = SwarmError("the manager ended the stream")
+                messages: list[FollowResponse] = []
+                try:
+                    async for message in follow(FollowRequest()):
+                        messages.append(message)
+                        if not message.more:
+                            await self.apply(messages)
+                            messages = []
+                            backoff.reset()
+                            failures.clear()
+                except aio.AioRpcError as error:
+                    reason = from_rpc_error(error)
+                if isinstance(reason, UnimplementedError):
+                    log.debug(
+                        "the manager does not support service discovery",
+                        extra=fields(reason=reason),
+                    )
+                    return
+                failures.add(reason)
+                await self._clock.sleep(backoff.next())
 
     async def apply(self, messages: Iterable[FollowResponse]) -> None:
         """Apply the changes, save the result and notify watchers."""

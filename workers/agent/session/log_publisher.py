@@ -25,6 +25,7 @@ from workers.agent.executors.errors import GoneError, RejectedError
 from workers.agent.session.session import first_error
 from workers.agent.task_logs.merge import Messages, Source, merge
 from workers.agent.task_logs.retained import RetainedLogs
+from workers.reconcile import Failures
 
 log = get_logger(__name__)
 
@@ -74,16 +75,17 @@ class LogPublisher:
 
     async def run(self) -> None:
         """Serve subscriptions until cancelled, or return if the manager does not support them."""
-        while True:
-            try:
-                await run_in_task(self._listen())
-            except UnimplementedError:
-                log.warning("manager does not support log subscriptions")
-                return
-            except SwarmError as error:
-                delay = self._backoff.next()
-                log.info("cannot subscribe to log requests: retrying", extra=fields(reason=error))
-                await self._clock.sleep(delay)
+        with Failures("subscribe to log requests", self._clock, quiet=True) as failures:
+            while True:
+                failures.clear_unless_repeated()
+                try:
+                    await run_in_task(self._listen())
+                except UnimplementedError:
+                    log.warning("manager does not support log subscriptions")
+                    return
+                except SwarmError as error:
+                    failures.add(error)
+                    await self._clock.sleep(self._backoff.next())
 
     async def _listen(self) -> None:
         """Serve one stream of subscriptions, and raise the SwarmError that ended it."""

@@ -22,6 +22,7 @@ from swarmd.errors import (
     UnauthenticatedError,
 )
 from swarmd.logs import fields, get_logger
+from workers.reconcile import Failures
 
 log = get_logger(__name__)
 
@@ -40,6 +41,7 @@ class Reporter:
 
     def __init__(self, clock: Clock, rng: Random) -> None:
         self._clock = clock
+        self._failures = Failures("report task states", clock)
         self._rng = rng
         self._latest: dict[str, api.TaskStatus] = {}
         self._unsent: dict[str, None] = {}  # Used as an ordered set.
@@ -86,14 +88,17 @@ class Reporter:
         backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, self._rng)
         self._unsent = dict.fromkeys(self._latest)
         self._batch_size = MAX_BATCH_SIZE
-        while True:
-            while not self._unsent:
-                self._wake.clear()
-                await self._wake.wait()
-            if await self._report(send):
-                backoff.reset()
-            else:
-                await self._clock.sleep(backoff.next())
+        with self._failures:
+            while True:
+                while not self._unsent:
+                    self._failures.clear()
+                    self._wake.clear()
+                    await self._wake.wait()
+                if await self._report(send):
+                    backoff.reset()
+                    self._failures.clear()
+                else:
+                    await self._clock.sleep(backoff.next())
 
     async def _report(self, send: Send) -> bool:
         """Send one batch. Return False if the caller should back off before the next."""
@@ -107,7 +112,7 @@ class Reporter:
         except (PermissionDeniedError, ResourceExhaustedError) as error:
             return self._shrink(batch, error)
         except SwarmError as error:
-            log.warning("cannot report task states: retrying", extra=fields(reason=error))
+            self._failures.add(error)
             self._requeue(batch)
             return False
         self._acknowledge(batch)
@@ -125,6 +130,7 @@ class Reporter:
             log.warning("manager rejected a task's state", extra=fields(task=task_id, reason=error))
             self._acknowledge(batch)
             return True
+        self._failures.add(error)
         self._requeue(batch)
         return False
 

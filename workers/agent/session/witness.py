@@ -11,11 +11,9 @@ from swarmd.api.protos.node_loss_pb2 import FollowProbesRequest, ReportProbesReq
 from swarmd.api.protos.node_loss_pb2_grpc import NodeLossStub
 from swarmd.clock import Clock
 from swarmd.errors import UnimplementedError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.system.ping import Pinger
-
-log = get_logger(__name__)
+from workers.reconcile import Failures
 
 _PROBES: Final = 4
 _INTERVAL_SECONDS: Final = 0.25
@@ -26,20 +24,22 @@ _RETRY_SECONDS: Final = 2.0
 async def follow(channel: aio.Channel, clock: Clock) -> None:
     """Answer the leader's requests until cancelled. Return if the leader does not send any."""
     stub: Any = NodeLossStub(channel)
-    while True:
-        call = stub.FollowProbes(FollowProbesRequest())
-        try:
-            async for request in call:
-                report = await probe(request.addresses, clock)
-                await stub.ReportProbes(report, timeout=_CALL_SECONDS)
-        except aio.AioRpcError as failure:
-            error = from_rpc_error(failure)
-            log.debug("the stream of probe requests ended", extra=fields(reason=error))
-            if isinstance(error, UnimplementedError):
-                return
-        finally:
-            call.cancel()
-        await clock.sleep(_RETRY_SECONDS)
+    with Failures("follow probe requests", clock, quiet=True) as failures:
+        while True:
+            failures.clear_unless_repeated()
+            call = stub.FollowProbes(FollowProbesRequest())
+            try:
+                async for request in call:
+                    report = await probe(request.addresses, clock)
+                    await stub.ReportProbes(report, timeout=_CALL_SECONDS)
+            except aio.AioRpcError as failure:
+                error = from_rpc_error(failure)
+                if isinstance(error, UnimplementedError):
+                    return
+                failures.add(error)
+            finally:
+                call.cancel()
+            await clock.sleep(_RETRY_SECONDS)
 
 
 async def probe(hosts: Iterable[str], clock: Clock) -> ReportProbesRequest:

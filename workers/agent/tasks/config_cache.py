@@ -10,8 +10,11 @@ from pathlib import Path
 from google.protobuf.message import DecodeError
 
 from swarmd import api
+from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import replace_file
+from workers.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
 
@@ -19,10 +22,10 @@ log = get_logger(__name__)
 class ConfigCache:
     """A directory of configs. A missing or damaged file only makes its task wait for a manager."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, clock: Clock) -> None:
         self._directory = directory
         self._configs: dict[str, api.Config] | None = None
-        self._changed = asyncio.Event()
+        self._loop = ReconcileLoop("cache configs", self._reconcile, clock, kind=ProblemKind.AGENT)
 
     def load(self) -> dict[str, api.Config]:
         """Read the cached configs, by ID."""
@@ -46,20 +49,15 @@ class ConfigCache:
         }
         if self._configs is None or cacheable.keys() != self._configs.keys():
             self._configs = cacheable
-            self._changed.set()
+            self._loop.wake()
 
     async def run(self) -> None:
         """Write changes until cancelled."""
-        while True:
-            await self._changed.wait()
-            self._changed.clear()
-            try:
-                await asyncio.to_thread(self._write, self._configs or {})
-            except OSError as error:
-                details = fields(directory=self._directory, reason=error)
-                log.warning("failed to cache configs", extra=details)
-                if not self._changed.is_set():
-                    self._configs = None  # retry with the next assignments
+        await self._loop.run()
+
+    async def _reconcile(self, _is_resync: bool) -> None:
+        if self._configs is not None:
+            await asyncio.to_thread(self._write, self._configs)
 
     def _write(self, configs: dict[str, api.Config]) -> None:
         for path in self._directory.glob("*"):

@@ -4,7 +4,6 @@ Nothing here depends on a session, so a restarted agent supervises its tasks wit
 """
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable
 from random import Random
 from typing import Final
@@ -15,6 +14,7 @@ from swarmd import api, masking
 from swarmd.api import conditions, equality, tasks, times
 from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.lifecycle import reloads
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.settings import options
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, time_limit
@@ -37,6 +37,7 @@ from workers.agent.tasks.reloads import reload_task
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.statuses import Statuses
 from workers.agent.tasks.task_steps import Call, Step
+from workers.reconcile import Failures
 
 log = get_logger(__name__)
 
@@ -97,6 +98,7 @@ class TaskManager:
         self._before_remove = before_remove
         self._clock = clock
         self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
+        self._failures = Failures(f"manage task {tasks.name(task)}", clock, ProblemKind.TASKS)
         self._controller: Controller | None = None
         self._changed = asyncio.Event()
         self._step: Step | None = None
@@ -245,6 +247,7 @@ class TaskManager:
                 await self._advance()
             await self._run_interruptible(self._remove())
         finally:
+            self._failures.clear()
             await self._close_controller()
 
     def _next_step(self) -> Step | None:
@@ -298,6 +301,7 @@ class TaskManager:
             finished, self._operation = self._operation, None
         if not finished.cancelled():
             finished.result()
+            self._failures.clear()
 
     async def _run_step(self, step: Step) -> None:
         """Run a step, retrying temporary errors, and record the resulting state."""
@@ -353,10 +357,7 @@ class TaskManager:
                 break
             except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001  any engine error
                 self._raise_if_interrupted()
-                delay = self._backoff.next()
-                details = self._fields(reason=error, retry_seconds=delay)
-                log.warning("failed to reset task for a restart", extra=details)
-                await self._clock.sleep(delay)
+                await self._wait_to_retry(f"cannot reset it for a restart: {error}")
         await self._close_controller()
         self._controller = None  # the next one is created with the task's secrets
         self._restart_requested = False
@@ -457,17 +458,27 @@ class TaskManager:
 
     async def _back_off(self, error: BaseException) -> None:
         """Report a temporary error and wait before the next attempt."""
-        delay = 0.0 if isinstance(error, InProgressError) else self._backoff.next()
         reason = str(error) or "the engine cancelled the operation"
-        level = logging.DEBUG if isinstance(error, NotReadyError) else logging.INFO
-        details = self._fields(reason=reason, retry_seconds=delay)
-        log.log(level, "task step failed: retrying", extra=details)
         self._set_status(self._status.state, self._status.message, err=reason)
         self._in_backoff = True
         try:
-            await self._clock.sleep(delay)
+            if isinstance(error, NotReadyError):
+                log.debug("task is waiting", extra=self._fields(reason=reason))
+                is_running = isinstance(error, InProgressError)
+                await self._clock.sleep(0.0 if is_running else self._backoff.next())
+            else:
+                await self._wait_to_retry(reason)
         finally:
             self._in_backoff = False
+
+    async def _wait_to_retry(self, reason: str) -> None:
+        # Everyone who can list nodes sees their problems, so omit the task's output.
+        cause = masking.hide_credentials(conditions.split_output(reason)[0])
+        self._failures.add(masking.hide_values(cause, self._task.spec.container.env))
+        try:
+            await self._clock.sleep(self._backoff.next())
+        finally:
+            self._failures.clear_unless_repeated()
 
     async def _fail(self, error: Exception) -> None:
         cause, output = conditions.split_output(str(error) or type(error).__name__)
@@ -575,11 +586,7 @@ class TaskManager:
                 return
             except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - retry any error
                 self._raise_if_interrupted()
-                delay = self._backoff.next()
-                log.warning(
-                    "cannot remove a task", extra=self._fields(reason=error, retry_seconds=delay)
-                )
-                await self._clock.sleep(delay)
+                await self._wait_to_retry(f"cannot remove it: {error}")
             else:
                 return
 

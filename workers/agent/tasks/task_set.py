@@ -337,12 +337,14 @@ class TaskSet:
         self._notify()
 
     async def _wait_until_startable(self, task: api.Task) -> None:
-        """Keep a task from running alongside its predecessor or its replacement."""
+        """Keep a task from running alongside its predecessor or replacement, or unisolated."""
         while self.restarts.may_have_moved(task) or any(
             same_replica(task, other.task) and other.desired_state >= api.TaskState.SHUTDOWN
             for other in self._unsupervised.values()
         ):
             await wait_event(self._changed, self._clock, _RECHECK_SECONDS)
+        if self._networks is not None:
+            self._networks.require_isolation(task)
         if (manager := self._managers.get(task.id)) and self.contact.is_connected:
             self._stop_lock_holder(manager)
         await self.leases.acquire(task)

@@ -13,7 +13,9 @@ from swarmd.api.protos.discovery_pb2_grpc import (
     add_DiscoveryServicer_to_server,
 )
 from swarmd.clock import SystemClock
+from workers import reconcile
 from workers.agent.networks.discovery import Discovery
+from workers.agent.problems import Problems
 
 
 class FakeManager(DiscoveryServicer):
@@ -90,18 +92,20 @@ async def test_stops_following_manager_without_discovery_support(tmp_path):
     await server.stop(None)
 
 
-async def test_broken_stream_is_reported_once(tmp_path, channel, manager, caplog):
-    caplog.set_level("INFO", "workers.agent.networks.discovery")
+async def test_broken_stream_is_reported_once(tmp_path, channel, manager, caplog, monkeypatch):
+    caplog.set_level("INFO", "workers.agent.problems")
+    monkeypatch.setitem(reconcile._TOLERATED_SECONDS, "agent", 0)
     discovery = make_discovery(tmp_path)
     changes = aiter(discovery.changes())
     await anext(changes)
     for message in (None, None, None, FollowResponse(complete=True)):
         manager.to_send.put_nowait(message)
-    follower = asyncio.create_task(discovery.follow(channel))
+    with reconcile.reporting_to(Problems().set):
+        follower = asyncio.create_task(discovery.follow(channel))
     await anext(changes)
     follower.cancel()
     assert ["WARNING", "INFO"] == [record.levelname for record in caplog.records]
-    assert "may be stale" in caplog.messages[0]
+    assert "failed to follow service discovery" in str(vars(caplog.records[0]))
 
 
 async def test_deleted_service_leaves_no_index_entry(tmp_path):

@@ -51,7 +51,11 @@ class FakeKernel(Kernel):
 
 
 class FakeFilter(PacketFilter):
+    error = ""
+
     async def apply(self, policy, tasks) -> None:
+        if self.error:
+            raise CommandError(self.error)
         self.policy = policy
 
 
@@ -113,7 +117,7 @@ async def test_task_waits_until_network_is_ready(make_driver):
         overlay.task_networks(WEB)
     changed = asyncio.Event()
     overlay._active_tasks, overlay._on_change = lambda: [WEB], changed.set
-    await overlay._reconcile()
+    await overlay._loop._run_pass()
     assert changed.is_set()
     (joined,) = overlay.task_networks(WEB)
     assert ("10.0.1.7", "10.0.1.5", 1450) == (joined.address, joined.gateway, joined.mtu)
@@ -123,14 +127,14 @@ async def test_task_waits_for_the_new_address_of_a_reattached_node(make_driver):
     overlay = make_driver(FakeKernel())
     await overlay.configure(NODE)
     overlay._active_tasks = lambda: [WEB]
-    await overlay._reconcile()
+    await overlay._loop._run_pass()
     reattached = api.Node(id=NODE.id, attachments=NODE.attachments)
     reattached.attachments[0].addresses[0] = "10.0.1.9/24"
     for node in (api.Node(id=NODE.id), reattached):
         await overlay.configure(node)
         with pytest.raises(NotReadyError, match="front"):
             overlay.task_networks(WEB)
-    await overlay._reconcile()
+    await overlay._loop._run_pass()
     assert "10.0.1.9" == overlay.task_networks(WEB)[0].gateway
 
 
@@ -140,7 +144,7 @@ async def test_task_never_joins_a_network_that_is_being_removed(make_driver, ste
     overlay = make_driver(host)
     await overlay.configure(NODE)
     overlay._active_tasks = lambda: active
-    await overlay._reconcile()
+    await overlay._loop._run_pass()
     active.clear()
     original = getattr(host, step)
 
@@ -151,15 +155,42 @@ async def test_task_never_joins_a_network_that_is_being_removed(make_driver, ste
         return await original(*args)
 
     setattr(host, step, start_task)
-    await overlay._reconcile()
+    await overlay._loop._run_pass()
     assert can_join == bool(joined) == bool(overlay._installed)
+
+
+async def test_container_waits_for_its_isolation_rules(make_driver):
+    overlay = make_driver(FakeKernel())
+    await overlay.configure(NODE)
+    overlay._active_tasks, overlay._filter.error = lambda: [WEB], "syntax error"
+    with pytest.raises(NotReadyError):
+        overlay.require_isolation(WEB)
+    await overlay._loop._run_pass()
+    with pytest.raises(TemporaryError, match="cannot install isolation rules: syntax error"):
+        overlay.require_isolation(WEB)
+    overlay._filter.error = ""
+    await overlay._loop._run_pass()
+    overlay.require_isolation(WEB)
+
+
+async def test_failed_inspection_is_reported_before_any_network_exists(make_driver):
+    async def fail():
+        raise CommandError("cannot run ip")
+
+    overlay = make_driver(FakeKernel())
+    await overlay.configure(NODE)
+    overlay._active_tasks, overlay._kernel.inspect = lambda: [WEB], fail
+    await overlay._loop._run_pass()
+    assert "cannot run ip" == overlay._loop.error
+    with pytest.raises(TemporaryError, match="cannot run ip"):
+        overlay.task_networks(WEB)
 
 
 async def test_kernel_error_is_reported_to_task(make_driver):
     overlay = make_driver(FakeKernel("RTNETLINK answers: File exists"))
     await overlay.configure(NODE)
     overlay._active_tasks = lambda: [WEB]
-    await overlay._reconcile()
+    await overlay._loop._run_pass()
     with pytest.raises(TemporaryError, match="File exists"):
         overlay.task_networks(WEB)
 
@@ -179,7 +210,7 @@ async def test_encryption_failure_blocks_only_encrypted_networks(make_driver, er
     overlay = make_driver(host, encryption=FakeEncryption(error))
     await overlay.configure(node)
     overlay._active_tasks = lambda: [WEB, web]
-    await overlay._reconcile()
+    await overlay._loop._run_pass()
     assert overlay.task_networks(WEB)
     if error:
         with pytest.raises(TemporaryError, match=f"network private: {error}"):
@@ -195,7 +226,7 @@ async def test_network_that_would_hide_a_route_is_refused(make_driver):
     await make_driver(host).configure(NODE)
     overlay = make_driver(host)
     overlay._active_tasks = lambda: [WEB]
-    await overlay._reconcile()
+    await overlay._loop._run_pass()
     with pytest.raises(TemporaryError, match=r"route to 10\.0\.0\.0/16 on tun0"):
         overlay.task_networks(WEB)
 
@@ -206,7 +237,7 @@ async def test_network_from_older_release_may_overlap_a_route(make_driver, tmp_p
     host.state = HostState(routes={IPv4Network("10.0.0.0/16"): "tun0"})
     overlay = make_driver(host)
     overlay._active_tasks = lambda: [WEB]
-    await overlay._reconcile()
+    await overlay._loop._run_pass()
     assert overlay.task_networks(WEB)
 
 
@@ -214,7 +245,7 @@ async def test_unknown_data_path_address_is_reported_to_task(make_driver):
     overlay = make_driver(FakeKernel(), data_path="eth9")
     await overlay.configure(NODE)
     overlay._active_tasks = lambda: [WEB]
-    await overlay._reconcile()
+    await overlay._loop._run_pass()
     with pytest.raises(TemporaryError, match="--data-path-addr eth9 is not an address"):
         overlay.task_networks(WEB)
 
@@ -224,19 +255,19 @@ async def test_addresses_are_restored_without_manager(make_driver):
     host = FakeKernel()
     restarted = make_driver(host)
     restarted._active_tasks = lambda: [WEB]
-    await restarted._reconcile()
+    await restarted._loop._run_pass()
     assert "address add 10.0.1.5/24 dev sw4097" in host.commands
 
 
 async def test_host_is_not_inspected_if_desired_state_is_unchanged(make_driver):
     host = FakeKernel()
     overlay = make_driver(host)
-    await overlay._reconcile()
+    await overlay._loop._run_pass()
     assert 0 == host.inspections
     await overlay.configure(NODE)
     overlay._active_tasks = lambda: [WEB]
     for _ in range(3):
-        await overlay._reconcile()
+        await overlay._loop._run_pass()
     assert 1 == host.inspections
 
 

@@ -244,9 +244,7 @@ async def test_closed_stream_is_reopened_after_a_delay(running, broker, clock, c
     caplog.set_level("INFO")
     broker.to_send.put_nowait(None)
     await with_timeout(clock.wait_sleepers())
-    assert ["cannot subscribe to log requests: retrying"] == [
-        entry.message for entry in caplog.records
-    ]
+    assert ["failed to subscribe to log requests"] == [entry.message for entry in caplog.records]
     clock.advance(seconds=1)
     broker.subscribe(service_ids=["web"])
     assert (await with_timeout(broker.published.get())).close

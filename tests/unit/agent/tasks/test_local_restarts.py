@@ -63,7 +63,7 @@ class Node:
                 is_alone=self.is_alone,
                 clock=self.clock,
                 rng=Random(0),
-                config_cache=ConfigCache(self.directory / "configs"),
+                config_cache=ConfigCache(self.directory / "configs", self.clock),
                 boot_time=self.boot_time,
             )
             self.loops = [self.group.create_task(run()) for run in (db.run, self.tasks.run)]
@@ -341,7 +341,7 @@ async def test_only_plain_configs_survive_a_reboot(tmp_path):
             "web.1 needs config b from a manager",
         ]
         await node.assign()
-        assert ConfigCache(tmp_path / "configs").load() == {}
+        assert ConfigCache(tmp_path / "configs", node.clock).load() == {}
 
 
 @virtual_time

@@ -11,9 +11,17 @@ from tests.fakes.clock import FakeClock
 from tests.fakes.executor import FakeController, FakeExecutor, TaskBehaviour
 from tests.support import builders
 from workers.agent.executors import Dependencies
-from workers.agent.executors.errors import ExecutorError, GoneError, RejectedError, TemporaryError
+from workers.agent.executors.errors import (
+    ExecutorError,
+    GoneError,
+    NotReadyError,
+    RejectedError,
+    TemporaryError,
+)
+from workers.agent.problems import Problems
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.task_manager import TaskManager
+from workers.reconcile import reporting_to
 
 State = api.TaskState
 
@@ -393,3 +401,18 @@ async def test_slow_starts_do_not_block_others(host) -> None:
         await settle()
         host.clock.advance(seconds=1)
     assert host.clock.monotonic() < 30
+
+
+@pytest.mark.parametrize(("error", "count"), [(TemporaryError, 1), (NotReadyError, 0)])
+async def test_step_that_keeps_failing_is_a_node_problem(host, task, error, count):
+    problems, host.resolve_error = Problems(), error("cannot reach https://user:secret@registry")
+    with reporting_to(problems.set):
+        host.assign(task)
+    for _ in range(4):
+        await settle()
+        host.clock.advance(seconds=30)
+    assert ["tasks"] * count == [kind for kind, text in problems.details if "registry" in text]
+    assert "secret" not in str(problems.details)
+    host.resolve_error = None
+    await host.statuses.wait_state(task, State.RUNNING)
+    assert [] == problems.details

@@ -5,17 +5,15 @@ import contextlib
 from collections.abc import Callable, Collection
 from typing import Final
 
-from swarmd.clock import Clock, run_in_task, time_limit, wait_event
-from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
+from swarmd.clock import Clock, time_limit
+from swarmd.system.commands import CommandError
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress import conntrack, liveness, plan, rollback, routes, virtual_ips
 from workers.agent.networks.ingress.plan import Attachment, LocalState, Peer
 from workers.agent.networks.ingress.rules import ManagedTable
 from workers.agent.networks.ingress.virtual_ips import VirtualIP
-from workers.agent.session.session import first_error
+from workers.reconcile import ReconcileLoop
 
-log = get_logger(__name__)
 _RESYNC_INTERVAL: Final = 5.0
 _RETRY_INTERVAL: Final = 0.5
 _SETUP_TIMEOUT: Final = 3.0
@@ -35,77 +33,41 @@ class Balancer:
         self._discovery = discovery
         self._local_state = local_state
         self._clock = clock
-        self.error = ""
-        """The last error that prevented the rules from being installed."""
+        self.loop = ReconcileLoop(
+            "configure virtual IPs", self._reconcile, clock, resync_seconds=_RESYNC_INTERVAL
+        )
+        self._table = ManagedTable(virtual_ips.TABLE)
+        self._arp_table = ManagedTable(virtual_ips.ARP_TABLE, "bridge")
         self._attachments: dict[str, Attachment] = {}
         self._installed: dict[str, VirtualIP] | None = None  # unknown after a restart
         self._containers: set[str] = set()
         self._unreachable: dict[Attachment, frozenset[str]] = {}
-        self._next_resync = 0.0
-        self._wakeup = asyncio.Event()
-        self._next_pass = asyncio.Event()
-
-    def refresh(self) -> None:
-        """Request a reconciliation."""
-        self._wakeup.set()
+        self._group = asyncio.TaskGroup()
+        self._probes: dict[Attachment, asyncio.Task[None]] = {}
 
     async def wait_installed(self, network_ids: Collection[str]) -> None:
         """Wait briefly until the virtual IPs work on networks whose bridges may be new."""
-        self._next_resync = 0.0
-        self.refresh()
+        self.loop.resync()
         with contextlib.suppress(TimeoutError):
             async with time_limit(_SETUP_TIMEOUT):
-                await self._next_pass.wait()
-                while not all(network_id in self._attachments for network_id in network_ids):
-                    await self._next_pass.wait()
+                await self.loop.sync()
+                async for _ in self.loop.passes():
+                    if all(network_id in self._attachments for network_id in network_ids):
+                        return
 
     async def run(self) -> None:
-        """Reconcile until cancelled. Errors are logged and retried."""
+        """Reconcile until cancelled."""
         async for _ in self._discovery.changes():
             if self._node_id in self._discovery.nodes:
                 break  # a node without overlay networking must not change the host
         try:
-            while True:
-                try:
-                    await run_in_task(self._maintain())
-                except* (SwarmError, OSError) as errors:
-                    self._report(first_error(errors))
-                await self._clock.sleep(_RESYNC_INTERVAL)
+            async with self._group:
+                for table in (self._table, self._arp_table):
+                    self._group.create_task(table.watch(self.loop.wake, self._clock))
+                await self.loop.run()
         finally:
             if rollback.is_pending():
                 await routes.remove_for_rollback()
-
-    def _report(self, error: BaseException) -> None:
-        if str(error) != self.error:
-            log.warning("failed to configure virtual IPs", extra=fields(reason=error))
-        self.error = str(error)
-
-    async def _maintain(self) -> None:
-        with (
-            contextlib.closing(ManagedTable(virtual_ips.TABLE)) as table,
-            contextlib.closing(ManagedTable(virtual_ips.ARP_TABLE, "bridge")) as arp_table,
-        ):
-            async with asyncio.TaskGroup() as group:
-                group.create_task(self._watch_rules(table))
-                group.create_task(self._watch_rules(arp_table))
-                probes: dict[Attachment, asyncio.Task[None]] = {}
-                while True:
-                    self._wakeup.clear()
-                    finished, self._next_pass = self._next_pass, asyncio.Event()
-                    try:
-                        await self._reconcile(table, arp_table)
-                        self.error = ""
-                    except (SwarmError, OSError) as error:
-                        self._report(error)
-                        self._next_resync = 0.0
-                    finished.set()
-                    self._update_probes(group, probes)
-                    await wait_event(self._wakeup, self._clock, self._idle_seconds())
-
-    def _idle_seconds(self) -> float | None:
-        if not self._has_all_bridges():
-            return _RETRY_INTERVAL  # the overlay driver is about to create one
-        return _RESYNC_INTERVAL if self._attachments or self.error else None
 
     def _has_all_bridges(self) -> bool:
         found = {key: attachment.node.address for key, attachment in self._attachments.items()}
@@ -120,12 +82,16 @@ class Balancer:
             if (attachment := plan.find_attachment(Peer("", address), addresses))
         }
 
-    async def _reconcile(self, table: ManagedTable, arp_table: ManagedTable) -> None:
-        now = self._clock.monotonic()
-        is_resync = now >= self._next_resync or not self._has_all_bridges()
-        if is_resync:
-            self._next_resync = now + _RESYNC_INTERVAL
+    async def _reconcile(self, is_resync: bool) -> float | None:
+        if is_resync := is_resync or not self._has_all_bridges():
             self._attachments = await self._find_attachments()
+        self._update_probes()
+        await self._install(is_resync=is_resync)
+        if not self._has_all_bridges():
+            return _RETRY_INTERVAL  # the overlay driver is about to create one
+        return _RESYNC_INTERVAL if self._attachments else None
+
+    async def _install(self, *, is_resync: bool) -> None:
         local = self._local_state()
         unreachable = frozenset[str]().union(*self._unreachable.values())
         vips = list(
@@ -134,15 +100,16 @@ class Balancer:
         old, new = self._installed, {vip.address: vip for vip in vips}
         await self._enable_hairpin(local, is_resync=is_resync)
         if not vips:
-            if old != new or table.modified_by or arp_table.modified_by:
+            if old != new:
                 await routes.set_virtual_ips(())
-                await table.remove()
-                await arp_table.remove()
+            await self._table.apply(None)
+            with contextlib.suppress(CommandError):  # the kernel may lack bridge filtering
+                await self._arp_table.apply(None)
             self._installed = new
             return
-        await table.apply(virtual_ips.build_table(vips, self._process_addresses(local)))
+        await self._table.apply(virtual_ips.build_table(vips, self._process_addresses(local)))
         try:
-            await arp_table.apply(virtual_ips.build_arp_table(vips))
+            await self._arp_table.apply(virtual_ips.build_arp_table(vips))
         finally:  # host processes and single nodes work without that table
             if is_resync or old is None or old.keys() != new.keys():
                 await routes.set_virtual_ips(vips)
@@ -167,40 +134,26 @@ class Balancer:
             await routes.enable_hairpin()
         self._containers = containers
 
-    def _update_probes(
-        self, group: asyncio.TaskGroup, probes: dict[Attachment, asyncio.Task[None]]
-    ) -> None:
+    def _update_probes(self) -> None:
         """Run one liveness probe for each network that has other nodes."""
         needed = {
             attachment: network_id
             for network_id, attachment in self._attachments.items()
             if virtual_ips.list_peers(self._discovery, self._node_id, network_id)
         }
-        for attachment in probes.keys() - needed.keys():
-            probes.pop(attachment).cancel()
+        for attachment in self._probes.keys() - needed.keys():
+            self._probes.pop(attachment).cancel()
             self._unreachable.pop(attachment, None)
-        for attachment in needed.keys() - probes.keys():
-            probes[attachment] = group.create_task(self._probe(needed[attachment], attachment))
+        for attachment in needed.keys() - self._probes.keys():
+            probe = self._probe(needed[attachment], attachment)
+            self._probes[attachment] = self._group.create_task(probe)
 
     async def _probe(self, network_id: str, attachment: Attachment) -> None:
         def on_change(unreachable: frozenset[str]) -> None:
             self._unreachable[attachment] = unreachable
-            self.refresh()
+            self.loop.wake()
 
         def peers() -> list[Peer]:
             return virtual_ips.list_peers(self._discovery, self._node_id, network_id)
 
-        while True:
-            with contextlib.suppress(OSError):  # the bridge was deleted, along with its routes
-                await liveness.watch(
-                    attachment.device, attachment.node, peers, on_change, self._clock
-                )
-            await self._clock.sleep(_RETRY_INTERVAL)
-            self._next_resync = 0.0
-            self.refresh()
-
-    async def _watch_rules(self, table: ManagedTable) -> None:
-        while True:
-            await table.wait_modified()
-            self.refresh()
-            await self._clock.sleep(_RETRY_INTERVAL)  # in case the other program keeps reverting
+        await liveness.follow(attachment, peers, on_change, self.loop.resync, self._clock)

@@ -12,12 +12,13 @@ import socket
 from collections.abc import Coroutine, Iterable
 from typing import Any, Final
 
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock, time_limit, wait_readable
-from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from workers.agent.networks.ingress.plan import Plan, PortKey
 from workers.agent.networks.ingress.rules import ManagedTable
 from workers.agent.networks.ingress.tables import Chain, Elements, Table
+from workers.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
 TABLE: Final = "swarmd-ipv6"
@@ -38,7 +39,11 @@ class IPv6Proxy:
         self._host = ""
         self._ports: set[PortKey] = set()
         self._direct: frozenset[PortKey] = frozenset()
-        self._updated = asyncio.Event()
+        self._listening_ports = (0, 0)
+        self._table = ManagedTable(TABLE, "ip6")
+        self._loop = ReconcileLoop(
+            "publish ports on IPv6", self._reconcile, clock, kind=ProblemKind.AGENT
+        )
         self._flows: set[asyncio.Task[None]] = set()
         self._udp_upstreams: dict[tuple[_Address, _Address], socket.socket] = {}
         # Each flow has two sockets, and the agent keeps half of its file descriptors.
@@ -50,7 +55,7 @@ class IPv6Proxy:
         self._ports = {port.key for port in plan.ports if port.listen is None}
         self._ports -= plan.conflicts.foreign
         self._direct = plan.conflicts.direct
-        self._updated.set()
+        self._loop.wake()
 
     async def run(self) -> None:
         """Relay connections until cancelled."""
@@ -63,37 +68,15 @@ class IPv6Proxy:
                 return
             tcp.listen(socket.SOMAXCONN)
             udp.setsockopt(socket.IPPROTO_IPV6, _IPV6_ORIGDSTADDR, 1)
+            self._listening_ports = tcp.getsockname()[1], udp.getsockname()[1]
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._accept_tcp(tcp, group))
                 group.create_task(self._accept_udp(udp, group))
-                await self._maintain_rules(tcp.getsockname()[1], udp.getsockname()[1])
+                group.create_task(self._table.watch(self._loop.wake, self._clock))
+                await self._loop.run()
 
-    async def _maintain_rules(self, tcp_port: int, udp_port: int) -> None:
-        chains = {
-            "sw-clients": Chain(
-                ("meta l4proto . th dport @sw-ports fib daddr type local goto sw-relay",),
-                "type filter hook prerouting priority -90;",
-            ),
-            "sw-relay": Chain(
-                (
-                    "meta l4proto . th dport @sw-direct socket transparent 0 accept",
-                    f"meta l4proto tcp tproxy to [::1]:{tcp_port}",
-                    f"meta l4proto udp tproxy to [::1]:{udp_port}",
-                )
-            ),
-        }
-        has_failed = False
-        with contextlib.closing(ManagedTable(TABLE, "ip6")) as table:
-            while True:
-                await self._updated.wait()
-                self._updated.clear()
-                sets = {"sw-ports": _port_set(self._ports), "sw-direct": _port_set(self._direct)}
-                try:
-                    await table.apply(Table(TABLE, sets, chains, "ip6"))
-                except SwarmError as error:
-                    if not has_failed:
-                        log.warning("failed to publish ports on IPv6", extra=fields(reason=error))
-                    has_failed = True
+    async def _reconcile(self, _is_resync: bool) -> None:
+        await self._table.apply(build_table(self._ports, self._direct, *self._listening_ports))
 
     def _accepts(self, protocol: str, port: int) -> bool:
         return (protocol, port) in self._ports and len(self._flows) < self._max_flows
@@ -155,6 +138,27 @@ class IPv6Proxy:
             log.debug("IPv6 flow ended", extra=fields(reason=errors.exceptions[0]))
         finally:
             del self._udp_upstreams[source, target]
+
+
+def build_table(
+    ports: Iterable[PortKey], direct: Iterable[PortKey], tcp_port: int, udp_port: int
+) -> Table:
+    """Build the table that delivers the clients of `ports` to the proxy's two listeners."""
+    chains = {
+        "sw-clients": Chain(
+            ("meta l4proto . th dport @sw-ports fib daddr type local goto sw-relay",),
+            "type filter hook prerouting priority -90;",
+        ),
+        "sw-relay": Chain(
+            (
+                "meta l4proto . th dport @sw-direct socket transparent 0 accept",
+                f"meta l4proto tcp tproxy to [::1]:{tcp_port}",
+                f"meta l4proto udp tproxy to [::1]:{udp_port}",
+            )
+        ),
+    }
+    sets = {"sw-ports": _port_set(ports), "sw-direct": _port_set(direct)}
+    return Table(TABLE, sets, chains, "ip6")
 
 
 def _port_set(ports: Iterable[PortKey]) -> Elements:

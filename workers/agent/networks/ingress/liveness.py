@@ -12,12 +12,14 @@ from collections.abc import Callable, Collection, Iterator
 from typing import Final
 
 from swarmd.clock import Clock
-from workers.agent.networks.ingress.plan import Peer
+from workers.agent.networks.ingress.plan import Attachment, Peer
 from workers.agent.networks.ingress.ruleset import mac
 from workers.agent.networks.overlay import arp
+from workers.reconcile import Failures
 
 PROBE_INTERVAL: Final = 0.2
 _MAX_MISSED: Final = 3
+_RETRY_INTERVAL: Final = 0.5
 
 
 class LivenessTracker:
@@ -41,6 +43,26 @@ class LivenessTracker:
             if address not in replied
         }
         self._missed = {address: unanswered.get(address, 0) for address in probed}
+
+
+async def follow(
+    attachment: Attachment,
+    get_peers: Callable[[], Collection[Peer]],
+    on_change: Callable[[frozenset[str]], None],
+    on_lost: Callable[[], None],
+    clock: Clock,
+) -> None:
+    """Run `watch` until cancelled. Call `on_lost` if the bridge, and so its routes, went away."""
+    with Failures(f"probe the nodes on {attachment.device}", clock) as failures:
+        while True:
+            failures.clear_unless_repeated()
+            try:
+                await watch(attachment.device, attachment.node, get_peers, on_change, clock)
+            except OSError as error:
+                on_lost()
+                await clock.sleep(_RETRY_INTERVAL)  # cancelled if the node has left the network
+                failures.add(error)
+                on_lost()
 
 
 async def watch(

@@ -1,6 +1,6 @@
 """The control loop that keeps the routing mesh rules in sync with the cluster.
 
-Errors are logged and retried. Open connections and the last installed rules are not affected.
+An error affects neither open connections nor the last installed rules.
 """
 
 import asyncio
@@ -13,8 +13,7 @@ from swarmd.api import networks
 from swarmd.api.networking import endpoints
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.api.tasks import is_wanted_job
-from swarmd.clock import Clock, run_in_task, time_limit, wait_event
-from swarmd.errors import SwarmError
+from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress import conntrack, liveness, plan, readiness, routes, ruleset
@@ -38,13 +37,12 @@ from workers.agent.networks.ingress.plan import (
 from workers.agent.networks.ingress.port_conflicts import ConflictDetector
 from workers.agent.networks.ingress.readiness import ReadinessTracker, TaskPort
 from workers.agent.networks.ingress.rules import ManagedTable
-from workers.agent.session.session import first_error
 from workers.agent.tasks import task_steps
 from workers.agent.tasks.task_manager import TrafficRouter
+from workers.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
 _RESYNC_INTERVAL: Final = 5.0
-_RESTORE_INTERVAL: Final = 0.5
 _DRAIN_TIMEOUT: Final = 3.0
 _DEVICE_POLL_INTERVAL: Final = 0.2
 _READINESS_POLL_INTERVAL: Final = 0.05
@@ -65,7 +63,13 @@ class RoutingMesh(TrafficRouter):
         self._unready: set[TaskPort] = set()
         self._balancer = Balancer(node_id, discovery, self._local_state, clock)
         self._ipv6_proxy = IPv6Proxy(clock)
-        self._error = ""
+        self._table = ManagedTable(ruleset.NAME)
+        self._loop = ReconcileLoop(
+            "configure the routing mesh", self._reconcile, clock, resync_seconds=_RESYNC_INTERVAL
+        )
+        self._group = asyncio.TaskGroup()
+        self._attachment: Attachment | None = None
+        self._attached_tasks: list[asyncio.Task[None]] = []
         self._draining: set[str] = set()
         self._unreachable: frozenset[str] = frozenset()
         self._probe_targets: tuple[Peer, ...] = ()
@@ -74,55 +78,34 @@ class RoutingMesh(TrafficRouter):
         self._addresses: Mapping[str, Sequence[str]] = {}
         self._is_installed = False
         self._peers: tuple[Peer, ...] = ()
-        self._needs_resync = True  # also check for changes made by other programs
         self._conflicts = Conflicts()
-        self._wakeup = asyncio.Event()
-        self._requested_generation = self._applied_generation = 0
-        self._applied = asyncio.Event()
 
     @property
     def unavailable_reason(self) -> str:
         """The last error that prevented the rules from being installed, for `swarmd status`."""
-        return self._error or self._balancer.error
+        return self._loop.error or self._balancer.loop.error
 
     @property
     def port_conflicts(self) -> str:
         """A description of the published ports that other programs on this host are using."""
         return self._conflict_detector.summary
 
-    async def changes(self) -> AsyncIterator[None]:
+    def changes(self) -> AsyncIterator[None]:
         """Yield immediately, and then after each attempt to install the rules."""
-        while True:
-            applied = self._applied
-            yield
-            await applied.wait()
+        return self._loop.passes()
 
     async def run(self, tasks: LocalTasks) -> None:
         self._tasks = tasks
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._balancer.run())
-            group.create_task(self._watch_discovery())
-            group.create_task(self._resync_periodically())
-            while True:
-                try:
-                    await run_in_task(self._maintain())
-                except Exception as error:
-                    is_expected = isinstance(error, SwarmError | OSError)
-                    if str(error) != self._error:
-                        log.warning(
-                            "failed to configure the routing mesh",
-                            extra=fields(reason=error, retry_seconds=_RESYNC_INTERVAL),
-                            exc_info=None if is_expected else error,
-                        )
-                    self._error = str(error)
-                    self._mark_applied(self._requested_generation)
-                    await self._clock.sleep(_RESYNC_INTERVAL)
+        async with self._group:
+            self._group.create_task(self._balancer.run())
+            self._group.create_task(self._watch_discovery())
+            self._group.create_task(self._table.watch(self._loop.wake, self._clock))
+            await self._loop.run()
 
     def refresh(self) -> None:
         """Request a reconciliation, for example because a local task has exited."""
-        self._requested_generation += 1
-        self._wakeup.set()
-        self._balancer.refresh()
+        self._loop.wake()
+        self._balancer.loop.wake()
 
     async def prepare(self, task: api.Task) -> None:
         if network_ids := [item.network.id for item in task.networks if has_dns(item.network)]:
@@ -148,100 +131,48 @@ class RoutingMesh(TrafficRouter):
     async def _wait_drained(self, task: api.Task, address: str) -> None:
         with contextlib.suppress(TimeoutError):
             async with time_limit(_DRAIN_TIMEOUT):
-                await self._wait_applied(self._requested_generation)
+                await self._loop.sync()
                 pid = next((pid for local, pid in self._processes() if local.id == task.id), 0)
                 await wait_drained(address, pid, self._clock)
-
-    async def _wait_applied(self, generation: int) -> None:
-        while self._applied_generation < generation:
-            await self._applied.wait()
 
     async def _watch_discovery(self) -> None:
         async for _ in self._discovery.changes():
             self.refresh()
 
-    async def _resync_periodically(self) -> None:
-        while True:
-            await self._clock.sleep(_RESYNC_INTERVAL)
-            self._needs_resync = True
-            self.refresh()
-            while not (self._is_installed or self._discovery.services or self.unavailable_reason):
-                await self._applied.wait()
-
-    async def _maintain(self) -> None:
+    async def _reconcile(self, is_resync: bool) -> float | None:
         """Keep the rules installed whenever this node is attached to the ingress network."""
-        table = ManagedTable(ruleset.NAME)
-        try:
-            while True:
-                attachment = await self._find_attachment()
-                if attachment is None:
-                    await self._uninstall(table)
-                    await self._wait_attachment()
-                else:
-                    await self._run_attached(attachment, table)
-        finally:
-            table.close()
-
-    async def _find_attachment(self) -> Attachment | None:
         node = plan.list_peers(self._discovery).get(self._node_id)
-        if node is None:
-            return None
-        self._addresses = await routes.read_addresses()
-        return plan.find_attachment(node, self._addresses)
-
-    async def _wait_attachment(self) -> None:
-        """Wait for a change. Poll if the overlay driver is about to create the ingress bridge."""
-        is_member = self._node_id in plan.list_peers(self._discovery)
-        if is_member and plan.is_used(self._discovery):
-            await self._clock.sleep(_DEVICE_POLL_INTERVAL)
-        else:
-            await self._wakeup.wait()
-            self._wakeup.clear()
-
-    async def _uninstall(self, table: ManagedTable) -> None:
+        is_expected = node is not None and plan.is_used(self._discovery)
+        if is_resync := is_resync or is_expected != (self._attachment is not None):
+            self._addresses = await routes.read_addresses() if node else {}
+            await self._attach(plan.find_attachment(node, self._addresses) if node else None)
+        if self._attachment is not None:
+            await self._install(self._attachment, is_resync=is_resync)
+            return _READINESS_POLL_INTERVAL if self._unready else _RESYNC_INTERVAL
         if self._is_installed:
+            await self._table.apply(None)
             await routes.remove_mesh()
-            await table.remove()
             self._ports, self._is_installed = (), False
-        self._mark_applied(self._requested_generation)
+        # The overlay driver may be about to create the ingress bridge.
+        return _DEVICE_POLL_INTERVAL if is_expected else None
 
-    async def _run_attached(self, attachment: Attachment, table: ManagedTable) -> None:
-        try:
-            await run_in_task(self._reconcile_loop(attachment, table))
-        except BaseExceptionGroup as failures:
-            if attachment == await self._find_attachment():
-                raise first_error(failures) from None
-            # The bridge was removed while in use, which is normal after the last service goes.
+    async def _attach(self, attachment: Attachment | None) -> None:
+        """Run the IPv6 proxy and the liveness probes for the current attachment."""
+        if attachment == self._attachment:
+            return
+        for task in self._attached_tasks:
+            task.cancel()
+        await asyncio.gather(*self._attached_tasks, return_exceptions=True)
+        work = (self._ipv6_proxy.run(), self._watch_nodes(attachment)) if attachment else ()
+        self._attachment = attachment
+        self._attached_tasks = list(map(self._group.create_task, work))
 
-    async def _reconcile_loop(self, attachment: Attachment, table: ManagedTable) -> None:
-        async with asyncio.TaskGroup() as group:
-            watchers = [
-                group.create_task(self._ipv6_proxy.run()),
-                group.create_task(self._watch_nodes(attachment)),
-                group.create_task(self._watch_rules(table)),
-            ]
-            while not self._needs_resync or attachment == await self._find_attachment():
-                generation = self._requested_generation
-                self._wakeup.clear()
-                await self._reconcile(attachment, table)
-                self._mark_applied(generation)
-                await wait_event(
-                    self._wakeup, self._clock, _READINESS_POLL_INTERVAL if self._unready else None
-                )
-            for watcher in watchers:
-                watcher.cancel()
-
-    def _mark_applied(self, generation: int) -> None:
-        self._applied_generation = max(self._applied_generation, generation)
-        self._applied.set()
-        self._applied = asyncio.Event()
-
-    async def _reconcile(self, attachment: Attachment, table: ManagedTable) -> None:
+    async def _install(self, attachment: Attachment, *, is_resync: bool) -> None:
         self._unready = self._readiness.unready_ports(
             ((task.id, pid) for task, pid in self._processes()),
             plan.tcp_ports(self._discovery, self._node_id),
         )
-        published = await self._list_ports()
+        published = await self._list_ports(is_resync=is_resync)
         all_peers = plan.list_peers(self._discovery)
         others = (peer for node_id, peer in all_peers.items() if node_id != self._node_id)
         peers = tuple(sorted(others, key=lambda peer: peer.address))
@@ -254,27 +185,20 @@ class RoutingMesh(TrafficRouter):
             ports=ports,
             conflicts=self._conflicts,
         )
-        if peers != self._peers or self._needs_resync:
+        if peers != self._peers or is_resync:
             await routes.install(desired)
             self._peers = peers
-        self._needs_resync = False
-        table.read_events()
-        if table.modified_by:
-            log.warning(
-                "routing mesh rules were modified by another program; restoring them",
-                extra=fields(by=table.modified_by),
-            )
-        await table.apply(ruleset.build_table(desired))
+        await self._table.apply(ruleset.build_table(desired))
         self._ipv6_proxy.update(desired)
-        self._error, self._is_installed = "", True
+        self._is_installed = True
         old_ports, self._ports = self._ports, ports
         await asyncio.to_thread(_flush_conntrack, old_ports, ports, self._find_newly_dead(peers))
 
-    async def _list_ports(self) -> tuple[PublishedPort, ...]:
+    async def _list_ports(self, *, is_resync: bool) -> tuple[PublishedPort, ...]:
         """Return the ports that need rules. Scan for conflicts if one has opened or closed."""
         local, contested = self._local_state(), self._conflicts.contested
         ports = plan.list_published_ports(self._discovery, local, contested)
-        if not self._needs_resync and _served(ports) == _served(self._ports):
+        if not is_resync and _served(ports) == _served(self._ports):
             return ports
         self._conflicts = await asyncio.to_thread(
             self._conflict_detector.scan, plan.port_owners(self._discovery), list(self._processes())
@@ -332,15 +256,9 @@ class RoutingMesh(TrafficRouter):
             self._unreachable = unreachable
             self.refresh()
 
-        await liveness.watch(
-            attachment.device, attachment.node, lambda: self._probe_targets, on_change, self._clock
+        await liveness.follow(
+            attachment, lambda: self._probe_targets, on_change, self._loop.resync, self._clock
         )
-
-    async def _watch_rules(self, table: ManagedTable) -> None:
-        while True:
-            await table.wait_modified()
-            self.refresh()
-            await self._clock.sleep(_RESTORE_INTERVAL)  # in case the other program keeps reverting
 
 
 def _ingress_address(task: api.Task) -> str:

@@ -12,8 +12,9 @@ from typing import Any, Final
 
 from swarmd.logs import fields, get_logger
 from swarmd.system.commands import CommandError, run_async, run_json
-from workers.agent.networks.ingress import ipv6_proxy, tables, virtual_ips
+from workers.agent.networks.ingress import ipv6_proxy, virtual_ips
 from workers.agent.networks.ingress.plan import Plan
+from workers.agent.networks.ingress.rules import delete_table
 from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS, MARK, MARK_MASK, NAME, mark
 
 log = get_logger(__name__)
@@ -95,31 +96,26 @@ async def set_virtual_ips(vips: Collection[virtual_ips.VirtualIP]) -> None:
 async def _remove_virtual_ips() -> None:
     """Remove the routes and nftables tables of all virtual IPs."""
     await set_virtual_ips(())
-    await _delete_table(virtual_ips.TABLE, "ip")
-    await _delete_table(virtual_ips.ARP_TABLE, "bridge")
+    await delete_table(virtual_ips.TABLE, "ip")
+    await delete_table(virtual_ips.ARP_TABLE, "bridge")
 
 
 async def remove_for_rollback() -> None:
     """Remove the routes and tables that 0.2.0 would neither update nor delete."""
     await _remove_virtual_ips()
-    await _delete_table(ipv6_proxy.TABLE, "ip6")
-
-
-async def _delete_table(name: str, family: str) -> None:
-    with contextlib.suppress(CommandError):  # if nft is missing, so is the table
-        await run_async("nft", "-f", "-", stdin=tables.render_delete(name, family))
+    await delete_table(ipv6_proxy.TABLE, "ip6")
 
 
 async def remove() -> None:
     """Remove everything that load balancing has added to this host."""
     await _remove_virtual_ips()
+    await delete_table(NAME)
     await remove_mesh()
 
 
 async def remove_mesh() -> None:
-    """Remove the routing mesh's nftables table, routing rules and routes."""
-    await _delete_table(NAME, "ip")
-    await _delete_table(ipv6_proxy.TABLE, "ip6")
+    """Remove the routing mesh's IPv6 table, routing rules and routes."""
+    await delete_table(ipv6_proxy.TABLE, "ip6")
     await _remove_marks(parse_marks(await run_json("ip", "-4", "-j", "rule", "show")))
 
 

@@ -5,13 +5,14 @@ change, and the process that made it, over netlink.
 """
 
 import asyncio
+import contextlib
 import errno
 import socket
-from collections.abc import Iterator
-from pathlib import Path
-from typing import Final
+from collections.abc import Callable
+from typing import Final, NoReturn
 
-from swarmd.clock import wait_readable
+from swarmd.clock import Clock, wait_readable
+from swarmd.logs import fields, get_logger
 from swarmd.system.commands import CommandError, run_async
 from workers.agent.networks.ingress import tables
 from workers.agent.networks.ingress.netlink import (
@@ -22,114 +23,150 @@ from workers.agent.networks.ingress.netlink import (
 )
 from workers.agent.networks.ingress.tables import Table
 
+log = get_logger(__name__)
 _GROUP: Final = 1 << 6  # NFNLGRP_NFTABLES
 _NFTABLES: Final = 10
 _GENERATION: Final = 15  # NFT_MSG_NEWGEN, the last event of a transaction
 _NAME, _PID, _PROGRAM = 1, 2, 3
+_FAMILIES: Final = {"inet": 1, "ip": 2, "bridge": 7, "ip6": 10}
 _BUFFER_BYTES: Final = 1 << 18
-# Unlike readlink, resolve works without /proc, as when the installer imports this in a chroot.
-_IN_HOST_PID_NAMESPACE: Final = "4026531836" in str(Path("/proc/self/ns/pid").resolve())
+_SO_RCVBUFFORCE: Final = 33
+_QUEUE_BYTES: Final = 8 << 20  # so that loading one large table does not invalidate the others
+_RESTORE_INTERVAL: Final = 0.05  # in case the other program keeps reverting
+
+
+class TableEvents:
+    """The transactions that change one table."""
+
+    def __init__(self, name: str, family: str) -> None:
+        self._table = _FAMILIES[family], name.encode()
+        self._socket: socket.socket | None = None
+        self._is_subscribed = asyncio.Event()
+        self._is_touched = False
+
+    def subscribe(self) -> None:
+        """Start to receive events, which requires root. Raises OSError."""
+        if self._socket is not None:
+            return
+        with contextlib.ExitStack() as on_failure:
+            link = socket.socket(
+                socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, NETFILTER
+            )
+            on_failure.enter_context(link).bind((0, _GROUP))
+            on_failure.pop_all()
+        with contextlib.suppress(PermissionError):  # in a user namespace
+            link.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _QUEUE_BYTES)
+        self._socket = link
+        self._is_subscribed.set()
+
+    def close(self) -> None:
+        if self._socket is not None:
+            self._socket.close()
+        self._socket = None
+        self._is_subscribed.clear()
+
+    async def wait(self) -> None:
+        """Wait until there may be an event."""
+        await self._is_subscribed.wait()
+        assert self._socket is not None
+        await wait_readable(self._socket.fileno())
+
+    def read(self) -> list[str]:
+        """Return the program of each transaction since the last call."""
+        writers, has_overflowed = [], False
+        while self._socket is not None:
+            try:
+                writers += self._parse(self._socket.recv(_BUFFER_BYTES))
+            except BlockingIOError:
+                break
+            except OSError as error:
+                if error.errno != errno.ENOBUFS:
+                    raise
+                has_overflowed = True
+        if has_overflowed:
+            self._is_touched = False
+            writers.append("unknown (netlink buffer overflow)")
+        return writers
+
+    def _parse(self, data: bytes) -> list[str]:
+        writers = []
+        for kind, payload in parse_messages(data):
+            if kind >> 8 != _NFTABLES:
+                continue
+            attributes = parse_attributes(payload[FAMILY_LENGTH:])
+            if kind & 0xFF != _GENERATION:
+                name = attributes.get(_NAME, b"").rstrip(b"\0")
+                self._is_touched |= (payload[0], name) == self._table
+            elif self._is_touched:
+                self._is_touched = False
+                program = attributes.get(_PROGRAM, b"").rstrip(b"\0").decode(errors="replace")
+                writers.append(f"{program} (process {int.from_bytes(attributes.get(_PID, b''))})")
+        return writers
 
 
 class ManagedTable:
-    """A table that swarmd owns. `modified_by` names any program that changed it since `apply`."""
+    """A table that swarmd owns. Methods raise CommandError or OSError."""
 
     def __init__(self, name: str, family: str = "ip") -> None:
         self._name = name
         self._family = family
+        self._events = TableEvents(name, family)
         self._installed: Table | None = None
-        self._events = _subscribe()
-        self._touched = False
+        self._is_known = False  # whether the kernel has exactly `_installed`
         self._write_lock = asyncio.Lock()  # events cannot be attributed until nft has exited
-        self.modified_by = ""
+        self._on_modified: Callable[[], None] = lambda: None
 
-    async def apply(self, desired: Table) -> bool:
-        """Update the table atomically, and return whether it changed. Raises CommandError."""
-        self.read_events()
-        installed = None if self.modified_by else self._installed
-        script = (
-            tables.render_replace(desired)
-            if installed is None
-            else tables.render_diff(installed, desired)
-        )
-        if script:
-            self._installed, self.modified_by = None, ""
-            try:
-                await self._run_nft(script)
-            except CommandError:
-                if installed is None:
-                    raise
-                await self._run_nft(tables.render_replace(desired))  # the diff did not apply
-            self._installed = desired
-        return bool(script)
-
-    async def replace(self, script: str) -> None:
-        """Run a script that replaces the whole table. Raises CommandError."""
-        self.read_events()
-        await self._run_nft(script)
-        self._installed, self.modified_by = None, ""
-
-    async def remove(self) -> None:
-        await self._run_nft(tables.render_delete(self._name, self._family))
-        self._installed, self.modified_by = None, ""
-
-    async def wait_modified(self) -> None:
-        """Wait until another program changes the table."""
-        while not self.modified_by:
-            await wait_readable(self._events.fileno())
-            async with self._write_lock:
-                self.read_events()
-
-    def close(self) -> None:
-        self._events.close()
-
-    def read_events(self, own_pid: int = 0) -> None:
-        """Process pending events, ignoring those caused by the nft process `own_pid`."""
-        try:
-            for program in self._external_writers(own_pid):
-                self.modified_by = program
-        except OSError as error:
-            if error.errno != errno.ENOBUFS:
-                raise
-            self.read_events(own_pid)  # events that fit in the buffer are still pending
-            self._touched = False
-            if not own_pid:
-                self.modified_by = "unknown (netlink buffer overflow)"
-
-    async def _run_nft(self, script: str) -> None:
+    async def apply(self, desired: Table | None) -> None:
+        """Update the table atomically, or delete it if `desired` is None."""
         async with self._write_lock:
-            self.read_events()
-            self.read_events((await run_async("nft", "-f", "-", stdin=script)).pid)
+            self._events.subscribe()
+            self._invalidate(self._events.read())
+            if self._is_known and desired == self._installed:
+                return
+            installed, self._is_known = self._installed if self._is_known else None, False
+            await self._write(installed, desired)
+            self._installed, self._is_known = desired, True
+            # One transaction is this one. Its PID cannot be compared inside a PID namespace.
+            self._invalidate(self._events.read()[1:])
 
-    def _external_writers(self, own_pid: int) -> Iterator[str]:
-        """Yield each other program that changed the table, according to the pending events."""
+    async def watch(self, on_modified: Callable[[], None], clock: Clock) -> NoReturn:
+        """Call `on_modified` whenever another program changes the table, until cancelled."""
+        self._on_modified = on_modified
         try:
             while True:
-                for kind, payload in parse_messages(self._events.recv(_BUFFER_BYTES)):
-                    attributes = parse_attributes(payload[FAMILY_LENGTH:])
-                    if kind >> 8 != _NFTABLES:
-                        continue
-                    if kind & 0xFF != _GENERATION:
-                        self._touched |= (
-                            attributes.get(_NAME, b"").rstrip(b"\0") == self._name.encode()
-                        )
-                        continue
-                    pid = int.from_bytes(attributes.get(_PID, b""))
-                    touched, self._touched = self._touched, False
-                    program = attributes.get(_PROGRAM, b"").rstrip(b"\0").decode(errors="replace")
-                    if touched and not _is_own(pid, program, own_pid):
-                        yield f"{program} (process {pid})"
-        except BlockingIOError:
+                await self._events.wait()
+                async with self._write_lock:
+                    self._invalidate(self._events.read())
+                await clock.sleep(_RESTORE_INTERVAL)
+        finally:
+            self._events.close()
+            self._is_known = False
+
+    async def _write(self, installed: Table | None, desired: Table | None) -> None:
+        if desired is None:
+            await _run_nft(tables.render_delete(self._name, self._family))
             return
+        if installed is not None:
+            with contextlib.suppress(CommandError):  # the table may have just been deleted
+                await _run_nft(tables.render_diff(installed, desired))
+                return
+        await _run_nft(tables.render_replace(desired))
+
+    def _invalidate(self, writers: list[str]) -> None:
+        if writers and self._is_known:
+            log.warning(
+                "nftables rules were modified by another program; restoring them",
+                extra=fields(table=f"{self._family} {self._name}", by=writers[-1]),
+            )
+            self._is_known = False
+            self._on_modified()
 
 
-def _is_own(pid: int, program: str, own_pid: int) -> bool:
-    """Return whether swarmd made a change. PIDs differ in a container, so any nft counts there."""
-    return bool(own_pid) and (pid == own_pid or (program == "nft" and not _IN_HOST_PID_NAMESPACE))
+async def delete_table(name: str, family: str = "ip") -> None:
+    """Delete a table. If nft or the family is missing, so is the table."""
+    with contextlib.suppress(CommandError):
+        await _run_nft(tables.render_delete(name, family))
 
 
-def _subscribe() -> socket.socket:
-    link = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETFILTER)
-    link.bind((0, _GROUP))
-    link.setblocking(False)
-    return link
+async def _run_nft(script: str) -> None:
+    await run_async("nft", "-f", "-", stdin=script)

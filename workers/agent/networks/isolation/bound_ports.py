@@ -5,9 +5,8 @@ rules match its sockets by cgroup, so other programs can use the same port numbe
 addresses. They have their own table, because a port in host mode needs no overlay network.
 """
 
-import asyncio
-import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from typing import Final
 
 from swarmd import api
@@ -18,17 +17,16 @@ from swarmd.api.runtime import host_tasks
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
-from swarmd.system.commands import CommandError, run_async
 from workers.agent.executors.supervisor.port_allocator import PORT_RANGE
-from workers.agent.networks.ingress import rollback, tables
-from workers.agent.networks.ingress.rules import ManagedTable
+from workers.agent.networks.ingress import rollback
+from workers.agent.networks.ingress.rules import delete_table
 from workers.agent.networks.ingress.tables import Chain, Table
 from workers.agent.networks.isolation import processes, ruleset
+from workers.agent.networks.isolation.process_table import ProcessTable
 from workers.agent.networks.overlay import desired
 
 log = get_logger(__name__)
 _NAME: Final = "swarmd-ports"
-_RESTORE_INTERVAL: Final = 0.5
 _INPUT_RULES: Final = (
     ruleset.ESTABLISHED,
     ruleset.NOT_SYN,
@@ -81,18 +79,24 @@ def _match_listeners(task: api.Task, port: api.PortConfig) -> Iterator[str]:
         yield f"{protocol} dport {PORT_RANGE[0]}-{PORT_RANGE[-1]}"
 
 
+def build_table(
+    rules: Mapping[str, tuple[str, ...]], found: tuple[processes.Process, ...]
+) -> Table | None:
+    """Build the table from the rules of each task, or return None if no task has a process."""
+    chains = {f"sw-to-{process.cgroup_id}": Chain(rules[process.task_id]) for process in found}
+    hook = "type filter hook input priority -10;"
+    chains["sw-input"] = Chain((*_INPUT_RULES, *ruleset.dispatch(found, "to")), hook)
+    return Table(_NAME, chains=chains, family="inet") if found else None
+
+
 class BoundPorts:
     """This node's rules for bind addresses. They stay installed when the agent exits."""
 
     def __init__(self, *, may_have_table: bool) -> None:
         self.warning = ""
         """Names the services whose bind addresses cannot be enforced, and the reason."""
-        self._finder = processes.ProcessFinder()
-        self._table: ManagedTable | None = None
-        self._has_table = asyncio.Event()
-        self._installed: dict[str, Chain] | None = None if may_have_table else {}
-        self._unsupported = ""
-        self._lock = asyncio.Lock()
+        self._table = ProcessTable(_NAME)
+        self._may_have_table = may_have_table
 
     async def apply(
         self, tasks: Iterable[api.Task], services: Mapping[str, FoundService], unavailable: str
@@ -106,14 +110,13 @@ class BoundPorts:
             for task in tasks
             if (rules := task_rules(task, services.get(task.service_id)))
         ]
-        if bound and not unavailable and processes.cgroup_mount() is None:
-            unavailable = "cgroup v2 is not mounted"
-        async with self._lock:
-            if not unavailable and (bound or self._installed != {}):
-                await self._install(bound)
+        if not unavailable and (bound or self._may_have_table):
+            self._may_have_table = True
+            build = partial(build_table, {task.id: rules for task, rules in bound})
+            await self._table.apply_for([task for task, _ in bound], build)
         names = ", ".join(sorted({task.service_annotations.name for task, _ in bound}))
         previous, self.warning = self.warning, ""
-        if names and (reason := unavailable or self._unsupported):
+        if names and (reason := unavailable or self._table.unsupported):
             self.warning = (
                 f"bind addresses are not enforced for {names} ({reason}):"
                 " configure the address in the program"
@@ -124,56 +127,13 @@ class BoundPorts:
 
     async def watch(self, on_modified: Callable[[], None], clock: Clock) -> None:
         """Call `on_modified` whenever another program changes the rules, until cancelled."""
-        await self._has_table.wait()
-        assert self._table is not None
         try:
-            while True:
-                await self._table.wait_modified()
-                async with self._lock:
-                    self._table.modified_by, self._installed = "", None
-                on_modified()
-                await clock.sleep(_RESTORE_INTERVAL)
+            await self._table.watch(on_modified, clock)
         finally:
-            self._table.close()
             if rollback.is_pending():
                 await remove()
-
-    async def _install(self, bound: list[tuple[api.Task, tuple[str, ...]]]) -> None:
-        chains = await asyncio.to_thread(self._build_chains, bound)
-        while chains != self._installed:
-            try:
-                await self._replace(chains)
-                self._unsupported = ""
-            except CommandError:
-                failed, chains = chains, await asyncio.to_thread(self._build_chains, bound)
-                if chains != failed:
-                    continue  # a task has just exited, so nft could not find its cgroup
-                if self._installed and not self._unsupported:
-                    raise  # the host supports the rules, so keep those that it has
-                await self._replace({})
-                self._unsupported = "this requires Linux 5.15 and nftables 0.9.9"
-            self._installed = chains
-
-    def _build_chains(self, bound: list[tuple[api.Task, tuple[str, ...]]]) -> dict[str, Chain]:
-        rules = {task.id: rules for task, rules in bound}
-        found = self._finder.find(task for task, _ in bound)
-        chains = {f"sw-to-{process.cgroup_id}": Chain(rules[process.task_id]) for process in found}
-        if chains:
-            hook = "type filter hook input priority -10;"
-            chains["sw-input"] = Chain((*_INPUT_RULES, *ruleset.dispatch(found, "to")), hook)
-        return chains
-
-    async def _replace(self, chains: dict[str, Chain]) -> None:
-        if not chains:
-            await (self._table.remove() if self._table else remove())
-            return
-        if self._table is None:
-            self._table = ManagedTable(_NAME, "inet")
-            self._has_table.set()
-        await self._table.replace(tables.render_replace(Table(_NAME, {}, chains, "inet")))
 
 
 async def remove() -> None:
     """Remove the rules."""
-    with contextlib.suppress(CommandError):  # without nft, there is no table
-        await run_async("nft", "-f", "-", stdin=tables.render_delete(_NAME, "inet"))
+    await delete_table(_NAME, "inet")

@@ -1,28 +1,22 @@
 """Install the isolation rules, and enable forwarding only once they are in place."""
 
 import asyncio
-import contextlib
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
 
 from swarmd import api
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.system.commands import CommandError, run_async
 from workers.agent.networks.ingress import rollback
-from workers.agent.networks.ingress.rules import ManagedTable
+from workers.agent.networks.ingress.rules import ManagedTable, delete_table
 from workers.agent.networks.isolation import processes, ruleset
 from workers.agent.networks.isolation.forwarding import Forwarding
+from workers.agent.networks.isolation.process_table import ProcessTable
 from workers.agent.networks.isolation.ruleset import Policy
 
 log = get_logger(__name__)
-_RESTORE_INTERVAL: Final = 0.5
-_NO_PROCESS_RULES: Final = (
-    "host processes are not isolated: this requires cgroup v2, Linux 5.15 and nftables 0.9.9"
-)
-_NO_BRIDGE_RULES: Final = "containers are not isolated on the ingress network"
 
 
 class PacketFilter:
@@ -30,83 +24,60 @@ class PacketFilter:
 
     def __init__(self, directory: Path) -> None:
         """Create a filter that records its changes to the host in `directory`."""
-        self._directory = directory
+        self.warning = ""
+        """Names the isolation that this host does not support."""
         self._forwarding = Forwarding(directory)
-        self._finder = processes.ProcessFinder()
-        self._table: ManagedTable | None = None
-        self._has_table = asyncio.Event()
-        self._installed: Policy | None = None
-        self._bridge_script = ""
-        self._warnings: set[str] = set()
-        self._lock = asyncio.Lock()
+        self._table = ProcessTable(ruleset.NAME)
+        self._bridge_table = ManagedTable(ruleset.NAME, "bridge")
+        self._can_filter_bridges = True
 
     async def apply(self, policy: Policy, tasks: Iterable[api.Task]) -> None:
-        """Bring the rules up to date. Raises CommandError or OSError."""
-        async with self._lock:
-            if policy.networks:
-                await self._install(policy, list(filter(processes.is_isolated, tasks)))
-            elif self._installed != Policy():
-                await remove(self._directory)
-                self._installed, self._bridge_script = Policy(), ""
+        """Bring the rules up to date, one call at a time. Raises CommandError or OSError."""
+        isolated = list(filter(processes.is_isolated, tasks))
+        if policy.networks:
+            interfaces = await asyncio.to_thread(self._forwarding.interfaces)
+            policy = replace(policy, restricted_interfaces=interfaces)
+            await self._table.apply_for(
+                isolated, lambda found: ruleset.build_table(replace(policy, processes=found))
+            )
+            await asyncio.to_thread(self._forwarding.enable, interfaces)
+        else:
+            await asyncio.to_thread(self._forwarding.restore)
+            await self._table.apply(None)
+        await self._apply_bridge(policy)
+        self._update_warning(has_processes=bool(isolated))
 
     async def watch(self, on_modified: Callable[[], None], clock: Clock) -> None:
         """Call `on_modified` whenever another program changes the rules, until cancelled."""
-        await self._has_table.wait()
-        assert self._table is not None
-        table = self._table
         try:
-            while True:
-                await table.wait_modified()
-                async with self._lock:
-                    table.modified_by = ""
-                    if self._installed != Policy():
-                        self._installed, self._bridge_script = None, ""
-                        on_modified()
-                await clock.sleep(_RESTORE_INTERVAL)
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._table.watch(on_modified, clock))
+                group.create_task(self._bridge_table.watch(on_modified, clock))
         finally:
-            table.close()
             if rollback.is_pending():  # outdated rules would block new nodes and networks
                 await _delete_tables()
 
-    async def _install(self, policy: Policy, tasks: list[api.Task]) -> None:
-        if tasks and processes.cgroup_mount() is None:
-            self._warn_once(_NO_PROCESS_RULES, "cgroup v2 is not mounted")
-        policy = await asyncio.to_thread(self._observe, policy, tasks)
-        while policy != self._installed:
-            try:
-                await self._run(ruleset.render(policy))
-            except CommandError as error:
-                failed, policy = policy, await asyncio.to_thread(self._observe, policy, tasks)
-                if policy != failed:
-                    continue  # a task has just exited, so nft could not find its cgroup
-                await self._run(ruleset.render(replace(policy, processes=())))
-                self._warn_once(_NO_PROCESS_RULES, error)
-            self._installed = policy
-        await asyncio.to_thread(self._forwarding.enable, policy.restricted_interfaces)
-        if (script := ruleset.render_bridge(policy)) != self._bridge_script:
-            self._bridge_script = script
-            try:
-                await self._run(script)
-            except CommandError as error:  # bridge filtering is an optional kernel feature
-                self._warn_once(_NO_BRIDGE_RULES, error)
+    async def _apply_bridge(self, policy: Policy) -> None:
+        if not self._can_filter_bridges:
+            return
+        try:
+            await self._bridge_table.apply(ruleset.build_bridge_table(policy))
+        except CommandError:
+            # Bridge filtering is an optional kernel feature. Any other failure is an error.
+            if await _has_family("bridge") or not await _has_family("inet"):
+                raise
+            self._can_filter_bridges = False
 
-    def _observe(self, policy: Policy, tasks: list[api.Task]) -> Policy:
-        return replace(
-            policy,
-            restricted_interfaces=self._forwarding.interfaces(),
-            processes=self._finder.find(tasks),
-        )
-
-    async def _run(self, script: str) -> None:
-        if self._table is None:
-            self._table = ManagedTable(ruleset.NAME)
-            self._has_table.set()
-        await self._table.replace(script)
-
-    def _warn_once(self, message: str, reason: object) -> None:
-        if message not in self._warnings:
-            self._warnings.add(message)
-            log.warning(message, extra=fields(reason=reason))
+    def _update_warning(self, *, has_processes: bool) -> None:
+        warnings = []
+        if has_processes and self._table.unsupported:
+            warnings.append(f"host processes are not isolated: {self._table.unsupported}")
+        if not self._can_filter_bridges:
+            reason = "the kernel cannot filter bridges"
+            warnings.append(f"containers are not isolated on the ingress network: {reason}")
+        previous, self.warning = self.warning, "; ".join(warnings)
+        if warnings and self.warning != previous:
+            log.warning("network isolation is incomplete", extra=fields(reason=self.warning))
 
 
 async def remove(directory: Path) -> None:
@@ -116,6 +87,14 @@ async def remove(directory: Path) -> None:
 
 
 async def _delete_tables() -> None:
-    for family in ruleset.FAMILIES:
-        with contextlib.suppress(CommandError):  # without nft or the family, there is no table
-            await run_async("nft", "-f", "-", stdin=ruleset.render_delete(family))
+    for family in ("inet", "bridge"):
+        await delete_table(ruleset.NAME, family)
+
+
+async def _has_family(family: str) -> bool:
+    chain = "chain sw-probe { type filter hook prerouting priority 0; }"
+    try:
+        await run_async("nft", "--check", f"table {family} swarmd-probe {{ {chain}; }}")
+    except CommandError:
+        return False
+    return True

@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd.api.protos.discovery_pb2 import FoundNode
+from workers.agent.networks.ingress.tables import Chain, Table
 from workers.agent.networks.isolation.processes import Process
 from workers.agent.networks.overlay.desired import HostNetwork
 
 NAME: Final = "swarmd-filter"
-FAMILIES: Final = ("inet", "bridge")
 _MARK: Final = 0x5E000000  # identifies the networks of a local sender
 ESTABLISHED: Final = "ct state established,related accept"
 NOT_SYN: Final = "tcp flags & (syn | ack) != syn accept"  # conntrack forgets idle connections
@@ -31,8 +31,6 @@ class Policy:
     """The addresses and subnets that may send VXLAN packets, or empty if they are unknown."""
     data_path: str = ""
     """The only local address that accepts VXLAN packets, if one was chosen."""
-    ingress_ports: frozenset[str] = frozenset()
-    """The devices that connect containers to the ingress bridge."""
     restricted_interfaces: frozenset[str] = frozenset()
     """The interfaces that forward packets only because swarmd needs it."""
     processes: tuple[Process, ...] = ()
@@ -44,51 +42,44 @@ def node_sources(nodes: Collection[FoundNode]) -> frozenset[str]:
     return frozenset(sources | {node.host for node in nodes} if sources else ())
 
 
-def render_delete(family: str) -> str:
-    """Return a script that deletes a table, and succeeds even if it does not exist."""
-    return f"add table {family} {NAME}\ndelete table {family} {NAME}\n"
-
-
-def render(policy: Policy) -> str:
-    """Return a script that replaces the main table. The policy must have a network."""
+def build_table(policy: Policy) -> Table:
+    """Build the main table. The policy must have a network."""
     groups = sorted({process.networks for process in policy.processes}, key=sorted)
     marks = {group: _MARK | number for number, group in enumerate(groups, 1)}
     chains = {
-        "sw-vxlan": _vxlan_rules(policy),
-        "sw-prerouting": _prerouting_rules(policy),
-        "sw-forward": _forward_rules(policy),
-        "sw-input": _input_rules(policy),
+        "sw-vxlan": Chain(tuple(_vxlan_rules(policy))),
+        "sw-prerouting": _base_chain("prerouting", -140, _prerouting_rules(policy)),
+        "sw-forward": _base_chain("forward", -10, _forward_rules(policy)),
+        "sw-input": _base_chain("input", -10, _input_rules(policy)),
     }
     if policy.processes:
-        chains["sw-output"] = _output_rules(policy)
+        chains["sw-output"] = _base_chain("output", -10, _output_rules(policy))
     for process in policy.processes:
-        chains[f"sw-to-{process.cgroup_id}"] = _inbound_rules(process, policy, marks)
-        chains[f"sw-from-{process.cgroup_id}"] = _outbound_rules(process, policy, marks)
-    return _render_table("inet", chains)
+        for direction, rules in (("to", _inbound_rules), ("from", _outbound_rules)):
+            name = f"sw-{direction}-{process.cgroup_id}"
+            chains[name] = Chain(tuple(rules(process, policy, marks)))
+    return Table(NAME, chains=chains, family="inet")
 
 
-def render_bridge(policy: Policy) -> str:
-    """Return a script that stops containers from contacting other tasks over the ingress network.
+def build_bridge_table(policy: Policy) -> Table | None:
+    """Build the table that stops containers from contacting other tasks over the ingress network.
 
     That network connects every service that publishes a port, whatever its own networks are.
     """
     ingress = next((network for network in policy.networks if network.is_ingress), None)
-    if ingress is None or not policy.ingress_ports:
-        return render_delete("bridge")
+    if ingress is None:
+        return None
     subnet, node = ingress.node_address.network, ingress.node_address.ip
     rules = (
-        "type filter hook prerouting priority -300",
         f"ip daddr {_set({str(node), *ingress.peer_addresses})} accept",
-        f"iifname {_interfaces(policy.ingress_ports)} ip daddr {subnet} drop",
+        f'iifname "veth*" ip daddr {subnet} drop',  # also matches containers that start later
     )
-    return _render_table("bridge", {"sw-prerouting": rules})
+    chains = {"sw-prerouting": _base_chain("prerouting", -300, rules)}
+    return Table(NAME, chains=chains, family="bridge")
 
 
-def _render_table(family: str, chains: Mapping[str, Iterable[str]]) -> str:
-    lines = [f"table {family} {NAME} {{"]
-    for name, rules in chains.items():
-        lines += [f"chain {name} {{", *(f"  {rule};" for rule in rules), "}"]
-    return render_delete(family) + "\n".join([*lines, "}\n"])
+def _base_chain(hook: str, priority: int, rules: Iterable[str]) -> Chain:
+    return Chain(tuple(rules), f"type filter hook {hook} priority {priority};")
 
 
 def _set(elements: Iterable[object]) -> str:
@@ -140,7 +131,6 @@ def _vxlan_rules(policy: Policy) -> Iterator[str]:
 
 def _prerouting_rules(policy: Policy) -> Iterator[str]:
     """Accept a network's addresses only from its own bridge. This runs before destination NAT."""
-    yield "type filter hook prerouting priority -140"
     yield ESTABLISHED
     yield f"ip daddr != {_subnets(policy.networks)} accept"
     yield 'iifname "lo" accept'
@@ -151,7 +141,6 @@ def _prerouting_rules(policy: Policy) -> Iterator[str]:
 
 def _forward_rules(policy: Policy) -> Iterator[str]:
     bridges = _interfaces(network.bridge for network in policy.networks)
-    yield "type filter hook forward priority -10"
     yield ESTABLISHED
     # Masquerading would give a container's packets the address of this node.
     for source in (bridges, '"docker0"'):
@@ -167,7 +156,6 @@ def _forward_rules(policy: Policy) -> Iterator[str]:
 
 
 def _input_rules(policy: Policy) -> Iterator[str]:
-    yield "type filter hook input priority -10"
     yield f"{_match_vxlan(policy)} goto sw-vxlan"
     if policy.processes:
         yield ESTABLISHED
@@ -180,7 +168,6 @@ def _input_rules(policy: Policy) -> Iterator[str]:
 
 
 def _output_rules(policy: Policy) -> Iterator[str]:
-    yield "type filter hook output priority -10"
     yield ESTABLISHED
     yield NOT_SYN
     yield f"{_match_vxlan(policy)} accept"  # encapsulated packets keep the sender's socket

@@ -15,7 +15,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.scheduling.engines import EngineKind, engine_of
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
@@ -36,6 +36,7 @@ from workers.agent.networks.overlay.link_monitor import watch_links
 from workers.agent.networks.overlay.observed import HostState
 from workers.agent.networks.overlay.peer_addresses import resolve_peers
 from workers.agent.networks.overlay.wireguard import Tunnel
+from workers.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
 _RESYNC_INTERVAL: Final = 15.0
@@ -71,6 +72,7 @@ class OverlayDriver:
         self._data_path_address = ""
         self._filter = PacketFilter(path.parent)
         self._policy = Policy()
+        self._filtered: frozenset[str] = frozenset()  # the networks whose rules are installed
         self._reconciling = asyncio.Lock()
         self._file = MirroredFile(path)
         self._node = _load(self._file, node_id)
@@ -79,14 +81,20 @@ class OverlayDriver:
         self._kernel = Kernel()
         self._encryption = encryption
         self._lock: socket.socket | None = None
-        self._wakeup = asyncio.Event()
+        self._loop = ReconcileLoop(
+            "set up overlay networks",
+            self._reconcile,
+            clock,
+            resync_seconds=_RESYNC_INTERVAL,
+            pause_seconds=_DEBOUNCE_SECONDS,
+        )
         self._installed: dict[str, HostNetwork] = {}
         self._errors: dict[str, str] = {}
+        self._host_error = ""  # affects all networks
         self._members: Mapping[str, frozenset[str]] = {}
         self._was_attached = bool(self._node.attachments) or os.path.exists(path)  # noqa: PTH110 - never raises
-        self._has_firewall_rules = self._was_attached
-        self._needs_resync = self._was_attached  # a previous agent may have left devices behind
-        self.bound_ports = BoundPorts(may_have_table=self._was_attached)
+        self._has_state = self._was_attached  # a previous agent may have left devices behind
+        self._bound_ports = BoundPorts(may_have_table=self._was_attached)
         self._links_changed = False
         self._applied: tuple[dict[str, HostNetwork], set[str], Tunnel | None] | None = (
             {},
@@ -113,6 +121,11 @@ class OverlayDriver:
             if networks.is_ingress(attachment.network)
             and (error := self._errors.get(attachment.network.id))
         )
+
+    @property
+    def warning(self) -> str:
+        """Names the isolation and the bind addresses that this host cannot enforce."""
+        return "; ".join(filter(None, (self._bound_ports.warning, self._filter.warning)))
 
     async def describe(self, description: api.NodeDescription) -> None:
         """Advertise overlay support in the node description, if the host has it."""
@@ -156,7 +169,7 @@ class OverlayDriver:
         record.spec.CopyFrom(self._node.spec)
         if record != self._node:
             self._node = record
-            self._wakeup.set()
+            self._loop.wake()
             if record.attachments or self._was_attached:
                 self._was_attached = True
                 await asyncio.to_thread(self._file.write, cache_files.encode(record))
@@ -168,6 +181,22 @@ class OverlayDriver:
         unavailable.
         """
         return [self._join(task, attachment) for attachment in filter(is_managed, task.networks)]
+
+    def require_isolation(self, task: api.Task) -> None:
+        """Raise TemporaryError unless the rules of a task's networks are installed."""
+        is_exempt = engine_of(task) is EngineKind.SUPERVISOR and not is_isolated(task)
+        if is_exempt or self.unavailable_reason:  # without networks, the task is rejected
+            return
+        for attachment in filter(is_managed, task.networks):
+            if attachment.network.id not in self._filtered:
+                raise self._explain_wait(attachment.network)
+
+    def _explain_wait(self, network: api.Network) -> TemporaryError:
+        self.wake()
+        name = network.spec.annotations.name
+        if error := self._errors.get(network.id) or self._host_error:
+            return TemporaryError(f"network {name}: {error}")
+        return NotReadyError(f"network {name} is being set up")
 
     async def update_filter(self, task: api.Task) -> None:
         """Install the rules for a host process that is about to start. Raises TemporaryError."""
@@ -187,7 +216,7 @@ class OverlayDriver:
             await self._check_support()  # tasks can start before the node has described itself
         if self._is_checked:
             tasks, services = self._active_tasks(), self._discovery.services
-            await self.bound_ports.apply(tasks, services, self.unavailable_reason)
+            await self._bound_ports.apply(tasks, services, self.unavailable_reason)
 
     async def run(
         self, active_tasks: Callable[[], Iterable[api.Task]], on_change: Callable[[], None]
@@ -202,17 +231,8 @@ class OverlayDriver:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._watch_discovery())
                 group.create_task(self._filter.watch(self._on_link_change, self._clock))
-                group.create_task(self.bound_ports.watch(self.wake, self._clock))
-                while True:
-                    self._wakeup.clear()
-                    async with self._reconciling:
-                        await self._reconcile()
-                    await self._clock.sleep(_DEBOUNCE_SECONDS)
-                    is_idle = not (self._installed or self._errors)
-                    await wait_event(
-                        self._wakeup, self._clock, None if is_idle else _RESYNC_INTERVAL
-                    )
-                    self._needs_resync |= not self._wakeup.is_set()
+                group.create_task(self._bound_ports.watch(self.wake, self._clock))
+                await self._loop.run()
 
     @contextlib.contextmanager
     def _release_lock_on_exit(self) -> Iterator[None]:
@@ -225,18 +245,18 @@ class OverlayDriver:
 
     def wake(self) -> None:
         """Request a reconciliation, for example because a local task has exited."""
-        self._wakeup.set()
+        self._loop.wake()
 
     # Events
 
     async def _watch_discovery(self) -> None:
         async for _ in self._discovery.changes():
-            self._wakeup.set()
+            self._loop.wake()
 
     def _on_link_change(self) -> None:
         if self._installed:
             self._links_changed = True
-            self._wakeup.set()
+            self._loop.wake()
 
     def _acquire_host_lock(self) -> str:
         """Lock the host's overlay devices, and return an error message or "".
@@ -268,10 +288,7 @@ class OverlayDriver:
             or not self._has_current_address(network)
             or (is_host_process and address not in network.task_addresses)
         ):
-            self._wakeup.set()
-            if error := self._errors.get(attachment.network.id):
-                raise TemporaryError(f"network {name}: {error}")
-            raise NotReadyError(f"network {name} is being set up")
+            raise self._explain_wait(attachment.network)
         if not is_host_process:
             # Neighbours may have cached a previous location of this address.
             with contextlib.suppress(OSError):
@@ -301,11 +318,15 @@ class OverlayDriver:
 
     # Reconciliation
 
-    async def _reconcile(self) -> None:
-        try:
-            await self._restrict_ports()
-        except (SwarmError, OSError) as error:
-            log.warning("failed to enforce bind addresses", extra=fields(reason=error))
+    async def _reconcile(self, is_resync: bool) -> float | None:
+        async with self._reconciling:
+            try:
+                await self._restrict_ports()
+            finally:  # a failure of those rules must not hold up the networks
+                await self._update_networks(is_resync=is_resync and self._has_state)
+        return _RESYNC_INTERVAL if self._installed else None
+
+    async def _update_networks(self, *, is_resync: bool) -> None:
         active_tasks = list(self._active_tasks())
         services = self._discovery.services.values()
         peers = await resolve_peers(self._discovery.nodes, self._dns_cache)
@@ -318,29 +339,40 @@ class OverlayDriver:
         is_new = (required, used, tunnel) != self._applied or bool(
             required and sources != self._policy.node_sources
         )
-        if self.unavailable_reason or not (is_new or self._needs_resync or self._links_changed):
+        if self.unavailable_reason or not (is_new or is_resync or self._links_changed):
             return  # most discovery updates do not affect this node
-        resync, self._needs_resync, self._links_changed = self._needs_resync or is_new, False, False
-        before, self._applied = dict(self._installed), None
+        before = dict(self._installed), self._filtered, dict(self._errors), self._host_error
+        self._applied, self._links_changed = None, False
+        self._has_state |= bool(required)
         try:
             state = await self._kernel.inspect()
-            tunnel_error = await self._set_up_tunnel(tunnel, state) if tunnel else ""
-            for network in required.values():
-                if network.underlay and tunnel_error:
-                    self._record_failure(network, tunnel_error)
-                else:
-                    await self._set_up_network(network, state)
+            await self._set_up_networks(required.values(), tunnel, state)
             await self._remove_unused(state, {*required, *used})
             self._members = {**self._members, **plan.bridge_members(state, required.values())}
-            if required or self._has_firewall_rules:
+            if self._has_state:
                 await self._apply_policy(sources, state)
-            if resync:
-                await self._update_docker_firewall(bool(required))
-            self._applied = None if self._errors else (required, used, tunnel)
+                if is_resync or is_new:
+                    await asyncio.to_thread(firewall.install if required else firewall.remove)
+            self._has_state, self._host_error = bool(required or self._installed), ""
         except (SwarmError, OSError) as error:
-            log.warning("failed to update overlay networks", extra=fields(reason=error))
-        if self._installed != before:
-            self._on_change()
+            self._host_error = str(error)
+            raise
+        finally:
+            if before != (self._installed, self._filtered, self._errors, self._host_error):
+                self._on_change()
+        if failed := [network for network in required.values() if network.id in self._errors]:
+            raise SwarmError("; ".join(f"{item.name}: {self._errors[item.id]}" for item in failed))
+        self._applied = required, used, tunnel
+
+    async def _set_up_networks(
+        self, required: Iterable[HostNetwork], tunnel: Tunnel | None, state: HostState
+    ) -> None:
+        tunnel_error = await self._set_up_tunnel(tunnel, state) if tunnel else ""
+        for network in required:
+            if network.underlay and tunnel_error:
+                self._record_failure(network, tunnel_error)
+            else:
+                await self._set_up_network(network, state)
 
     async def _set_up_tunnel(self, tunnel: Tunnel, state: HostState) -> str:
         """Set up the WireGuard tunnel, and return an error message or ""."""
@@ -395,11 +427,6 @@ class OverlayDriver:
         self._installed[network.id], self._mtus[network.id] = network, mtu
 
     def _record_failure(self, network: HostNetwork, reason: str) -> None:
-        if self._errors.get(network.id) != reason:
-            log.warning(
-                "failed to set up overlay network",
-                extra=fields(network=network.name, reason=reason),
-            )
         self._errors[network.id] = reason
         self._installed.pop(network.id, None)
 
@@ -424,15 +451,13 @@ class OverlayDriver:
         node = self._discovery.nodes.get(self._node.id)
         data_path = node.host if node and node.host == self._data_path_address else ""
         attached = (*self._installed.values(), *failed)
-        ingress = (network.bridge for network in attached if network.is_ingress)
-        ports = self._members.get(next(ingress, ""), frozenset())
-        self._policy = Policy(attached, sources, data_path, ports)
-        await self._filter.apply(self._policy, self._active_tasks())
-
-    async def _update_docker_firewall(self, is_needed: bool) -> None:
-        if is_needed or self._has_firewall_rules:
-            await asyncio.to_thread(firewall.install if is_needed else firewall.remove)
-        self._has_firewall_rules = is_needed
+        self._policy = Policy(attached, sources, data_path)
+        try:
+            await self._filter.apply(self._policy, self._active_tasks())
+        except (SwarmError, OSError) as error:
+            self._filtered = frozenset()
+            raise SwarmError(f"cannot install isolation rules: {error}") from error
+        self._filtered = frozenset(network.id for network in attached)
 
 
 def _load(file: MirroredFile, node_id: str) -> api.Node:
