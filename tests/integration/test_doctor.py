@@ -17,8 +17,8 @@ from tests.support import disks, networks
 from tests.support.cluster import RealNode
 from tests.support.ports import free_port
 
-NFTABLES_DROP = "nft 'add table inet fw; add chain inet fw in { type filter hook input priority 0; policy drop; }'"  # noqa: E501
-IPTABLES_DROP = "iptables -P INPUT DROP"
+NFTABLES_DROP = "nft 'add table inet fw; add chain inet fw in { type filter hook input priority 0; policy drop; }; add chain inet fw routed { type filter hook forward priority 0; policy drop; }'"  # noqa: E501
+IPTABLES_DROP = "iptables -P INPUT DROP; iptables -P FORWARD DROP"
 
 
 def run_doctor(directory, settings, enter=lambda *command: command):
@@ -125,7 +125,8 @@ def test_printed_commands_open_the_firewall(tmp_path, rules):
 
         blocked = filter_findings(run_doctor(tmp_path, settings, machine.enter)[1], "firewall")
         ports = [finding["message"].split()[3] for finding in blocked]
-        assert ports == ["4242/tcp", "4789/udp", "25353/udp", "25353/tcp", "20000/tcp"], blocked
+        assert ports[:5] == ["4242/tcp", "4789/udp", "25353/udp", "25353/tcp", "20000/tcp"], blocked
+        assert ports[5:] == ["published"] * 2, blocked
         for finding in blocked:
             fix = finding["fix"].replace("NODE_SUBNET", "10.0.0.0/24")
             subprocess.run(machine.enter("sh", "-c", fix), check=True)

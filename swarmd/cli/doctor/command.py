@@ -10,7 +10,7 @@ import click
 import psutil
 
 from swarmd.cli import preflight
-from swarmd.cli.doctor import host, network, subnets
+from swarmd.cli.doctor import host, network, rules, subnets
 from swarmd.cli.doctor.findings import Finding, Severity, error, skipped
 from swarmd.cli.join_settings import with_join_settings
 from swarmd.cli.last_options import last_options
@@ -21,10 +21,12 @@ from swarmd.errors import ExitStatus, SwarmError
 from swarmd.state.state_dir import StateDir
 
 _CHECKS: Final[dict[str, Callable[[NodeConfig], Iterable[Finding]]]] = {
+    "node": host.check_node,
     "programs": host.check_programs,
     "cgroups": host.check_cgroups,
     "sandbox": host.check_sandbox,
     "ports": network.check_ports,
+    "rules": rules.check_rules,
     "firewall": network.check_firewall,
     "subnets": subnets.check_subnets,
     "disk": host.check_disk,
@@ -43,9 +45,9 @@ _COLORS: Final = {Severity.OK: "green", Severity.WARNING: "yellow", Severity.ERR
 def doctor(config: Path | None, state_dir: Path, as_json: bool) -> None:
     """Check that this host can run a node, and print a fix for each problem.
 
-    Checks the required programs, cgroups, ports, firewall, disk, clock, certificate, start at boot
-    and the connection to the managers. The node does not need to be running, and nothing is
-    changed.
+    Lists the node's problems. Checks the required programs, cgroups, ports, nftables rules,
+    firewall, subnets, disk, clock, certificate, start at boot and the connection to the managers.
+    The node does not need to be running, and nothing is changed.
 
     Exit status: 1 if any check reports an error, otherwise 0.
     """

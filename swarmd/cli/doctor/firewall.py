@@ -1,62 +1,52 @@
 """Find the ports that the host's firewall blocks.
 
 Firewall rules are too expressive to evaluate here, so the kernel does it: the rules are copied into
-a temporary network namespace, and a second namespace connects to it. No packet leaves the host,
-and the host's own network configuration does not change.
+a temporary network namespace, and a second namespace connects to it.
 """
 
-import contextlib
-import os
 import re
 import shutil
-import socket
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from ipaddress import IPv4Address
-from pathlib import Path
 from typing import Final, Self
 
+from swarmd.cli.doctor import rules as own_rules
+from swarmd.cli.doctor.scratch import NetworkPath, accepts
 from swarmd.errors import SwarmError
-from swarmd.system import libc
+from swarmd.system import sample_node
 from swarmd.system.commands import run
 
-_CLONE_NEWNET: Final = 0x40000000
-_PROBE_TIMEOUT: Final = 2.5  # allows for an ARP retry on the new link
+_TASK_PATH: Final = NetworkPath("sw0", "10.0.0.1", "10.0.0.2")
+_DNAT: Final = "-m conntrack --ctstate DNAT -j ACCEPT"
 
 
 @dataclass(frozen=True, slots=True)
 class Port:
-    """A port that must accept traffic from other nodes or from local tasks."""
+    """A port that must accept traffic from other hosts or from local tasks."""
 
     number: int
     protocol: str
     purpose: str
     from_tasks: bool = False
+    task: str = ""
+    """For a published port, the address of the sample task behind it."""
+
+    @property
+    def is_forwarded(self) -> bool:
+        return self.task == sample_node.CONTAINER
 
     def __str__(self) -> str:
-        return f"{self.number}/{self.protocol}"
+        return "published ports" if self.task else f"{self.number}/{self.protocol}"
 
 
-@dataclass(frozen=True, slots=True)
-class NetworkPath:
-    """The interface and the addresses of incoming traffic."""
-
-    interface: str
-    local: str
-    peer: str
-
-    @classmethod
-    def between(cls, interface: str, local: str, peer: str) -> Self:
-        """Create a path. If `peer` is not an IPv4 address, use the address next to `local`."""
-        try:
-            source = IPv4Address(peer)
-        except ValueError:
-            source = IPv4Address(int(IPv4Address(local)) ^ 1)
-        return cls(interface.partition(":")[0], local, str(source))
-
-
-_TASK_PATH: Final = NetworkPath("sw0", "10.0.0.1", "10.0.0.2")
+PUBLISHED_PORTS: Final = tuple(
+    Port(sample_node.PUBLISHED_PORTS[task], "tcp", purpose, task=task)
+    for task, purpose in (
+        (sample_node.PROCESS, "of host processes"),
+        (sample_node.CONTAINER, "of containers and other nodes"),
+    )
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,78 +80,77 @@ class Rules:
         if self.iptables:
             run("iptables-restore", stdin=self.iptables)
         if self.nftables:
-            run("nft", "-f", "-", stdin="".join(self.nftables.values()))
+            # A table with an owner, such as firewalld's, would disappear when nft exits.
+            script = re.sub(r"(?m)^\s*flags owner.*", "", "".join(self.nftables.values()))
+            run("nft", "-f", "-", stdin=script)
+
+    @property
+    def manager(self) -> str:
+        """The program that maintains the rules: "ufw", "firewalld" or empty."""
+        if ":ufw-user-input" in self.iptables:
+            return "ufw"
+        return "firewalld" if "inet firewalld" in self.nftables else ""
 
     def allow_command(self, port: Port) -> str:
         """Return the command that opens the port in the firewall that the host uses."""
-        if ":ufw-user-input" in self.iptables:
-            if port.from_tasks:
-                return "ufw allow in on sw+"
-            return f"ufw allow from NODE_SUBNET to any port {port.number} proto {port.protocol}"
-        if "inet firewalld" in self.nftables:
-            change = (
-                "--zone=trusted --add-interface=sw+" if port.from_tasks else f"--add-port={port}"
-            )
-            return f"firewall-cmd --permanent {change} && firewall-cmd --reload"
+        if self.manager:
+            return _ufw_command(port) if self.manager == "ufw" else _firewalld_command(port)
+        hook = "forward" if port.is_forwarded else "input"
         for table, content in self.nftables.items():
-            chain = re.search(r"chain (\S+) \{\s+type filter hook input", content)
+            chain = re.search(rf"chain (\S+) \{{\s+type filter hook {hook}", content)
             if chain and re.search(r"\b(drop|reject)\b", content):
-                from_nodes = f"ip saddr NODE_SUBNET {port.protocol} dport {port.number} accept"
-                rule = 'iifname "sw*" accept' if port.from_tasks else from_nodes
-                return f"nft 'insert rule {table} {chain[1]} {rule}'  # also in /etc/nftables.conf"
-        if port.from_tasks:
-            return "iptables -I INPUT -i sw+ -j ACCEPT"
-        return (
-            f"iptables -I INPUT -s NODE_SUBNET -p {port.protocol} --dport {port.number} -j ACCEPT"
-        )
+                rule = f"{table} {chain[1]} {_nft_match(port)} accept"
+                return f"nft 'insert rule {rule}'  # also in /etc/nftables.conf"
+        return f"iptables -I {hook.upper()} {_iptables_rule(port)}"
+
+
+def _ufw_command(port: Port) -> str:
+    if port.is_forwarded:
+        return "ufw route allow in on sw+ && ufw route allow out on sw+"
+    if port.task:
+        edit = f"/^# End required lines/a -A ufw-before-input {_DNAT}"
+        return f"sed -i '{edit}' /etc/ufw/before.rules && ufw reload"
+    if port.from_tasks:
+        return "ufw allow in on sw+"
+    return f"ufw allow from NODE_SUBNET to any port {port.number} proto {port.protocol}"
+
+
+def _firewalld_command(port: Port) -> str:
+    if port.task:
+        setting = "StrictForwardPorts=no in /etc/firewalld/firewalld.conf"
+        return f"set {setting}, and run `firewall-cmd --reload`"
+    change = "--zone=trusted --add-interface=sw+" if port.from_tasks else f"--add-port={port}"
+    return f"firewall-cmd --permanent {change} && firewall-cmd --reload"
+
+
+def _nft_match(port: Port) -> str:
+    if port.task:
+        return "ct status dnat"
+    if port.from_tasks:
+        return 'iifname "sw*"'
+    return f"ip saddr NODE_SUBNET {port.protocol} dport {port.number}"
+
+
+def _iptables_rule(port: Port) -> str:
+    if port.task:
+        return _DNAT
+    if port.from_tasks:
+        return "-i sw+ -j ACCEPT"
+    return f"-s NODE_SUBNET -p {port.protocol} --dport {port.number} -j ACCEPT"
 
 
 def blocked_ports(rules: Rules, path: NetworkPath, ports: Sequence[Port]) -> list[Port]:
     """Return the ports that the rules block. Requires root."""
-    # unshare(2) affects only the calling thread, and the namespaces disappear when it exits.
-    with ThreadPoolExecutor() as threads:
-        probes = {
-            port: threads.submit(_accepts, rules, _TASK_PATH if port.from_tasks else path, port)
-            for port in ports
-        }
-    return [port for port, probe in probes.items() if not probe.result()]
 
+    def is_open(port: Port) -> bool:
+        def load() -> None:
+            rules.load()
+            if port.task:
+                own_rules.load()
 
-def _accepts(rules: Rules, path: NetworkPath, port: Port) -> bool:
-    kind = socket.SOCK_STREAM if port.protocol == "tcp" else socket.SOCK_DGRAM
-    with contextlib.ExitStack() as stack:
-        libc.check(libc.LIBC.unshare(_CLONE_NEWNET))
-        server_namespace = stack.enter_context(Path("/proc/thread-self/ns/net").open("rb")).fileno()
-        server = stack.enter_context(socket.socket(type=kind))
+        source = _TASK_PATH if port.from_tasks else path
+        return accepts(load, source, port.protocol, port.number, port.task)
 
-        libc.check(libc.LIBC.unshare(_CLONE_NEWNET))
-        client = stack.enter_context(socket.socket(type=kind))
-        peer = ("name", path.interface, "netns", f"/proc/{os.getpid()}/fd/{server_namespace}")
-        run("ip", "link", "add", "probe", "type", "veth", "peer", *peer)
-        _configure("probe", path.peer, path.local)
-
-        libc.check(libc.LIBC.setns(server_namespace, _CLONE_NEWNET))
-        _configure(path.interface, path.local, path.peer)
-        rules.load()
-        server.bind((path.local, port.number))
-        return _reaches(client, server)
-
-
-def _configure(interface: str, address: str, peer: str) -> None:
-    run("ip", "address", "add", address, "peer", peer, "dev", interface)
-    run("ip", "link", "set", interface, "up")
-
-
-def _reaches(client: socket.socket, server: socket.socket) -> bool:
-    client.settimeout(_PROBE_TIMEOUT)
-    server.settimeout(_PROBE_TIMEOUT)
-    try:
-        if server.type == socket.SOCK_STREAM:
-            server.listen()
-            client.connect(server.getsockname())
-        else:
-            client.sendto(b"probe", server.getsockname())
-            server.recv(1)
-    except OSError:
-        return False
-    return True
+    with ThreadPoolExecutor(len(ports)) as threads:
+        results = zip(ports, threads.map(is_open, ports), strict=True)
+        return [port for port, is_accepted in results if not is_accepted]

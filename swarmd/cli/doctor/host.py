@@ -1,4 +1,4 @@
-"""Checks of the host's programs, cgroups, disk, clock, certificate and init system."""
+"""Checks of the node's problems, and of the host's programs, cgroups, disk, clock and boot."""
 
 import contextlib
 import ctypes
@@ -15,6 +15,7 @@ import psutil
 
 from swarmd.cli import supervisord as sv
 from swarmd.cli.doctor.findings import Finding, error, ok, skipped, warning
+from swarmd.cli.node_report import NodeReport
 from swarmd.cli.preflight import uses_saved_options
 from swarmd.cli.systemd import UNIT, find_unit
 from swarmd.config import NodeConfig
@@ -33,6 +34,16 @@ _LOW_FREE_BYTES: Final = 1 << 30
 _MIN_FREE_INODES: Final = 1000
 _TIME_ERROR: Final = 5  # adjtimex(2): the clock is not synchronized
 _TIMEX_BYTES: Final = 512  # larger than struct timex on any architecture
+
+
+def check_node(config: NodeConfig) -> Iterator[Finding]:
+    """List the problems that the running node reports."""
+    report = NodeReport.read(StateDir(config.state_dir))
+    fix = "correct the cause, which `swarmd logs` may describe further; the node keeps retrying"
+    for problem in report.problems:
+        yield (warning if problem["warning"] else error)(problem["message"], fix)
+    if not report.problems:
+        yield ok("the node reports no problem") if report.alive else skipped("it is not running")
 
 
 def check_programs(config: NodeConfig) -> Iterator[Finding]:

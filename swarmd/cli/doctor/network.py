@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import shutil
 import socket
 from collections.abc import Iterator
 from typing import Final
@@ -10,6 +11,8 @@ import psutil
 
 from swarmd.cli.doctor import firewall
 from swarmd.cli.doctor.findings import Finding, error, ok, skipped, warning
+from swarmd.cli.doctor.rules import find_errors
+from swarmd.cli.doctor.scratch import NetworkPath
 from swarmd.cli.node_report import NodeReport
 from swarmd.config import DEFAULT_DATA_PATH_PORT, NodeConfig
 from swarmd.errors import CannotBootError, SwarmError, UnauthenticatedError, UnavailableError
@@ -34,8 +37,9 @@ def check_ports(config: NodeConfig) -> Iterator[Finding]:
     for flag, address in addresses.items():
         if not address:
             continue
+        bind = sockets.bind_remote_api if flag == "--listen-remote-api" else sockets.bind_remote
         try:
-            sockets.bind_remote(address).close()
+            bind(address).close()
         except CannotBootError as cause:
             yield _unavailable_port(flag, address, cause, report)
         else:
@@ -87,6 +91,7 @@ def check_firewall(config: NodeConfig) -> Iterator[Finding]:
         ]
         purpose = "overlay connections to host processes, on any port"
         ports.append(firewall.Port(_TASK_PORT, "tcp", purpose, from_tasks=True))
+        ports += firewall.PUBLISHED_PORTS if shutil.which("nft") and not find_errors() else ()
     path = _cluster_path(config)
     if path is None or not ports:
         yield skipped("this node expects no IPv4 traffic from other hosts")
@@ -100,10 +105,13 @@ def check_firewall(config: NodeConfig) -> Iterator[Finding]:
             rules.allow_command(blocked_port),
         )
     if not blocked:
-        yield ok(f"this host's rules accept {', '.join(map(str, ports))}")
+        message = f"this host's rules accept {', '.join(dict.fromkeys(map(str, ports)))}"
+        if rules.manager and any(port.task for port in ports):
+            message += f"; over IPv4, those are open even if {rules.manager} does not list them"
+        yield ok(message)
 
 
-def _cluster_path(config: NodeConfig) -> firewall.NetworkPath | None:
+def _cluster_path(config: NodeConfig) -> NetworkPath | None:
     """Return the interface and addresses that traffic from another node would use."""
     peers = [
         address
@@ -126,7 +134,7 @@ def _cluster_path(config: NodeConfig) -> firewall.NetworkPath | None:
     if local is None or interfaces[local] == "lo":
         return None
     peer = sockets.split_host_port(peers[0])[0] if peers else ""
-    return firewall.NetworkPath.between(interfaces[local], local, peer)
+    return NetworkPath.between(interfaces[local], local, peer)
 
 
 def check_managers(config: NodeConfig) -> Iterator[Finding]:

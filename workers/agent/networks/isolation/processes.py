@@ -4,7 +4,7 @@ import contextlib
 import functools
 import os
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -78,6 +78,12 @@ class ProcessFinder:
                     processes.append(_describe(task, path, mount))
                     self._paths[task.id] = path
         return tuple(processes)
+
+
+def sample() -> tuple[Process, ...]:
+    """Return a process whose rules load on any host with cgroup v2, but match nothing."""
+    mount = cgroup_mount()
+    return (replace(_describe(api.Task(), mount, mount), level=1),) if mount else ()
 
 
 @functools.cache
