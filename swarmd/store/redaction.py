@@ -12,44 +12,74 @@ from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.settings import options
 
 REDACTED: Final = "REDACTED"
+_FREE_TEXT: Final = frozenset(
+    {
+        *("command", "args", "test", "labels", "options", "driver_attachment_opts", "source"),
+        *("err", "message", "why", "cause", "reason", "reasons", "said", "warnings"),
+    }
+)
+"""The fields in which variables are masked. Clients need names and IDs even if they equal one."""
+_RESERVED_PREFIXES: Final = (options.PREFIX, "com.docker.")
+_FREE_TEXT_LABELS: Final = (
+    *(options.OPTIONS[name].label for name in ("artifact_setup", "schedule_on_failure")),
+    conditions.TaskLabel.MOVE_ERROR.key,
+)
 
 
-def redact(obj: Any) -> Any:
-    """Return a redacted copy, or the object itself if it has nothing to hide."""
+def redact(obj: Any, environment: Sequence[str] = ()) -> Any:
+    """Return a redacted copy, or the object itself if it has nothing to hide.
+
+    `environment` has the variables of the services whose errors the object may quote.
+    """
     copy = type(obj)()
     copy.CopyFrom(obj)
-    _redact_message(copy)
+    _redact_message(copy, environment)
     return obj if copy == obj else copy
 
 
-def _redact_message(message: Message) -> None:
+def redact_text(text: str, environment: Sequence[str]) -> str:
+    """Remove task output, the values of variables and recognizable credentials."""
+    cause, output = conditions.split_output(text)
+    if not output and text.partition("=")[2] == REDACTED:
+        return text
+    masked = masking.hide_credentials(masking.hide_values(cause, environment))
+    return f"{masked}: {REDACTED}" if output else masked
+
+
+def _redact_message(message: Message, inherited: Sequence[str]) -> None:
     """Visit every field, because specs and task errors are copied into many kinds of objects."""
+    environment = _environment(message, inherited)
     if redactor := _REDACTORS.get(type(message)):
         redactor(message)
     for field, value in message.ListFields():
+        masked = environment if field.name in _FREE_TEXT else ()
         if isinstance(value, str):
-            setattr(message, field.name, _redact_text(value))
+            setattr(message, field.name, redact_text(value, masked))
         elif isinstance(value, Message):
-            _redact_message(value)
-        elif isinstance(value, MutableMapping):
-            _redact_items(value, list(value))
-        elif hasattr(value, "extend"):
-            _redact_items(value, range(len(value)))
+            _redact_message(value, environment)
+        elif isinstance(value, MutableMapping) or hasattr(value, "extend"):
+            _redact_items(value, environment, masked)
 
 
-def _redact_items(items: Any, keys: Sequence[object]) -> None:
-    for key in keys:
+def _environment(message: Message, inherited: Sequence[str]) -> Sequence[str]:
+    """Return the variables to mask. A spec uses only its own, so it looks the same everywhere."""
+    match message:
+        case api.ServiceSpec(task=spec) | api.Task(spec=spec) | (api.TaskSpec() as spec):
+            return list(spec.container.env)
+        case api.Service(spec=current, previous_spec=previous):
+            return [*current.task.container.env, *previous.task.container.env]
+        case _:
+            return inherited
+
+
+def _redact_items(items: Any, environment: Sequence[str], masked: Sequence[str]) -> None:
+    for key in list(items) if isinstance(items, MutableMapping) else range(len(items)):
         if isinstance(item := items[key], Message):
-            _redact_message(item)
+            _redact_message(item, environment)
         elif isinstance(item, str):
-            items[key] = REDACTED if masking.is_sensitive(str(key)) else _redact_text(item)
-
-
-def _redact_text(text: str) -> str:
-    if text.partition("=")[2] == REDACTED:
-        return text
-    cause, output = conditions.split_output(text)
-    return masking.hide_credentials(cause) + (f": {REDACTED}" if output else "")
+            is_parsed = str(key).startswith(_RESERVED_PREFIXES) and key not in _FREE_TEXT_LABELS
+            text = redact_text(item, () if is_parsed else masked)
+            items[key] = REDACTED if masking.is_sensitive(str(key)) else text
 
 
 def _redact_cluster(cluster: api.Cluster) -> None:
@@ -69,27 +99,9 @@ def _redact_deployment(deployment: Deployment) -> None:
 
 
 def _redact_container(container: api.ContainerSpec) -> None:
-    for words in filter(None, (container.command, container.args, container.healthcheck.test)):
-        words[:] = [masking.hide_values(word, container.env) for word in words]
     container.env[:] = [f"{masking.variable_name(entry)}={REDACTED}" for entry in container.env]
     if container.pull_options.registry_auth:
         container.pull_options.registry_auth = REDACTED
-
-
-def _redact_commands(annotations: api.Annotations, environment: Sequence[str]) -> None:
-    for option in ("artifact_setup", "schedule_on_failure"):
-        if (label := options.OPTIONS[option].label) in annotations.labels:
-            annotations.labels[label] = masking.hide_values(annotations.labels[label], environment)
-
-
-def _redact_service_spec(spec: api.ServiceSpec) -> None:
-    _redact_commands(spec.annotations, spec.task.container.env)
-
-
-def _redact_task(task: api.Task) -> None:
-    _redact_commands(task.service_annotations, task.spec.container.env)
-    if task.status.err:
-        task.status.err = masking.hide_values(task.status.err, task.spec.container.env)
 
 
 def _redact_volume(volume: api.Volume) -> None:
@@ -112,8 +124,6 @@ _REDACTORS: Final[dict[type, Any]] = {
     api.Config: _redact_payload,
     Deployment: _redact_deployment,
     api.ContainerSpec: _redact_container,
-    api.ServiceSpec: _redact_service_spec,
-    api.Task: _redact_task,
     api.Volume: _redact_volume,
     Setting: _redact_setting,
 }

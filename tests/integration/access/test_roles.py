@@ -145,3 +145,25 @@ def test_revoking_a_role_ends_an_idle_log_stream(node, users):
         finally:
             process.kill()
     assert 1 == process.returncode
+
+
+def test_viewer_sees_no_output_of_a_health_check(node, users):
+    (node.root / "token").write_text(PASSWORD)
+    check = {"test": f"cat {node.root}/token; exit 1", "interval": "100ms", "retries": 1}
+    web = {"image": "host", "command": "sleep 1000", "healthcheck": check}
+    web["deploy"] = {"restart_policy": {"condition": "none"}}
+    path = node.root / "sick.yml"
+    path.write_text(json.dumps({"services": {"web": web}}))
+    assert PASSWORD in node.ctl("stack", "deploy", "-c", str(path), "sick").stderr
+    wait(lambda: "restart condition" in ctl(node, "explain", "sick_web"), "the journal entry")
+    viewer = users[0].grant("viewer", "--stack=sick")
+    (task,) = node.tasks(stored(node, "sick_web").id)
+    deployment = viewer.ctl("deployment", "ls", "--quiet").stdout.strip()
+    for command in (
+        *("explain sick_web", f"explain {task.id}", "deployment ls --format=json"),
+        *(f"deployment inspect {deployment}", f"deployment attach {deployment}"),
+    ):
+        result = viewer.ctl(*command.split())
+        assert "REDACTED" in result.stdout + result.stderr, command
+        assert PASSWORD not in result.stdout + result.stderr, command
+    ctl(node, "stack", "rm", "sick")

@@ -5,26 +5,30 @@ variables and other credentials, which it could read by deploying anyway.
 """
 
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import Message
 
-from swarmd import api, masking
+from swarmd import api
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.alerts_pb2 import Alert, AlertTarget
 from swarmd.api.protos.condition_pb2 import Warning as ClusterWarning
-from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.deployments_pb2 import Deployment, GetDeploymentResponse
+from swarmd.api.protos.explain_pb2 import Placement
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalEntry, WatchJournalResponse
+from swarmd.api.protos.maintenance_pb2 import TaskChange
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.protos.settings_pb2 import SettingsResponse
 from swarmd.api.runtime.task_logs import SLOT_ATTRIBUTE
-from swarmd.store import ReadTx
-from swarmd.store.redaction import REDACTED, redact
+from swarmd.api.scheduling import node_problems
+from swarmd.store import ReadTx, by
+from swarmd.store.redaction import REDACTED, redact, redact_text
 from workers.manager.access import audit, targets
 from workers.manager.access.permissions import Permissions
+from workers.manager.history import service_history
 
 _BATCHES: Final = {
     api.WatchMessage: "events",
@@ -41,6 +45,7 @@ class Filter:
         self._tx = tx
         self._permissions = permissions
         self._redacted_specs: dict[bytes, api.TaskSpec] = {}
+        self._environments: dict[str, set[str]] = {}
 
     def apply(self, response: Any) -> Any:
         """Return a filtered copy, or None if it is a batch of which nothing remains.
@@ -73,18 +78,13 @@ class Filter:
     def _can_view(self, stack: str) -> bool:
         return self._permissions.has(Grant.VIEWER, stack)
 
-    def _can_view_service(self, service_id: str) -> bool:
+    def _stack_of(self, service_id: str) -> str:
         """The stack of a removed service is unknown, so only a cluster-wide role covers it."""
         service = self._tx.services.get(service_id)
-        return self._can_view("" if service is None else targets.stack(service))
+        return "" if service is None else targets.stack(service)
 
     def stack_object(self, obj: Any) -> bool:
-        stack = targets.stack(obj)
-        if not self._can_view(stack):
-            return False
-        if not self._permissions.has(Grant.DEPLOYER, stack):
-            obj.CopyFrom(redact(obj))
-        return True
+        return self._redact(obj, {targets.stack(obj)})
 
     def task(self, task: api.Task) -> bool:
         """Redact each distinct spec only once, because a service can have thousands of tasks."""
@@ -116,51 +116,85 @@ class Filter:
         cluster.spec.ca_config.node_cert_expiry.seconds = expiry
         return True
 
-    def _hide_values(self, text: str, service_id: str) -> str:
-        """Mask a service's variables in a message, which may quote a task's error."""
-        service = self._tx.services.get(service_id)
-        environment = service.spec.task.container.env if service else ()
-        return masking.hide_credentials(masking.hide_values(text, environment))
+    def _environment(self, service_id: str) -> set[str]:
+        """Return the variables of all known versions of a service, since an error can be old."""
+        if service_id not in self._environments:
+            specs = [revision.spec for revision in service_history.stored(self._tx, service_id)]
+            if service := self._tx.services.get(service_id):
+                specs += [service.spec, service.previous_spec]
+            entries = {entry for spec in specs for entry in spec.task.container.env}
+            self._environments[service_id] = entries
+        return self._environments[service_id]
+
+    def _redact(self, message: Message, stacks: set[str], service_ids: Iterable[str] = ()) -> bool:
+        """Redact a message about these services, and return whether their stacks are visible."""
+        if not all(map(self._can_view, stacks)):
+            return False
+        if not all(self._permissions.has(Grant.DEPLOYER, stack) for stack in stacks):
+            environment = [entry for key in service_ids for entry in self._environment(key)]
+            message.CopyFrom(redact(message, environment))
+        return True
+
+    def _about_service(self, message: Message, service_id: str) -> bool:
+        return self._redact(message, {self._stack_of(service_id)}, [service_id])
+
+    def service_report(self, report: Alert | JournalEntry | TaskChange) -> bool:
+        return self._about_service(report, report.service_id)
 
     def deployment(self, deployment: Deployment) -> bool:
-        for failure in deployment.failures:
-            for member in deployment.members:
-                if member.name == failure.service:
-                    failure.message = self._hide_values(failure.message, member.service_id)
-                    deployment.cause = self._hide_values(deployment.cause, member.service_id)
-        return all(map(self._can_view, targets.deployment_stacks(self._tx, deployment)))
+        members = (*deployment.members, *deployment.rollback_members)
+        stacks = targets.deployment_stacks(self._tx, deployment)
+        return self._redact(deployment, stacks, {member.service_id for member in members})
+
+    def progress(self, progress: GetDeploymentResponse.Progress) -> bool:
+        return self._redact(progress, {targets.stack(progress.service)}, [progress.service.id])
 
     def journal_entry(self, entry: JournalEntry) -> bool:
         if not entry.service_id:  # requests and refusals can name any stack
+            entry.CopyFrom(redact(entry))
             return entry.what not in (audit.REQUESTED, audit.REFUSED) and (
                 not entry.task_count or self._can_view("")
             )
         if entry.what == "exec":  # arguments can contain any credential
             entry.why = entry.why.partition(": ")[0]
-        entry.why = self._hide_values(entry.why, entry.service_id)
-        return self._can_view_service(entry.service_id)
-
-    def alert(self, alert: Alert) -> bool:
-        alert.message = self._hide_values(alert.message, alert.service_id)
-        return self._can_view_service(alert.service_id)
+        return self.service_report(entry)
 
     def breaker(self, breaker: Breaker) -> bool:
-        breaker.reason = self._hide_values(breaker.reason, breaker.id)
-        return self._can_view_service(breaker.id)
+        return self._about_service(breaker, breaker.id)
+
+    def placement(self, placement: Placement) -> bool:
+        task = self._tx.tasks.get(placement.task_id) or api.Task()
+        if not self._permissions.has(Grant.DEPLOYER, targets.stack(task)):
+            placement.CopyFrom(redact(placement, task.spec.container.env))
+        return True  # the request was checked
+
+    def node(self, node: api.Node) -> bool:
+        """Redact the node's problems, which can quote the error of any stack's task."""
+        if self._permissions.has(Grant.DEPLOYER, ""):
+            return True
+        for plugin in node.description.engine.plugins:
+            if plugin.type == node_problems.PLUGIN:
+                kind, _, text = plugin.name.partition(": ")
+                assigned = self._tx.tasks.find(by.node(node.id))
+                environment = [entry for task in assigned for entry in task.spec.container.env]
+                is_hidden = kind == node_problems.ProblemKind.TASKS and not self._can_view("")
+                plugin.name = f"{kind}: {REDACTED if is_hidden else redact_text(text, environment)}"
+        node.CopyFrom(redact(node))
+        return True
 
     def log_message(self, message: api.LogMessage) -> bool:
         for attribute in message.attrs:  # a log driver can be set to attach variables
             if attribute.key != SLOT_ATTRIBUTE:
                 attribute.value = REDACTED
-        return self._can_view_service(message.context.service_id)
+        return self._can_view(self._stack_of(message.context.service_id))
 
     def settings(self, response: SettingsResponse) -> bool:
         for name in [name for name in response.values if name.startswith("alert")]:
             del response.values[name]
         return True
 
-    def cluster_wide(self, _: Any) -> bool:
-        return self._can_view("")
+    def cluster_wide(self, message: Message) -> bool:
+        return self._redact(message, {""})
 
     def admin_only(self, _: Any) -> bool:
         return False
@@ -174,13 +208,17 @@ _HANDLERS: Final[dict[Any, Callable[[Filter, Any], bool]]] = {
     api.Cluster: Filter.cluster,
     api.LogMessage: Filter.log_message,
     api.Network: Filter.network,
+    api.Node: Filter.node,
     api.Task: Filter.task,
-    Alert: Filter.alert,
+    Alert: Filter.service_report,
     Breaker: Filter.breaker,
     ClusterWarning: Filter.cluster_wide,
     Deployment: Filter.deployment,
+    GetDeploymentResponse.Progress: Filter.progress,
     JournalEntry: Filter.journal_entry,
+    Placement: Filter.placement,
     SettingsResponse: Filter.settings,
+    TaskChange: Filter.service_report,
 }
 
 
