@@ -13,6 +13,7 @@ from swarmd.api.protos.access_pb2 import Grant, RemoveGrantsRequest
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.protos.journal_pb2 import ListJournalRequest
 from swarmd.api.protos.node_calls_pb2 import CallFrame
+from swarmd.api.protos.revisions_pb2 import RestoreStackRequest
 from swarmd.api.protos.signals_pb2 import SignalRequest
 from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
@@ -140,10 +141,9 @@ async def test_deployer_cannot_replace_a_config_that_root_reads(admin):
     await deployer.refusal("Deployments.StartDeployment", request)
 
 
-@pytest.mark.parametrize("way", ["previous", "revision", "stack", "removed"])
-async def test_root_revision_with_data_is_restored_only_by_an_admin(admin, way):
-    """The deployer could have left a link in the data directory, which root would follow."""
-    service = await admin.create_service("shop", data_directory="true")
+@pytest.mark.parametrize("way", ["previous", "revision", "stack", "old client", "removed"])
+async def test_root_revision_is_restored_only_by_an_admin(admin, way):
+    service = await admin.create_service("shop")
 
     async def update(client, **fields):
         await client.wait_task(service)
@@ -166,6 +166,8 @@ async def test_root_revision_with_data_is_restored_only_by_an_admin(admin, way):
             await update(client, spec=service.spec, rollback="PREVIOUS")
         elif way == "revision":
             await client.call("Releases.RestoreService", service_id=service.id, number=1)
+        elif way == "old client":
+            await client.call("Releases.RestoreStack", RestoreStackRequest(name="shop", number=1))
         else:
             request = {"id": 25 * "a", "action": Deployment.ROLLBACK, "subject": "shop"}
             await client.call("Deployments.StartDeployment", revision=1, **request)
@@ -173,6 +175,26 @@ async def test_root_revision_with_data_is_restored_only_by_an_admin(admin, way):
     with pytest.raises(aio.AioRpcError, match="cannot restore a privileged revision"):
         await restore(deployer)
     await restore(await admin.grant(Grant.ADMIN, user="otto"))
+
+
+async def test_failure_action_cannot_restore_a_root_revision(admin):
+    """The admin's update waits for a dependency, so the root revision remains the target."""
+    await admin.create_service("shop", "db")
+    service = await admin.create_service("shop")
+    await admin.wait_task(service)
+
+    async def update(client):
+        current = (await client.call("GetService", service_id=service.id)).service
+        await update_object(client.call, current, api.UpdateServiceRequest(spec=service.spec))
+
+    service.spec.task.container.user = "www-data"
+    for name, text in (("sandbox", "true"), ("depends_on", "shop_db")):
+        options.set_option(service.spec, options.OPTIONS[name], text)
+    await update(admin)
+    service.spec.task.container.command[:] = ["false"]
+    service.spec.update.failure_action = api.UpdateConfig.ROLLBACK
+    with pytest.raises(aio.AioRpcError, match="cannot restore a privileged revision"):
+        await update(await admin.grant(Grant.DEPLOYER, "shop"))
 
 
 async def test_viewer_sees_no_value_in_a_setup_command_or_an_error(admin):

@@ -27,7 +27,6 @@ _PERMISSION_BITS: Final = 0o777
 
 def check_confined(scope: Scope, container: api.ContainerSpec) -> None:
     """Require the settings whose absence gives a task privileges."""
-    check_user(scope, container.user)
     if images.is_host(container.image):
         if not scope.options.sandbox:
             raise scope.refuse("an unconfined host process", "--sandbox, or the admin role")

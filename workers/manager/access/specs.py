@@ -29,7 +29,7 @@ def check_service(
     _check_service_fields(scope)
     for running in _running_specs(current) if current else ():
         _check_existing(tx, permissions, "change", running)
-    _check_volume_users(scope)
+    check_volume_users(scope, mount_sources(spec))
 
 
 def is_deployable(tx: ReadTx, permissions: Permissions, spec: api.ServiceSpec) -> bool:
@@ -93,17 +93,21 @@ def _running_specs(service: api.Service) -> list[api.ServiceSpec]:
     return [service.spec, service.previous_spec] if has_previous else [service.spec]
 
 
-def _check_volume_users(scope: Scope) -> None:
+def mount_sources(spec: api.ServiceSpec) -> set[str]:
+    return {mount.source for mount in spec.task.container.mounts} - {""}
+
+
+def check_volume_users(scope: Scope, volumes: set[str]) -> None:
     """Refuse a volume that a privileged service also mounts."""
-    volumes = {mount.source for mount in scope.service.task.container.mounts} - {""}
     for service in scope.tx.services.find() if volumes else ():
         for spec in _running_specs(service):
-            shared = volumes & {mount.source for mount in spec.task.container.mounts}
+            shared = volumes & mount_sources(spec)
             if shared and not is_deployable(scope.tx, scope.permissions, spec):
                 raise scope.refuse(f"volume {min(shared)}, which a privileged service uses")
 
 
 def _check_service_fields(scope: Scope) -> None:
+    rules.check_user(scope, scope.service.task.container.user)
     rules.check_confined(scope, scope.service.task.container)
     fields.check(scope, scope.service)
 

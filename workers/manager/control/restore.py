@@ -111,8 +111,10 @@ def restore_stack(
     note.restored = number
     members = {key: member for key, member in _members(tx, revision).items() if member is not None}
     response, existing = RestoreStackResponse(number=number), {}
+    current: dict[str, api.ServiceSpec] = {}
     for service in stack_history.list_services(tx, history.name):
         key = service.spec.annotations.name
+        current[key] = service.spec
         if key in members and members[key].spec.WhichOneof("mode") == services.mode(service):
             existing[key] = service
             _check_restorable(subject, number, _find_placement_problem(tx, service, members[key]))
@@ -125,7 +127,7 @@ def restore_stack(
             if key not in existing:
                 removed = history.removed.get(key)
                 spec = _with_state(_as_removed(members[key].spec, removed), target)
-                restores.check(tx, spec, note.origin)
+                restores.check(tx, spec, current.get(key), note.origin)
                 created = service_writes.recreate(tx, spec, note, rng)
                 _restore_pins(tx, created, {} if removed is None else removed.pins)
                 response.created[created.id] = key

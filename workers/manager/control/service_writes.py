@@ -55,7 +55,10 @@ def get_origin(tx: ReadTx, context: Context) -> api.Service.Origin:
     node = tx.nodes.get(context.caller.node_id)
     hostname = "" if node is None else node.description.hostname
     account = context.caller.account
-    result.limited = account is not None and not Permissions(account, tx.grants.find()).is_admin
+    permissions = None if account is None else Permissions(account, tx.grants.find())
+    result.limited = permissions is not None and not permissions.is_admin
+    grants = permissions.grants if permissions and result.limited else []
+    result.grant_ids[:] = sorted(grant.id for grant in grants)
     # Root can act for any user, as with sudo. So can the node's user, who runs the web process.
     if account or context.caller.user not in ("", "root", user_name(os.getuid())):
         result.author = context.caller.user
@@ -118,7 +121,7 @@ def update(tx: WriteTx, request: api.UpdateServiceRequest, note: RevisionNote) -
     rolls_back = request.rollback == api.UpdateServiceRequest.Rollback.PREVIOUS
     if rolls_back:
         old, service = _begin_rollback(tx, request.service_id)
-        restores.check(tx, old.previous_spec, note.origin)
+        restores.check(tx, old.previous_spec, old.spec, note.origin)
     else:
         old, service = _begin_update(tx, request.service_id, request.spec, note)
     service.meta.version.CopyFrom(request.service_version)
@@ -136,7 +139,19 @@ def update(tx: WriteTx, request: api.UpdateServiceRequest, note: RevisionNote) -
         _force_update_for_options(service, old)
     else:
         _amend_spec(service, request.spec)
+    _check_automatic_rollback(tx, service, old, note)
     return _finish_update(tx, service, old, note)
+
+
+def _check_automatic_rollback(
+    tx: ReadTx, service: api.Service, old: api.Service, note: RevisionNote
+) -> None:
+    """Check the target of a new release's failure action, if it is older than the replaced spec."""
+    rolls_back = service.spec.update.failure_action == api.UpdateConfig.ROLLBACK
+    if not (note.origin.limited and rolls_back and service.HasField("previous_spec")):
+        return
+    if not any(revisions.is_same(old.spec, spec) for spec in (service.spec, service.previous_spec)):
+        restores.check(tx, service.previous_spec, old.spec, note.origin)
 
 
 def set_spec(
@@ -164,7 +179,7 @@ def restore(
     tx: WriteTx, service_id: str, spec: api.ServiceSpec, version: api.Version, note: RevisionNote
 ) -> api.Service:
     """Roll a service back to an earlier spec, which had the given spec version."""
-    restores.check(tx, spec, note.origin)
+    restores.check(tx, spec, get_service(tx, service_id).spec, note.origin)
     old, service = _begin_update(tx, service_id, spec, note)
     if (
         not canaries.is_active(old)

@@ -62,7 +62,11 @@ class Plan:
             action=request.action,
             subject=request.subject,
             origin=api.Service.Origin(
-                author=origin.author, client=request.id, deploys_stack=True, limited=origin.limited
+                author=origin.author,
+                client=request.id,
+                deploys_stack=True,
+                limited=origin.limited,
+                grant_ids=origin.grant_ids,
             ),
             since=times.timestamp(self.now),
             timeout_seconds=request.timeout_seconds,
