@@ -11,6 +11,7 @@ must work with an older node and plugin.
 import contextlib
 import errno
 import os
+import resource
 import shutil
 import signal
 import subprocess
@@ -34,6 +35,7 @@ from swarmd.node.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
 from swarmd.state import supervisord_files
 from swarmd.state.state_dir import StateDir
 from swarmd.supervision.exits import has_exited
+from swarmd.system.process import MAX_OPEN_FILES
 
 _READY_SECONDS: Final = 60.0  # less than the unit's TimeoutStartSec
 _POLL_SECONDS: Final = 0.1
@@ -141,6 +143,9 @@ def _spawn(executable: Path, configuration: Path, state_dir: StateDir) -> int:
         # Only if necessary, because this changes the process name that monitoring tools look for.
         program = python_command("supervisor.supervisord")
     command = [*program, "--nodaemon", "--configuration", str(configuration)]
+    # In a container, systemd may be unable to apply LimitNOFILE, and supervisord would exit.
+    if (limit := resource.getrlimit(resource.RLIMIT_NOFILE)[1]) < MAX_OPEN_FILES:
+        command.append(f"--minfds={limit}")
     environment = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}
     environment |= supervisord_files.temporary_variables()
     in_background = ["/bin/sh", "-c", '"$@" >&2 & echo $!', "sh", *command]

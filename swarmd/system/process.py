@@ -6,7 +6,7 @@ from typing import Final
 
 from swarmd.system.libc import LIBC
 
-_MAX_OPEN_FILES: Final = 65536  # matches minfds in supervisord.conf; tasks inherit it
+MAX_OPEN_FILES: Final = 65536  # matches minfds in supervisord.conf; tasks inherit it
 _OTHERS_WRITE: Final = 0o022
 _SET_DUMPABLE: Final = 4  # PR_SET_DUMPABLE of prctl(2)
 _ARENA_MAX: Final = -8  # M_ARENA_MAX of mallopt(3)
@@ -18,7 +18,7 @@ def configure_process() -> None:
     The open file limit is only raised as far as the hard limit allows.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    limit = _MAX_OPEN_FILES if hard == resource.RLIM_INFINITY else min(_MAX_OPEN_FILES, hard)
+    limit = MAX_OPEN_FILES if hard == resource.RLIM_INFINITY else min(MAX_OPEN_FILES, hard)
     if soft != resource.RLIM_INFINITY and soft < limit:
         resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
     # A core dump would contain the unlock key and the CA key. root can still attach a debugger.

@@ -1,6 +1,7 @@
 """swarmd's commands and the unit's commands control the same node, with the same options."""
 
 import json
+import os
 import shutil
 import socket
 import subprocess
@@ -114,6 +115,12 @@ def test_options_and_services_survive_restart_and_reboot(host):
     assert host.remote == host.report["remote_addr"]
     assert "seven" == labels(host, host.report["node_id"])["rack"]
     assert "active" == json.loads(host.succeed("status", "--json").stdout)["unit"]["state"]
+
+
+def test_unit_starts_below_its_open_file_limit(host):
+    restrict = ["setpriv", "--bounding-set=-sys_resource"] if os.getuid() == 0 else []
+    start = ["prlimit", "--nofile=1000", *restrict, "systemctl", "start"]
+    assert 0 == subprocess.call(start, env=host.environment), host.journal
 
 
 def test_failed_start_reports_the_reason_and_is_not_retried(host):
