@@ -97,7 +97,7 @@ def cluster() -> Iterator[Cluster]:
             sh(host, f"ip address add fd77::{number}/64 dev lan0 nodad")
             sh(host, "echo 0 >/proc/sys/net/ipv4/ip_forward")
         sh(hosts[1], f"ip address add {DATA_PATH}/24 dev lan0")
-        sh(hosts[1], f"ip route add 10.0.0.0/16 via {hosts[3].address}")
+        sh(hosts[1], f"ip route add 172.28.0.0/16 via {hosts[3].address}")
         options = [["--advertise-remote-api=10.0.0.1"], [f"--data-path-addr={DATA_PATH}"], []]
         nodes = [
             stack.enter_context(
@@ -142,7 +142,7 @@ def test_no_generated_name_can_become_an_nft_keyword(cluster):
 
 
 def test_subnets_avoid_the_route_of_a_node_that_joined_later(cluster):
-    assert "sw" not in sh(cluster.nodes[1].host, "ip route show root 10.0.0.0/16")
+    assert "sw" not in sh(cluster.nodes[1].host, "ip route show root 172.28.0.0/16")
 
 
 def test_host_process_is_unreachable_from_other_networks(cluster):

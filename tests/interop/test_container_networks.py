@@ -115,7 +115,8 @@ def test_inspect_shows_members_and_prune_keeps_used_networks(manager, engines, f
     output = manager.ctl("network", "inspect", "front").stdout
     assert " of 253 in use" in output
     assert all(
-        f"{manager.node(engine.node_id).description.hostname} 10.0." in output for engine in engines
+        f"{manager.node(engine.node_id).description.hostname} 172.28." in output
+        for engine in engines
     )
     assert 0 == manager.ctl("network", "create", "idle").returncode
     assert ["idle"] == manager.ctl("network", "prune", "--force").stdout.split()
