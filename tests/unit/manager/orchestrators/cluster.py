@@ -23,6 +23,11 @@ def keep_running(task: api.Task) -> int:
     return State.RUNNING
 
 
+def _is_loop_idle() -> bool:
+    """Return whether every other task waits for an event or for the fake clock."""
+    return not asyncio.get_running_loop()._ready
+
+
 class Cluster(AbstractAsyncContextManager["Cluster"]):
     """A cluster in which `settle` processes pending work and `advance` lets time pass.
 
@@ -103,9 +108,13 @@ class Cluster(AbstractAsyncContextManager["Cluster"]):
         while quiet < 8:
             for _ in range(6):
                 await asyncio.sleep(0)
+                if _is_loop_idle():
+                    break
             self._raise_if_leader_failed()
             if self._agent and await self._act_as_agent():
                 continue
+            if _is_loop_idle():
+                return
             quiet = quiet + 1 if version == self.store.version else 0
             version = self.store.version
 
