@@ -1,10 +1,11 @@
 """Notice when a path may have come to refer to another file, without polling."""
 
+import asyncio
 import contextlib
 import os
 import select
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import Final
 
@@ -12,10 +13,37 @@ from swarmd.system.libc import LIBC, check
 
 # See inotify(7). Removing an open file only changes its link count, which is an attribute.
 _IN_ATTRIB: Final = 0x4
+_IN_MOVED_TO: Final = 0x80
+_IN_CREATE: Final = 0x100
 _IN_DELETE_SELF: Final = 0x400
 _IN_MOVE_SELF: Final = 0x800
 _IN_DONT_FOLLOW: Final = 0x2000000
 _BUFFER_BYTES: Final = 4096
+
+
+@contextlib.contextmanager
+def watch_files(paths: Collection[Path], on_change: Callable[[], None]) -> Iterator[None]:
+    """Call `on_change` from the event loop whenever one of the files is created or replaced.
+
+    A file whose directory does not exist is not watched. Raises OSError.
+    """
+    inotify = check(LIBC.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
+    loop = asyncio.get_running_loop()
+
+    def read_events() -> None:
+        events = os.read(inotify, _BUFFER_BYTES)
+        if any(os.fsencode(path.name) + b"\0" in events for path in paths):
+            on_change()
+
+    try:
+        for directory in {os.fsencode(path.parent) for path in paths}:
+            with contextlib.suppress(FileNotFoundError):
+                check(LIBC.inotify_add_watch(inotify, directory, _IN_MOVED_TO | _IN_CREATE))
+        loop.add_reader(inotify, read_events)
+        yield
+    finally:
+        loop.remove_reader(inotify)
+        os.close(inotify)
 
 
 @contextlib.contextmanager

@@ -78,9 +78,10 @@ def linked_path() -> str:
     return str(path.parent if Path("/run") in path.parent.parents else path)
 
 
-def version() -> object:
-    """Return a value that changes when the host replaces one of the files."""
-    return _inode(RESOLV_CONF), _inode(NSSWITCH_CONF)
+def host_files() -> set[Path]:
+    """Return the paths whose replacement can remove a task's mounts."""
+    files = (RESOLV_CONF, NSSWITCH_CONF)
+    return {*files, *(Path(os.path.realpath(path)) for path in files)}
 
 
 def restore(dirs: TaskDirs, task_id: str, pid: int) -> None:

@@ -2,17 +2,21 @@
 
 import asyncio
 import contextlib
+import os
 from collections.abc import Awaitable, Callable
 from functools import cached_property
 from typing import Final
 
 from swarmd import api
 from swarmd.api.runtime import host_tasks
-from swarmd.clock import Clock, sleep_aligned
+from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.clock import Clock
+from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.dynamic_ports import DynamicPorts
 from swarmd.state.task_dirs import TaskDirs
+from swarmd.system.path_events import watch_files
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.supervisor import resolver
 from workers.agent.executors.supervisor.leftovers import instance_id
@@ -21,9 +25,10 @@ from workers.agent.executors.supervisor.plugin.mount_plan import MountError
 from workers.agent.executors.supervisor.port_allocator import PortAllocator
 from workers.agent.networks.dns_scope import dns_client_for
 from workers.agent.networks.isolation import processes
+from workers.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
-_POLL_SECONDS: Final = 4.0
+_RETRY_SECONDS: Final = 1.0
 
 
 class TaskNetwork:
@@ -112,21 +117,34 @@ class TaskNetwork:
 
 async def maintain_resolvers(link: Link, dirs: TaskDirs, clock: Clock) -> None:
     """Restore the tasks' resolver mounts whenever the host replaces its files, until cancelled."""
-    applied: object = None
-    while True:
-        current = resolver.version()
-        if current != applied:
-            # If supervisord is down, retry on the next poll.
-            with contextlib.suppress(TemporaryError):
-                for status in await link.running():
-                    await remount(dirs, status.id, status.pid)
-                applied = current
-        await sleep_aligned(clock, _POLL_SECONDS)
+    if os.geteuid() != 0:
+        return
+    watch = contextlib.ExitStack()
+
+    async def reconcile(_is_resync: bool) -> float | None:
+        try:
+            programs = await link.running()
+        except TemporaryError:  # The link reports that supervisord is down.
+            return _RETRY_SECONDS
+        try:
+            watch.close()  # A link may have a new target.
+            watch.enter_context(watch_files(resolver.host_files(), loop.wake))
+        finally:  # Without inotify, the retries act as a poll.
+            errors = [await remount(dirs, status.id, status.pid) for status in programs]
+        if error := next(filter(None, errors), ""):
+            raise SwarmError(error)
+        return None
+
+    action = "restore the DNS settings of host processes"
+    loop = ReconcileLoop(action, reconcile, clock, kind=ProblemKind.AGENT)
+    with watch:
+        await loop.run()
 
 
-async def remount(dirs: TaskDirs, task_id: str, pid: int) -> None:
-    """Restore the resolver mounts of one task, and log a failure."""
+async def remount(dirs: TaskDirs, task_id: str, pid: int) -> str:
+    """Restore the resolver mounts of one task, and return an error message or ""."""
     try:
         await asyncio.to_thread(resolver.restore, dirs, task_id, pid)
     except MountError as error:
-        log.warning("failed to restore DNS settings for a host process", extra=fields(reason=error))
+        return f"task {task_id}: {error}"
+    return ""

@@ -18,6 +18,7 @@ from workers.agent.executors.supervisor.plugin import mount_plan
 from workers.agent.executors.supervisor.plugin.mount_plan import HIDING, MountError
 
 _LOOKUP: Final = os.O_PATH | os.O_NOFOLLOW
+_RESOLVER_FILES: Final = ("/etc/resolv.conf", "/etc/nsswitch.conf")
 
 
 def build(settings: ProgramSettings) -> None:
@@ -35,6 +36,9 @@ def build(settings: ProgramSettings) -> None:
     rules = mount_plan.plan([*settings.path_rules, *volumes], _resolve)
     with ExitStack() as descriptors:
         _Builder(rules, descriptors, is_sandbox=settings.sandbox).run()
+    for volume in volumes:
+        if volume.target in _RESOLVER_FILES:
+            _cover_link(volume.target)
 
 
 def share(pid: int, settings: ProgramSettings) -> None:
@@ -61,6 +65,21 @@ def bind_files(pid: int, files: Sequence[tuple[str, str]]) -> None:
         for target, mount in mounts.items():
             builder.attach(mount, target)
             _make_read_only(mount)
+            _cover_link(target)
+
+
+def _cover_link(path: str) -> None:
+    """Mount a link's target on the link, where it stays if the host replaces the target.
+
+    systemd-resolved does that at every change. If this fails, the agent restores the mount instead.
+    """
+    with suppress(OSError), _open(path) as target, ExitStack() as descriptors:
+        link = os.open(path, _LOOKUP)
+        descriptors.callback(os.close, link)
+        if stat.S_ISLNK(os.fstat(link).st_mode):
+            mount = namespaces.clone_mount(target)
+            descriptors.callback(os.close, mount)
+            namespaces.attach(mount, link)
 
 
 def refresh(pid: int, settings: ProgramSettings, paths: Iterable[str]) -> None:
