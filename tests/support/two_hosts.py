@@ -21,6 +21,11 @@ from tests.support.paths import ROOT
 from workers.agent.networks.isolation.processes import cgroup_mount
 
 STUB = "/run/systemd/resolve/stub-resolv.conf"
+VPN_RULES = {
+    "tailscale": "ip route add 100.64.0.0/24 dev vpn0 table 52; ip rule add pref 5270 lookup 52",
+    "exit node": "ip route add default dev vpn0 table 52; ip rule add pref 5270 lookup 52",
+    "no priority": "ip route add default dev vpn0 table 52; ip rule add not fwmark 52 lookup 52",
+}
 _SERVER = """
 import socket, sys, threading
 def echo(client):
@@ -56,6 +61,8 @@ sed -E "s/$(cat {pattern})/unknown keyword/" | {nft} "$@"
 _NETWORKD = """
 mount -t sysfs -o ro sysfs /sys
 mount -t tmpfs tmpfs /run
+mkdir -p /run/systemd/network
+printf "[Match]\\nName=new0\\n" >/run/systemd/network/new.network
 SYSTEMD_LOG_TARGET=console exec /lib/systemd/systemd-networkd
 """
 
@@ -121,16 +128,12 @@ class SiteNode(NetNode):
         """Run systemd-networkd, and wait until it has deleted the rules that it does not know."""
         if not Path("/lib/systemd/systemd-networkd").exists():
             pytest.skip("not installed: systemd-networkd")
-        sh(
-            self,
-            """
-            ip rule add pref 32000 lookup 77
-            printf '[Match]\\nName=lan0\\n[Network]\\nKeepConfiguration=yes\\n' \\
-              >/etc/systemd/network/10-lan.network
-        """,
-        )
-        with subprocess.Popen(self.enter("unshare", "--mount", "sh", "-ec", _NETWORKD)) as process:
+        sh(self, "ip rule add pref 32000 lookup 77")
+        command = self.enter("unshare", "--mount", "sh", "-ec", _NETWORKD)
+        with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
             try:
+                assert any("Enumeration completed" in line for line in process.stderr)
+                sh(self, "ip link add new0 type bridge")  # Configuring a link starts the deletion.
                 wait(lambda: "lookup 77" not in sh(self, "ip rule"), "systemd-networkd")
                 yield
             finally:
@@ -159,6 +162,27 @@ class Site:
         (service_id,) = self.ctl("service", "inspect", "--format={{.ID}}", name).split()
         (pid,) = self.first.wait_running(service_id, 1).values()
         return Namespaces(pid)
+
+    @contextlib.contextmanager
+    def vpn(self, rules: str) -> Iterator[None]:
+        """Give each host an address in 100.64.0.0/24, and the nodes a table 52 and these rules."""
+        nodes = (self.first, self.second)
+        for number, machine in enumerate((*nodes, self.client), 1):
+            sh(
+                machine,
+                "ip link add vpn0 up type vxlan id 1 dstport 41641 group 239.0.0.1 dev lan0",
+            )
+            sh(machine, f"ip address add 100.64.0.{number}/32 dev vpn0")
+        sh(self.client, "ip route add 100.64.0.0/24 dev vpn0")
+        for node in nodes:
+            sh(node, f"ip route add throw 10.0.0.0/24 table 52; {rules}")
+        try:
+            yield
+        finally:
+            for node in nodes:
+                sh(node, "ip rule del lookup 52; ip route flush table 52")
+            for machine in (*nodes, self.client):
+                sh(machine, "ip link del vpn0")
 
     def wait_healthy(self) -> None:
         app = self.task("app")

@@ -31,6 +31,7 @@ async def main(state_dir: StateDir) -> int:
     try:
         await routes.remove()
         await kernel.change_links(plan.plan_removal(await kernel.inspect(), node.id, ()))
+        await kernel.prefer_subnets(())
         await packet_filter.remove(state_dir.attachments.parent)
         await bound_ports.remove()
         await redirect.remove()

@@ -2,9 +2,10 @@
 
 import asyncio
 import contextlib
-from ipaddress import IPv4Network
+from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from random import Random
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -46,6 +47,9 @@ class FakeKernel(Kernel):
             raise CommandError(self.error)
         self.commands += lines
 
+    async def prefer_subnets(self, subnets) -> None:
+        self.preferred = list(map(str, subnets))
+
     async def change_peers(self, lines) -> None:
         self.commands += lines
 
@@ -76,8 +80,8 @@ class FakeEncryption(Encryption):
 @pytest.fixture
 def make_driver(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(driver.arp, "announce", lambda *_: None)
-    monkeypatch.setattr(driver.firewall, "install", list)
-    monkeypatch.setattr(driver.firewall, "remove", list)
+    monkeypatch.setattr(driver.firewall.DockerFirewall, "set_needed", AsyncMock())
+    monkeypatch.setattr(driver.ConnectionKeeper, "apply", AsyncMock())
 
     def make(host: FakeKernel, **options) -> OverlayDriver:
         discovery = Discovery(tmp_path / "discovery", FakeClock(), Random(1))
@@ -231,6 +235,32 @@ async def test_network_that_would_hide_a_route_is_refused(make_driver):
         overlay.task_networks(WEB)
 
 
+async def test_network_that_would_hide_the_name_server_is_refused(make_driver):
+    host = FakeKernel()
+    host.state = HostState(name_servers=frozenset({IPv4Address("10.0.1.2")}))
+    overlay = make_driver(host)
+    await overlay.configure(NODE)
+    overlay._active_tasks = lambda: [WEB]
+    await overlay._loop._run_pass()
+    assert "overlaps the host's name server 10.0.1.2" in overlay._loop.error
+    assert [] == host.commands
+
+
+@pytest.mark.parametrize(
+    ("route", "preferred"), [("10.0.0.0/16", ["10.0.1.0/24"]), ("10.0.1.0/25", [])]
+)
+async def test_joined_network_returns_after_a_boot_with_a_new_route(make_driver, route, preferred):
+    for routes in ({}, {IPv4Network(route): "tun0"}):
+        host = FakeKernel()
+        host.state = HostState(routes=routes)
+        overlay = make_driver(host)
+        await overlay.configure(NODE)
+        overlay._active_tasks = lambda: [WEB]
+        await overlay._loop._run_pass()
+        assert overlay.task_networks(WEB)
+    assert preferred == host.preferred
+
+
 async def test_network_from_older_release_may_overlap_a_route(make_driver, tmp_path):
     (tmp_path / "attachments").write_bytes(NODE.SerializeToString())
     host = FakeKernel()
@@ -281,7 +311,7 @@ async def test_network_is_removed_when_last_task_exits(make_driver, monkeypatch)
         changed.clear()
         active.clear()
         overlay.wake()
-        await overlay._clock.wait_sleepers()
+        await overlay._clock.wait_sleepers(2)  # the driver and the firewall pause
         overlay._clock.advance(seconds=driver._DEBOUNCE_SECONDS)
         await changed.wait()
     with pytest.raises(NotReadyError):

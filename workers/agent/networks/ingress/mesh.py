@@ -37,6 +37,7 @@ from workers.agent.networks.ingress.plan import (
 from workers.agent.networks.ingress.port_conflicts import ConflictDetector
 from workers.agent.networks.ingress.readiness import ReadinessTracker, TaskPort
 from workers.agent.networks.ingress.rules import ManagedTable
+from workers.agent.networks.overlay.link_monitor import RULES, watch_links
 from workers.agent.tasks import task_steps
 from workers.agent.tasks.task_manager import TrafficRouter
 from workers.reconcile import ReconcileLoop
@@ -100,7 +101,8 @@ class RoutingMesh(TrafficRouter):
             self._group.create_task(self._balancer.run())
             self._group.create_task(self._watch_discovery())
             self._group.create_task(self._table.watch(self._loop.wake, self._clock))
-            await self._loop.run()
+            with watch_links(self._loop.resync, RULES):
+                await self._loop.run()
 
     def refresh(self) -> None:
         """Request a reconciliation, for example because a local task has exited."""

@@ -1,21 +1,23 @@
 """Policy routing and sysctls for the routing mesh and for virtual IPs.
 
-Each node on the ingress network has a firewall mark, a routing table, and a rule that selects that
+Each node on the ingress network has a firewall mark, a routing table, and rules that select that
 table for packets with the mark. They can all be identified by the mark, so no state is stored.
 """
 
 import contextlib
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from swarmd.logs import fields, get_logger
 from swarmd.system.commands import CommandError, run_async, run_json
+from workers.agent.networks import routing_rules
 from workers.agent.networks.ingress import ipv6_proxy, virtual_ips
 from workers.agent.networks.ingress.plan import Plan
 from workers.agent.networks.ingress.rules import delete_table
-from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS, MARK, MARK_MASK, NAME, mark
+from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS, NAME, mark
+from workers.agent.networks.routing_rules import Group
 
 log = get_logger(__name__)
 _SYSCTL_DIR: Final = Path("/proc/sys/net/ipv4")
@@ -41,37 +43,22 @@ async def read_addresses() -> dict[str, list[str]]:
     }
 
 
-def build_commands(plan: Plan, rules: Iterable[Mapping[str, Any]]) -> list[str]:
-    """Return the `ip -batch` commands that create a route to each peer."""
-    peers_by_mark = {mark(peer): peer for peer in plan.peers}
-    existing = parse_marks(rules)
-    return [
-        # This route lets replies from that address pass the reverse path filter.
-        f"route replace {FORWARD_ADDRESS} dev {plan.attachment.device}",
-        *(
-            f"route replace default via {peer.address} dev {plan.attachment.device} table {number}"
-            for number, peer in peers_by_mark.items()
-        ),
-        *(
-            f"rule add fwmark {number:#x} lookup {number}"
-            for number in sorted(set(peers_by_mark) - existing)
-        ),
-    ]
-
-
-def parse_marks(rules: Iterable[Mapping[str, Any]]) -> set[int]:
-    """Return swarmd's firewall marks from the output of `ip -json rule show`."""
-    numbers = {int(rule.get("fwmark", "0"), 16) for rule in rules}
-    return {number for number in numbers if number & MARK_MASK == MARK}
-
-
 async def install(plan: Plan) -> None:
     """Install the routes and sysctls for a plan. Raises CommandError."""
     for name, value in _BRIDGE_SYSCTLS.items():
         _set_sysctl(f"conf/{plan.attachment.device}/{name}", value)
-    rules = await run_json("ip", "-4", "-j", "rule", "show")
-    await run_async("ip", "-4", "-batch", "-", stdin=_join_lines(build_commands(plan, rules)))
-    await _remove_marks(parse_marks(rules) - {mark(peer) for peer in plan.peers})
+    device = plan.attachment.device
+    commands = [
+        # This route lets replies from that address pass the reverse path filter.
+        f"route replace {FORWARD_ADDRESS} dev {device}",
+        *(
+            f"route replace default via {peer.address} dev {device} table {mark(peer)} onlink"
+            for peer in plan.peers
+        ),
+    ]
+    await run_async("ip", "-4", "-batch", "-", stdin=_join_lines(commands))
+    # The table of a node that has left is unused without its rules, and goes with the bridge.
+    await routing_rules.install(Group.MARKS, routing_rules.for_marks(map(mark, plan.peers)))
 
 
 async def set_virtual_ips(vips: Collection[virtual_ips.VirtualIP]) -> None:
@@ -114,16 +101,9 @@ async def remove() -> None:
 
 
 async def remove_mesh() -> None:
-    """Remove the routing mesh's IPv6 table, routing rules and routes."""
+    """Remove the routing mesh's IPv6 table and routing rules."""
     await delete_table(ipv6_proxy.TABLE, "ip6")
-    await _remove_marks(parse_marks(await run_json("ip", "-4", "-j", "rule", "show")))
-
-
-async def _remove_marks(numbers: Iterable[int]) -> None:
-    for number in numbers:
-        await run_async("ip", "-4", "rule", "del", "fwmark", f"{number:#x}")
-        with contextlib.suppress(CommandError):  # the routes were deleted with their device
-            await run_async("ip", "-4", "route", "flush", "table", str(number))
+    await routing_rules.install(Group.MARKS, ())
 
 
 def _join_lines(lines: Iterable[str]) -> str:

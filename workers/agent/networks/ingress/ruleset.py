@@ -26,12 +26,17 @@ from workers.agent.networks.overlay import desired
 NAME: Final = "swarmd"
 MARK: Final = 0x5D000000
 MARK_MASK: Final = 0xFF000000
+REPLY_BIT: Final = 0x01000000
+"""Part of MARK, but cleared in the packet mark of a request."""
 ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104  not used for binding
 FORWARD_ADDRESS: Final = "240.93.0.1"
 _LOCAL_ZONE: Final = 0xFFFF  # conntrack zone of connections from local containers
+LOCAL_ZONE_RULE: Final = f'iifname "sw*" fib daddr type local ct original zone set {_LOCAL_ZONE}'
 _RETURNED_TTL: Final = 6
 _PORT: Final = "meta l4proto . th dport"
 _FORWARDED: Final = f"ct direction original ct mark & {MARK_MASK:#x} == {MARK:#x}"
+_MARK_REQUEST: Final = f"meta mark set ct mark ^ {REPLY_BIT:#x}"
+_IS_MARKED: Final = f"meta mark & {MARK_MASK ^ REPLY_BIT:#x} == {MARK ^ REPLY_BIT:#x}"
 
 
 def mac(peer: Peer) -> str:
@@ -158,7 +163,7 @@ def _build_fixed_chains(plan: Plan) -> dict[str, Chain]:
         f'iifname "{plan.attachment.device}" ip daddr {FORWARD_ADDRESS} {_PORT} vmap @sw-ports',
         f"ip daddr != 127.0.0.0/8 {dispatch}",
     )
-    mark_rules = (f"{_FORWARDED} meta mark set ct mark", *_reply_rules(plan))
+    mark_rules = (f"{_FORWARDED} {_MARK_REQUEST}", *_reply_rules(plan))
     return {
         # Dispatch a client's connection to the chain of its port.
         "sw-lead": Chain(
@@ -177,7 +182,7 @@ def _build_fixed_chains(plan: Plan) -> dict[str, Chain]:
                 # Return a connection only once, because the other node may have no task either.
                 f"ether saddr . ct mark @sw-back ip ttl <= {_RETURNED_TTL} drop",
                 f"ether saddr . ct mark @sw-back ip ttl set {_RETURNED_TTL}",
-                f"meta mark set ct mark dnat to {FORWARD_ADDRESS}",
+                f"{_MARK_REQUEST} dnat to {FORWARD_ADDRESS}",
             )
         ),
         # Entry points for incoming and for locally opened connections.
@@ -188,18 +193,18 @@ def _build_fixed_chains(plan: Plan) -> dict[str, Chain]:
             (
                 'iifname "sw*" ip daddr 127.0.0.0/8 drop',
                 *_zone_rules(plan),
-                f'iifname "sw*" fib daddr type local ct original zone set {_LOCAL_ZONE}',
+                LOCAL_ZONE_RULE,
             ),
             "type filter hook prerouting priority -300;",
         ),
-        # Mark incoming and locally generated packets for policy routing.
-        "sw-note": Chain(mark_rules, "type filter hook prerouting priority -150;"),
-        "sw-answer": Chain(mark_rules, "type route hook output priority -150;"),
+        # Mark incoming and locally generated packets for policy routing, after any VPN has.
+        "sw-note": Chain(mark_rules, "type filter hook prerouting priority -149;"),
+        "sw-answer": Chain(mark_rules, "type route hook output priority -149;"),
         # Prepare packets for the tunnel.
         "sw-fit": Chain(
             (
                 # Otherwise the VXLAN packet inherits the mark and loops back into the tunnel.
-                f"{to_bridge} meta mark & {MARK_MASK:#x} == {MARK:#x} meta mark set 0",
+                f"{to_bridge} {_IS_MARKED} meta mark set 0",
                 "ct status dnat tcp flags syn tcp option maxseg size set rt mtu",
             ),
             "type filter hook postrouting priority -150;",

@@ -42,6 +42,8 @@ class HostNetwork:
     """Whether any node on the network, including this one, receives its traffic over IPv6."""
     has_chosen_subnet: bool = False
     """Whether the user chose the subnet or its pool, which overrides the host's routes."""
+    is_alone: bool = False
+    """Whether no other node is known, so that the network needs no tunnel."""
 
     @property
     def bridge(self) -> str:
@@ -163,6 +165,7 @@ def _build_network(
         peer_addresses=frozenset(member.addresses[network.id] for member in members),
         uses_ipv6=any(":" in host for host in hosts),
         has_chosen_subnet=bool(network.spec.ipam.configs) or networks.ROUTED_POOL in options,
+        is_alone=nodes.keys() <= {node.id},
     )
 
 

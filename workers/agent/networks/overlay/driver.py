@@ -6,9 +6,8 @@ with the kernel's state whenever either changes, and periodically in case an eve
 
 import asyncio
 import contextlib
-import os
 import socket
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -19,10 +18,8 @@ from swarmd.clock import Clock
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.state.mirror import MirroredFile
 from workers.agent.executors import AttachedNetwork
 from workers.agent.executors.errors import NotReadyError, RejectedError, TemporaryError
-from workers.agent.networks import cache_files
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.isolation.bound_ports import BoundPorts, task_rules
 from workers.agent.networks.isolation.packet_filter import PacketFilter
@@ -31,10 +28,12 @@ from workers.agent.networks.isolation.ruleset import Policy, node_sources
 from workers.agent.networks.overlay import arp, desired, firewall, host_description, plan, wireguard
 from workers.agent.networks.overlay.desired import HostNetwork, is_managed
 from workers.agent.networks.overlay.encryption import Encryption
+from workers.agent.networks.overlay.keeper import ConnectionKeeper
 from workers.agent.networks.overlay.kernel import Kernel
 from workers.agent.networks.overlay.link_monitor import watch_links
 from workers.agent.networks.overlay.observed import HostState
 from workers.agent.networks.overlay.peer_addresses import resolve_peers
+from workers.agent.networks.overlay.saved_node import SavedNode
 from workers.agent.networks.overlay.wireguard import Tunnel
 from workers.reconcile import ReconcileLoop
 
@@ -43,8 +42,6 @@ _RESYNC_INTERVAL: Final = 15.0
 _DEBOUNCE_SECONDS: Final = 0.1  # combines a burst of changes into one pass
 _LOCK: Final = "\0swarmd-networks"
 """An abstract socket name, which only one process per network namespace can bind."""
-_UNCHECKED: Final = "networks-without-route-check"
-"""A label in the saved node. Networks from 0.2.0 must keep working even if they overlap a route."""
 _DISABLED_REASON: Final = "--networks off"
 
 
@@ -74,8 +71,9 @@ class OverlayDriver:
         self._policy = Policy()
         self._filtered: frozenset[str] = frozenset()  # the networks whose rules are installed
         self._reconciling = asyncio.Lock()
-        self._file = MirroredFile(path)
-        self._node = _load(self._file, node_id)
+        self._saved = SavedNode(node_id, path)
+        self._docker_firewall = firewall.DockerFirewall(clock)
+        self._keeper = ConnectionKeeper()
         self._discovery = discovery
         self._clock = clock
         self._kernel = Kernel()
@@ -92,9 +90,8 @@ class OverlayDriver:
         self._errors: dict[str, str] = {}
         self._host_error = ""  # affects all networks
         self._members: Mapping[str, frozenset[str]] = {}
-        self._was_attached = bool(self._node.attachments) or os.path.exists(path)  # noqa: PTH110 - never raises
-        self._has_state = self._was_attached  # a previous agent may have left devices behind
-        self._bound_ports = BoundPorts(may_have_table=self._was_attached)
+        self._has_state = self._saved.was_attached  # a previous agent may have left devices behind
+        self._bound_ports = BoundPorts(may_have_table=self._saved.was_attached)
         self._links_changed = False
         self._applied: tuple[dict[str, HostNetwork], set[str], Tunnel | None] | None = (
             {},
@@ -110,14 +107,14 @@ class OverlayDriver:
     @property
     def node(self) -> api.Node:
         """This node's ID and network attachments, as last received from a manager."""
-        return self._node
+        return self._saved.node
 
     @property
     def ingress_error(self) -> str:
         """The reason why the ingress network could not be set up, or empty."""
         return "".join(
             f"network {attachment.network.spec.annotations.name}: {error}"
-            for attachment in self._node.attachments
+            for attachment in self.node.attachments
             if networks.is_ingress(attachment.network)
             and (error := self._errors.get(attachment.network.id))
         )
@@ -165,14 +162,9 @@ class OverlayDriver:
 
     async def configure(self, node: api.Node) -> None:
         """Update the network attachments from the node object that a manager sent."""
-        record = api.Node(id=node.id, attachments=node.attachments, VXLANUDPPort=node.VXLANUDPPort)
-        record.spec.CopyFrom(self._node.spec)
-        if record != self._node:
-            self._node = record
+        if self._saved.update(node):
             self._loop.wake()
-            if record.attachments or self._was_attached:
-                self._was_attached = True
-                await asyncio.to_thread(self._file.write, cache_files.encode(record))
+            await self._saved.save()
 
     def task_networks(self, task: api.Task) -> list[AttachedNetwork]:
         """Return the local configuration of the task's overlay networks.
@@ -227,21 +219,18 @@ class OverlayDriver:
         tasks that are waiting for a network may be able to start.
         """
         self._active_tasks, self._on_change = active_tasks, on_change
-        with watch_links(self._on_link_change), self._release_lock_on_exit():
+        try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._watch_discovery())
                 group.create_task(self._filter.watch(self._on_link_change, self._clock))
                 group.create_task(self._bound_ports.watch(self.wake, self._clock))
-                await self._loop.run()
-
-    @contextlib.contextmanager
-    def _release_lock_on_exit(self) -> Iterator[None]:
-        """Release the host lock after the block, so that the next agent can acquire it."""
-        try:
-            yield
+                group.create_task(self._docker_firewall.run())
+                with watch_links(self._on_link_change):
+                    await self._loop.run()
         finally:
             if self._lock is not None:
-                self._lock.close()
+                self._lock.close()  # so that the next agent can acquire it
+            await self._keeper.apply(())
 
     def wake(self) -> None:
         """Request a reconciliation, for example because a local task has exited."""
@@ -313,7 +302,7 @@ class OverlayDriver:
         address = str(network.node_address)
         return any(
             attachment.network.id == network.id and address in attachment.addresses
-            for attachment in self._node.attachments
+            for attachment in self.node.attachments
         )
 
     # Reconciliation
@@ -330,10 +319,10 @@ class OverlayDriver:
         active_tasks = list(self._active_tasks())
         services = self._discovery.services.values()
         peers = await resolve_peers(self._discovery.nodes, self._dns_cache)
-        required = desired.desired_networks(self._node, active_tasks, peers, services)
+        required = desired.desired_networks(self.node, active_tasks, peers, services)
         encrypted = [network.id for network in required.values() if network.underlay]
-        port = self._node.VXLANUDPPort or DEFAULT_DATA_PATH_PORT
-        tunnel = wireguard.desired_tunnel(self._node.id, port, encrypted, peers)
+        port = self.node.VXLANUDPPort or DEFAULT_DATA_PATH_PORT
+        tunnel = wireguard.desired_tunnel(self.node.id, port, encrypted, peers)
         used = desired.networks_in_use(active_tasks) | ({wireguard.DEVICE_ID} if tunnel else set())
         sources = node_sources(peers.values())
         is_new = (required, used, tunnel) != self._applied or bool(
@@ -350,9 +339,12 @@ class OverlayDriver:
             await self._remove_unused(state, {*required, *used})
             self._members = {**self._members, **plan.bridge_members(state, required.values())}
             if self._has_state:
+                await self._docker_firewall.set_needed(bool(required))
+                await self._kernel.prefer_subnets(
+                    plan.preferred_subnets(self._installed.values(), state)
+                )
+                await self._keeper.apply(self._installed.values())
                 await self._apply_policy(sources, state)
-                if is_resync or is_new:
-                    await asyncio.to_thread(firewall.install if required else firewall.remove)
             self._has_state, self._host_error = bool(required or self._installed), ""
         except (SwarmError, OSError) as error:
             self._host_error = str(error)
@@ -383,18 +375,19 @@ class OverlayDriver:
         return ""
 
     def _host_mtu(self, state: HostState) -> int:
-        node = self._discovery.nodes.get(self._node.id)
+        node = self._discovery.nodes.get(self.node.id)
         return state.underlay_mtu(node.host if node else "")
 
     async def _set_up_network(self, network: HostNetwork, state: HostState) -> None:
         mtu = plan.network_mtu(network, self._host_mtu(state))
         members = self._members.get(network.bridge, frozenset())
         try:
-            if network.id not in self._node.spec.annotations.labels[_UNCHECKED].split():
+            # After a boot, the result must not depend on whether a VPN or swarmd starts first.
+            if not self._saved.has_joined(network.id):
                 plan.check_routes(network, state)
             source = self._resolve_data_path(state)
             changes = plan.plan_network(
-                network, state, node_id=self._node.id, mtu=mtu, members=members, source=source
+                network, state, node_id=self.node.id, mtu=mtu, members=members, source=source
             )
             await self._kernel.change_links(changes.links)
             await self._kernel.delete_stale(changes.stale)  # while their peers are still listed
@@ -425,6 +418,7 @@ class OverlayDriver:
                 )
         self._errors.pop(network.id, None)
         self._installed[network.id], self._mtus[network.id] = network, mtu
+        await self._saved.mark_joined(network.id)
 
     def _record_failure(self, network: HostNetwork, reason: str) -> None:
         self._errors[network.id] = reason
@@ -438,7 +432,7 @@ class OverlayDriver:
             log.info("left overlay network", extra=fields(network=removed.name))
         for network_id in self._errors.keys() - in_use:
             del self._errors[network_id]
-        await self._kernel.change_links(plan.plan_removal(state, self._node.id, in_use))
+        await self._kernel.change_links(plan.plan_removal(state, self.node.id, in_use))
 
     async def _apply_policy(self, sources: frozenset[str], state: HostState) -> None:
         # A network keeps its rules while its bridge exists, even if an update has failed.
@@ -448,7 +442,7 @@ class OverlayDriver:
             if network.id in self._errors and network.bridge in state.devices
         ]
         # Until the managers announce the data path address, peers send to the previous one.
-        node = self._discovery.nodes.get(self._node.id)
+        node = self._discovery.nodes.get(self.node.id)
         data_path = node.host if node and node.host == self._data_path_address else ""
         attached = (*self._installed.values(), *failed)
         self._policy = Policy(attached, sources, data_path)
@@ -458,13 +452,3 @@ class OverlayDriver:
             self._filtered = frozenset()
             raise SwarmError(f"cannot install isolation rules: {error}") from error
         self._filtered = frozenset(network.id for network in attached)
-
-
-def _load(file: MirroredFile, node_id: str) -> api.Node:
-    node = cache_files.load(api.Node, file.path, file.load)
-    if node is None or node.id != node_id:
-        node = api.Node(id=node_id)
-    if _UNCHECKED not in node.spec.annotations.labels:
-        network_ids = (attachment.network.id for attachment in node.attachments)
-        node.spec.annotations.labels[_UNCHECKED] = " ".join(network_ids)
-    return node

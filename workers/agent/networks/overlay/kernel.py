@@ -4,12 +4,15 @@ import asyncio
 import contextlib
 import os
 import shutil
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from ipaddress import IPv4Network
 from typing import Final
 
 from swarmd.system.commands import CommandError, parse_json, run
 from swarmd.system.host_network import read_name_servers, read_routes
+from workers.agent.networks import routing_rules
 from workers.agent.networks.overlay.observed import HostState, parse_host_state
+from workers.agent.networks.routing_rules import Group
 
 _TOOLS: Final = ("ip", "bridge", "nft", "unshare")
 _PROBE_COMMANDS: Final = "link add vx0 type vxlan id 1 dstport 4789\nlink add sw0 type bridge\n"
@@ -35,6 +38,10 @@ class Kernel:
         """Run `bridge` commands in order. Raises CommandError at the first failure."""
         if lines:
             await asyncio.to_thread(run, "bridge", "-batch", "-", stdin="\n".join(lines))
+
+    async def prefer_subnets(self, subnets: Iterable[IPv4Network]) -> None:
+        """Route exactly these subnets ahead of other programs' rules. Raises CommandError."""
+        await routing_rules.install(Group.SUBNETS, routing_rules.for_subnets(subnets))
 
     async def delete_stale(self, lines: Sequence[str]) -> None:
         """Run `bridge` deletions, ignoring errors because the entries may already have expired."""

@@ -1,4 +1,4 @@
-"""Netlink notifications for changes to the host's devices, addresses and routes."""
+"""Netlink notifications for changes to the host's devices, addresses, routes and rules."""
 
 import asyncio
 import contextlib
@@ -9,7 +9,8 @@ from typing import Final
 _LINKS: Final = 1 << 0
 _ADDRESSES: Final = 1 << 4
 _SETTINGS: Final = 1 << 23  # RTNLGRP_IPV4_NETCONF, which includes forwarding
-DEVICES: Final = _LINKS | _ADDRESSES | _SETTINGS
+RULES: Final = 1 << 7  # RTNLGRP_IPV4_RULE
+DEVICES: Final = _LINKS | _ADDRESSES | _SETTINGS | RULES
 ROUTES: Final = _ADDRESSES | 1 << 6 | 1 << 8 | 1 << 10
 """The multicast groups for IPv4 and IPv6 addresses and routes."""
 _BUFFER_BYTES: Final = 1 << 16

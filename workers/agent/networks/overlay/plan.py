@@ -6,9 +6,11 @@ work.
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from ipaddress import IPv4Network
 from typing import Final
 
 from swarmd.errors import SwarmError
+from swarmd.system import host_network
 from workers.agent.networks.overlay import wireguard
 from workers.agent.networks.overlay.desired import HostNetwork
 from workers.agent.networks.overlay.observed import Device, HostState, alias
@@ -21,6 +23,7 @@ _BLOCK: Final = 16  # WireGuard pads packets to a multiple of this size
 _MIN_IPV6_MTU: Final = 1280
 _ETHERNET_MTU: Final = 1500
 _JUMBO_MTU: Final = 9216
+_MOVE: Final = "run `swarmd doctor` on this node for the commands that move the network"
 _MISSING: Final = Device("")
 
 
@@ -149,17 +152,28 @@ def _check_subnet(network: HostNetwork, state: HostState) -> None:
 
 
 def check_routes(network: HostNetwork, state: HostState) -> None:
-    """Raise DeviceConflictError if creating the network would hide one of the host's routes."""
+    """Raise DeviceConflictError if creating the network would hide a name server or route."""
     if network.has_chosen_subnet or network.bridge in state.devices:
         return
     _check_subnet(network, state)
     subnet = network.node_address.network
-    for route, device in state.routes.items():
-        if route.overlaps(subnet):
-            raise DeviceConflictError(
-                f"subnet {subnet} overlaps the host's route to {route} on {device}:"
-                " recreate the network to get a free subnet"
-            )
+    hidden = host_network.find_hidden(subnet, state.name_servers, state.gateways) + [
+        f"route to {route} on {device}"
+        for route, device in state.routes.items()
+        if route.overlaps(subnet)
+    ]
+    if hidden:
+        raise DeviceConflictError(f"subnet {subnet} overlaps the host's {hidden[0]}: {_MOVE}")
+
+
+def preferred_subnets(networks: Iterable[HostNetwork], state: HostState) -> list[IPv4Network]:
+    """Return the subnets that may override other routing tables without hiding anything."""
+    return [
+        subnet
+        for subnet in (network.node_address.network for network in networks)
+        if not host_network.find_hidden(subnet, state.name_servers, state.gateways)
+        and not any(route.subnet_of(subnet) for route in state.routes)
+    ]
 
 
 def unreachable_peers(network: HostNetwork, state: HostState) -> list[str]:
@@ -268,7 +282,7 @@ def _vxlan_commands(
     if network.uses_ipv6 and not current.is_isolated:
         # Otherwise broadcasts would loop between the IPv4 and the IPv6 device.
         yield f"link set dev {name} type bridge_slave isolated on"
-    if not current.is_up:
+    if not (current.is_up or network.is_alone):  # this opens the UDP port
         yield f"link set dev {name} up"
 
 
