@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 from urllib.parse import urlsplit
 
+from swarmd import https
 from swarmd.errors import UnavailableError
 
 _CHUNK: Final = 1 << 16
@@ -111,13 +112,11 @@ class EngineAddress:
         if self.url.scheme != "tcp" or not (verify or path):
             return None
         directory = Path(path) if path else Path.home() / ".docker"
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context = https.create_context(system_roots=False, verify=bool(verify))
         try:
             context.load_cert_chain(directory / "cert.pem", directory / "key.pem")
             if verify:
                 context.load_verify_locations(directory / "ca.pem")
-            else:
-                context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         except OSError as error:
             raise UnavailableError(
                 f"cannot load ca.pem, cert.pem and key.pem from {directory}: {error};"

@@ -14,7 +14,7 @@ import urllib3
 from urllib3 import exceptions
 from urllib3.util import parse_url
 
-from swarmd import __version__
+from swarmd import __version__, https
 from swarmd.artifacts.limits import ArtifactError
 
 _MAX_REDIRECTS: Final = 10
@@ -93,14 +93,23 @@ def _pool_for(url: str) -> urllib3.PoolManager:
     parts = urlsplit(url)
     proxy = urllib.request.getproxies().get(parts.scheme)
     if not proxy or urllib.request.proxy_bypass(parts.netloc):
-        return urllib3.PoolManager()
+        return urllib3.PoolManager(ssl_context=_tls_context(parts.scheme))
     try:
         address = parse_url(proxy if "://" in proxy else f"http://{proxy}")
     except ValueError:  # its message would contain the password
         raise ArtifactError(f"the node's {parts.scheme}_proxy is not a valid URL") from None
     login = unquote(address.auth) if address.auth else None
     headers = urllib3.make_headers(proxy_basic_auth=login)
-    return urllib3.ProxyManager(address._replace(auth=None).url, proxy_headers=headers)
+    return urllib3.ProxyManager(
+        address._replace(auth=None).url,
+        proxy_headers=headers,
+        ssl_context=_tls_context(parts.scheme, address.scheme),
+        proxy_ssl_context=_tls_context(address.scheme),
+    )
+
+
+def _tls_context(*schemes: str | None) -> ssl.SSLContext | None:
+    return https.create_context(system_roots=True) if "https" in schemes else None
 
 
 def _origin(url: str) -> tuple[str | None, str | None, int]:

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import grpc
 
+from swarmd import https
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import ROLES, Identity
 from swarmd.security.root_ca import control_certificate
@@ -48,7 +49,6 @@ def manager_context(
 ) -> ssl.SSLContext:
     """Build a client context that verifies a manager in the same way as grpcio."""
     context = _client_context(root_pem)
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the trust anchor may be a leaf
     context.set_alpn_protocols(_ALPN)
     if certificates is not None:
         _load_cert_chain(context, certificates)
@@ -92,8 +92,7 @@ def get_peer_expiry(tls: ssl.SSLObject) -> float:
 
 
 def _client_context(roots_pem: bytes) -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context = https.create_context(system_roots=False)
     context.load_verify_locations(cadata=roots_pem.decode())
     return context
 

@@ -18,6 +18,7 @@ from requests.utils import parse_dict_header
 from urllib3.exceptions import InsecureRequestWarning
 
 from swarmd.api.runtime.images import HUB, ImageName
+from swarmd.https_adapter import HttpsAdapter
 
 Platform = tuple[str, str]
 """Operating system and architecture."""
@@ -65,6 +66,7 @@ def resolve_tag(
                 # Verification is disabled only for local and explicitly insecure registries.
                 warnings.simplefilter("ignore", InsecureRequestWarning)
                 session.trust_env = not _is_local(name.domain)  # bypass proxies for loopback
+                session.mount("https://", HttpsAdapter(system_roots=True, verify=bool(verify)))
                 registry = _RegistryClient(
                     session, f"{base}/v2/{name.path}", login, verify, on_response
                 )

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import re
-import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -12,7 +11,7 @@ from urllib.parse import SplitResult
 
 import h11
 
-from swarmd import __version__
+from swarmd import __version__, https
 from swarmd.clock import time_limit
 from workers.manager.alerts import refusals
 
@@ -37,8 +36,9 @@ async def post(
     client = h11.Connection(h11.CLIENT)
     with contextlib.ExitStack() as stack:
         async with time_limit(seconds):
-            is_https = url.scheme == "https"
-            tls = await asyncio.to_thread(ssl.create_default_context) if is_https else None
+            tls = None
+            if url.scheme == "https":
+                tls = await asyncio.to_thread(https.create_context, system_roots=True)
             port = url.port or (443 if tls else 80)
             reader, writer = await asyncio.open_connection(url.hostname, port, ssl=tls)
             stack.callback(writer.transport.abort)

@@ -29,6 +29,7 @@ from requests import HTTPError, Response
 
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, run_in_task, time_limit, wait_event
+from swarmd.https_adapter import HttpsAdapter
 from swarmd.logs import fields, get_logger
 from workers.agent.executors.docker import lifetime, state, stream
 from workers.agent.executors.docker.container import TASK_ID_LABEL, TASK_LABEL
@@ -412,16 +413,18 @@ def connect(address: str, timeout: int = _CALL_TIMEOUT, version: str = "") -> AP
     if address.startswith("unix://"):
         _probe_socket(address.removeprefix("unix://"))
     tls = kwargs_from_env().get("tls") if address.startswith("tcp://") else None
-    make_client = partial(
-        APIClient, base_url=address, timeout=timeout, tls=tls or False, max_pool_size=_THREADS * 2
-    )
+
+    def make_client(version: str) -> APIClient:
+        client = APIClient(address, version, timeout, tls or False, max_pool_size=_THREADS * 2)
+        client.trust_env = False
+        if tls:
+            client.mount("https://", HttpsAdapter(system_roots=False, verify=bool(client.verify)))
+        return client
+
     if not version:
         with contextlib.closing(make_client(version=DEFAULT_DOCKER_API_VERSION)) as probe:
-            probe.trust_env = False
             version = choose_api_version(probe.version(api_version=False))
-    client = make_client(version=version)
-    client.trust_env = False
-    return client
+    return make_client(version)
 
 
 def _ping(address: str) -> None:
