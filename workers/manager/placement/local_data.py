@@ -46,7 +46,8 @@ def may_return(task: api.Task, node: api.Node) -> bool:
 def is_in_outage(task: api.Task, node: api.Node) -> bool:
     """Return whether the node or the task's engine is stopped, as during a reboot or an upgrade."""
     engine = engine_of(task)
-    if not nodes.is_ready(node) or not (nodes.is_foreign(node) or nodes.has_engine(node, engine)):
+    has_engine = engine is None or nodes.is_foreign(node) or nodes.has_engine(node, engine)
+    if not nodes.is_ready(node) or not has_engine:
         return True
     is_unreachable = node_problems.ProblemKind.CONTAINERS in node_problems.of(node)
     return is_unreachable and engine is EngineKind.DOCKER
