@@ -10,7 +10,8 @@ import pytest
 
 from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
-from tests.support.cluster import RealNode, wait
+from tests.support.cluster import wait
+from tests.support.paths import ROOT
 from tests.support.ports import free_port
 from tests.support.releases import UpgradableNode, check_out, install_release
 from tests.support.sandbox import SECONDS, Service, ctl
@@ -85,23 +86,31 @@ def test_shared_data_allows_start_first(node, create):
     assert ["start", "start", "stop"] == events.read_text().split()
 
 
-def test_node_stops_the_old_task_for_a_manager_that_starts_first(area, tmp_path):
+def test_upgraded_worker_locks_with_an_older_manager_and_without_one(area, tmp_path):
     release = install_release(check_out("0b20e5c0", tmp_path / "source"), tmp_path / "old")
     with UpgradableNode() as manager:
         manager.use(release)
         manager.run()
         token = ctl(manager, "cluster", "join-token", "--quiet", "worker").strip()
         join = ("--join-addr", manager.remote, "--join-token", token)
-        with RealNode(*join, state_dir=area / "state") as worker:
-            worker.run()
+        with UpgradableNode(*join, state_dir=area / "state") as worker:
+            worker.use(release)
+            process = worker.run()
             flags = ("--sandbox", "--data-directory", "--constraint=node.role==worker")
             service = Service(manager, *flags, *START_FIRST, command=COMMAND)
             directory = data_directory(service)
+            process.terminate()
+            worker.wait_exit()
+            worker.use(install_release(ROOT, tmp_path / "new"))
+            worker.run()
             ctl(manager, "service", "update", "--env-add=A=1", service.id)
             manager.settled(service.id)
             (task,) = filter(tasks.is_wanted, manager.tasks(service.id))
             assert ["A=1"] == task.spec.container.env
             assert_handovers(directory, 1)
+            manager.kill_all()
+            os.kill(task.status.container.pid, signal.SIGTERM)
+            assert_handovers(directory, 2)
 
 
 def test_postgresql_keeps_its_committed_rows_through_a_start_first_update(node, create):
