@@ -54,6 +54,8 @@ def _run_init(pipe: int) -> NoReturn:
         os.dup2(devnull, 1)
         os.dup2(devnull, 2)
         closerange(3, 1 << 20)
-        os.execve("/bin/cat", ["swarmd-sandbox/cat"], {})  # noqa: S606 - a fixed command
+        # Ubuntu's default is uutils, which needs several times the memory of GNU's program.
+        program = "/bin/gnucat" if os.access("/bin/gnucat", os.X_OK) else "/bin/cat"
+        os.execve(program, ["swarmd-sandbox/cat"], {})  # noqa: S606 - a fixed command
     finally:
         os._exit(1)
