@@ -12,6 +12,8 @@ import asyncio
 import contextlib
 import ipaddress
 import secrets
+import signal
+import threading
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -22,7 +24,8 @@ from grpc import aio
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.networks import CARRIER, NODES, OVERLAY, overlay_drivers
-from swarmd.api.nodes import is_ready
+from swarmd.api.nodes import is_ready, why_unavailable
+from swarmd.api.scheduling import node_problems
 from swarmd.clock import time_limit
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.ctl.click_extensions import SwarmCommand
@@ -33,6 +36,7 @@ from swarmd.timeouts import Timeout
 
 _PORT: Final = 4791
 _RETRY_SECONDS: Final = 0.5
+_REPORT_SECONDS: Final = 5.0
 _MIN_ROUNDS: Final = 3  # DNS records take a few seconds to propagate
 _UNRESOLVED_HINTS: Final = {
     OVERLAY: "DNS lookup failed. Is port 7946 open for TCP and UDP?",
@@ -141,6 +145,17 @@ def describe_silent_probe(probes: Iterable[api.Task], node_id: str) -> str:
     return f"the probe did not start in time ({state}): use a longer --timeout"
 
 
+def describe_delay(probes: Iterable[api.Task], node: api.Node) -> str:
+    """Explain why a node's probe is not running yet."""
+    attempts = sorted((task for task in probes if task.node_id == node.id), key=tasks.created)
+    errors = [task.status.err for task in attempts if task.status.err]
+    reasons = [*errors[-1:], *node_problems.summaries(node)]
+    if state := why_unavailable(node):
+        reasons.append(f"the node is {state}")
+    detail = f": {'; '.join(reasons)}" if reasons else " yet"
+    return printable(f"{display_name(node)}: the probe is not running{detail}")
+
+
 @click.command(cls=SwarmCommand, examples="swarmctl node check --image busybox")
 @click.option(
     "--image",
@@ -158,7 +173,11 @@ def describe_silent_probe(probes: Iterable[api.Task], node_id: str) -> str:
 )
 @with_control
 async def check(control: Control, image: str, timeout_seconds: float) -> int:
-    """Test overlay network connectivity between nodes"""
+    """Test overlay network connectivity between nodes
+
+    The command reports why a node's probe does not start. It removes its services and network when
+    it ends, also after Ctrl+C, SIGTERM or SIGHUP.
+    """
     ready = [node for node in await list_all(control, "node") if is_ready(node)]
     by_driver = {
         driver: nodes
@@ -167,10 +186,58 @@ async def check(control: Control, image: str, timeout_seconds: float) -> int:
     }
     if not by_driver:
         click.echo("nothing to check: no two nodes support the same overlay networks")
-    failures = [
-        await _check_nodes(control, image, timeout_seconds, *group) for group in by_driver.items()
-    ]
-    return any(failures)
+    has_failed = False
+    with _catch_termination() as terminated:
+        for driver, nodes in by_driver.items():
+            async with _probe_services(control, image, driver, nodes) as service_ids:
+                work = asyncio.create_task(
+                    _check_nodes(control, service_ids, timeout_seconds, driver, nodes)
+                )
+                reports = asyncio.create_task(_report_delays(control, service_ids, nodes))
+                try:
+                    await asyncio.wait((work, terminated), return_when=asyncio.FIRST_COMPLETED)
+                finally:
+                    work.cancel()
+                    reports.cancel()
+                    await asyncio.gather(work, reports, return_exceptions=True)
+            if terminated.done():
+                return 128 + terminated.result()
+            has_failed |= work.result()
+    return has_failed
+
+
+@contextlib.contextmanager
+def _catch_termination() -> Iterator[asyncio.Future[int]]:
+    """Yield a future for the first SIGTERM or SIGHUP. No such signal interrupts the cleanup."""
+    loop = asyncio.get_running_loop()
+    received: asyncio.Future[int] = loop.create_future()
+
+    def record(signum: int) -> None:
+        if not received.done():
+            received.set_result(signum)
+
+    is_main = threading.current_thread() is threading.main_thread()
+    with contextlib.ExitStack() as stack:
+        for signum in (signal.SIGTERM, signal.SIGHUP):
+            if is_main and signal.getsignal(signum) is signal.SIG_DFL:  # nohup ignores SIGHUP
+                loop.add_signal_handler(signum, record, signum)
+                stack.callback(loop.remove_signal_handler, signum)
+        yield received
+
+
+async def _report_delays(
+    control: Control, service_ids: Sequence[str], nodes: Sequence[api.Node]
+) -> None:
+    """Print each new reason why a probe is not running, until cancelled."""
+    shown, node_ids = set[str](), {node.id for node in nodes}
+    while True:
+        await asyncio.sleep(_REPORT_SECONDS)
+        probes = await list_tasks(control, service_ids=service_ids)
+        delayed = node_ids - {task.node_id for task in probes if tasks.is_running(task)}
+        for node in await list_all(control, "node") if delayed else ():
+            if node.id in delayed and (line := describe_delay(probes, node)) not in shown:
+                shown.add(line)
+                click.echo(line, err=True)
 
 
 def _runs_containers(node: api.Node, driver: str) -> bool:
@@ -183,13 +250,16 @@ def _runs_containers(node: api.Node, driver: str) -> bool:
 
 
 async def _check_nodes(
-    control: Control, image: str, timeout_seconds: float, driver: str, nodes: Sequence[api.Node]
+    control: Control,
+    service_ids: Sequence[str],
+    timeout_seconds: float,
+    driver: str,
+    nodes: Sequence[api.Node],
 ) -> bool:
     """Test nodes that share a driver, print the results, and return whether any test failed."""
     names = {node.id: printable(display_name(node)) for node in nodes}
-    async with _probe_services(control, image, driver, nodes) as service_ids:
-        results = await _collect_results(control, service_ids, names, timeout_seconds)
-        probes = await list_tasks(control, service_ids=service_ids)
+    results = await _collect_results(control, service_ids, names, timeout_seconds)
+    probes = await list_tasks(control, service_ids=service_ids)
     addresses = _task_addresses(probes)
     silent = [node for node in names if node not in addresses or not results[node].rounds]
     reported = {node: result for node, result in results.items() if result.rounds}
