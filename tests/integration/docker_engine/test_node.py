@@ -5,6 +5,7 @@ import signal
 from collections.abc import Iterator
 
 import pytest
+from docker import APIClient
 
 from swarmd import api
 from swarmd.state.state_dir import StateDir
@@ -163,3 +164,12 @@ def test_container_is_signalled_and_reloaded_in_place(node: RealNode) -> None:
     ctl("service", "update", *change, "site")
     wait_output("ready", "a-long-text", "hush", "short", "hush")
     assert before == node.running(service_id)
+
+
+def test_api_1_52_has_swap_limits_and_disk_usage_with_any_engine(node: RealNode) -> None:
+    resources = {"Limits": {"MemoryBytes": 64 << 20}, "SwapBytes": 32 << 20}
+    template = {"ContainerSpec": {"Image": IMAGE}, "Resources": resources}
+    with APIClient(f"unix://{node.root}/swarmd-docker.sock", version="1.52") as client:
+        client.create_service(template, name="swap", mode={"Replicated": {"Replicas": 0}})
+        assert resources == client.inspect_service("swap")["Spec"]["TaskTemplate"]["Resources"]
+        assert len(client.images()) == client.df()["ImageUsage"]["TotalCount"]

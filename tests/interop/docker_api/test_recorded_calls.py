@@ -21,7 +21,7 @@ NETWORK_FIELDS = r"Networks|VirtualIPs|Gateway|\.Options|IPAM|Warnings|\.Mode is
 NODE_FIELDS = r"Labels|Plugins|ManagerStatus\.Addr"
 KNOWN_DIFFERENCES = {
     "version": r"ersion|Components|BuildTime|GitCommit|Platform",
-    "version too new": "1.51",
+    "version too new": "1.52",
     "version too old": "1.24",
     "info of a manager": r"\.(Driver|Images|Labels|LiveRestore|NEvents|Registry|Swarm)",
     "network by name": rf"{NETWORK_FIELDS}|\.Containers",

@@ -63,8 +63,8 @@ def test_version_prefix_is_optional(path, expected):
                 " upgrade your client to a newer version"
             ),
         ),
-        ("/v1.99/info", "client version 1.99 is too new. Maximum supported API version is 1.51"),
-        ("/v2/info", "client version 2.0 is too new. Maximum supported API version is 1.51"),
+        ("/v1.99/info", "client version 1.99 is too new. Maximum supported API version is 1.52"),
+        ("/v2/info", "client version 2.0 is too new. Maximum supported API version is 1.52"),
     ],
 )
 def test_unsupported_version_gets_docker_error(path, message):
@@ -79,7 +79,7 @@ async def test_handler_gets_path_parameters_and_response_has_docker_headers(send
 
     response = await send(handler, "/v1.30/things/a%2Fb")
     assert ["a/b", [1, 30]] == json.loads(response.body)
-    assert ("1.51", "linux") == (response.headers["Api-Version"], response.headers["Ostype"])
+    assert ("1.52", "linux") == (response.headers["Api-Version"], response.headers["Ostype"])
 
 
 @pytest.mark.parametrize(

@@ -29,7 +29,14 @@ from swarmd.docker_json.field_codecs import ZERO_TIME, format_time
 from swarmd.docker_json.tables import JsonObject
 from swarmd.errors import InvalidArgumentError, UnavailableError
 from swarmd.rpc.node_calls import call_node, decode
-from workers.web.engine_api import container_filters, local_tasks, logs, passthrough, queries
+from workers.web.engine_api import (
+    container_filters,
+    disk_usage,
+    local_tasks,
+    logs,
+    passthrough,
+    queries,
+)
 from workers.web.engine_api.overlays import Overlays
 from workers.web.engine_api.timestamps import NANO, parse_nanoseconds
 from workers.web.http.messages import HandlerResult, HttpError, Response, json_response
@@ -105,6 +112,8 @@ async def _forward_translated(call: Call) -> HandlerResult:
         overlays = await Overlays.load(call.host)
         for container in body.get("Containers") or [body]:
             overlays.translate_container(container)
+        if call.path == "/system/df" and call.version >= disk_usage.SINCE:
+            disk_usage.add_summaries(body)
     return json_response(body, status)
 
 

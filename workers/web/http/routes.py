@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 Version = tuple[int, int]
 MIN_VERSION: Final[Version] = (1, 24)
-MAX_VERSION: Final[Version] = (1, 51)
+MAX_VERSION: Final[Version] = (1, 52)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
