@@ -2,9 +2,12 @@
 
 import ast
 import functools
+import gc
 import subprocess
 import sys
 from pathlib import Path
+
+import pytest
 
 from swarmd.api.conditions import TaskLabel
 from tests.support.paths import ROOT
@@ -32,12 +35,21 @@ def test_modules_have_specific_names_and_docstrings():
 
 
 def _docstring(path: Path) -> str:
-    return ast.get_docstring(_tree(path)) or ""
+    return ast.get_docstring(_nodes(path)[0]) or ""
 
 
 @functools.cache
-def _tree(path: Path) -> ast.Module:
-    return ast.parse(path.read_text())
+def _nodes(path: Path) -> list[ast.AST]:
+    return list(ast.walk(ast.parse(path.read_text())))
+
+
+@pytest.fixture(scope="module", autouse=True)
+def paused_garbage_collection():
+    """Scanning the cached nodes again and again would take longer than the tests."""
+    gc.disable()
+    yield
+    _nodes.cache_clear()
+    gc.enable()
 
 
 def test_log_field_names_are_consistent():
@@ -46,7 +58,7 @@ def test_log_field_names_are_consistent():
         f"{_name(path)}:{call.lineno}: {keyword.arg} should be {PREFERRED_LOG_FIELDS[keyword.arg]}"
         for path in FILES
         if path.relative_to(ROOT).parts[0] in ("swarmd", "workers")
-        for call in ast.walk(_tree(path))
+        for call in _nodes(path)
         if isinstance(call, ast.Call)
         for keyword in call.keywords
         if keyword.arg in PREFERRED_LOG_FIELDS and ast.unparse(call.func).endswith("fields")
@@ -61,7 +73,7 @@ def test_only_one_module_knows_how_state_is_encoded():
         f"{_name(path)}:{node.lineno}: {ast.unparse(node)}"
         for path in FILES
         if path.relative_to(ROOT).parts[0] in ("swarmd", "workers") and path.stem != "conditions"
-        for node in ast.walk(_tree(path))
+        for node in _nodes(path)
         if _matches_status_text(node) or (isinstance(node, ast.Constant) and node.value in keys)
     ]
     assert [] == violations
@@ -88,7 +100,7 @@ def test_modules_are_started_through_the_launcher():
         (_name(path), ast.unparse(node))
         for path in FILES
         if path.relative_to(ROOT).parts[0] in ("swarmd", "workers")
-        for node in ast.walk(_tree(path))
+        for node in _nodes(path)
         if isinstance(node, ast.List | ast.Tuple)
         and {"sys.executable", "'-m'"} <= set(map(ast.unparse, node.elts))
     ]
