@@ -98,6 +98,7 @@ class SiteNode(NetNode):
         self._holder = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         assert self._holder.stdout.readline() == b"ready\n"
         self.enter = Namespaces(self._holder.pid).enter
+        self.program = [sys.executable, "-m", "swarmd"]
         self._pattern = self.root / "refused"
         nft = self.root / "nft"
         nft.write_text(_NFT.format(pattern=self._pattern, nft=shutil.which("nft")))
@@ -109,7 +110,7 @@ class SiteNode(NetNode):
         super().__exit__(*details)
 
     def argv(self, command: str = "run", *options: str) -> list[str]:
-        return self.enter(*super(NetNode, self).argv(command, *options))
+        return self.enter(*self.program, *super(NetNode, self).argv(command, *options)[3:])
 
     def problems(self) -> str:
         status = json.loads(self.swarmd("status", "--json").stdout)
