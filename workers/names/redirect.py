@@ -30,11 +30,10 @@ def build_table(addresses: Collection[str], port: int, dynamic_ports: PortMappin
     match_port = "meta l4proto { tcp, udp } th dport"
     local = ", ".join([*sorted(addresses), str(LOOPBACK)])
     to_server = f"ip daddr {{ {local} }} {match_port} 53 dnat to :{port}"
-    to_dynamic_port = "dnat to ip daddr . meta l4proto . th dport map @sw-chosen"
+    to_dynamic_port = "meta l4proto { tcp, udp } dnat to : ip daddr . th dport map @sw-chosen"
     chosen = {
-        f"{address} . {protocol} . {target_port} : {address} . {chosen_port}"
+        f"{address} . {target_port} : {chosen_port}"
         for (address, target_port), chosen_port in dynamic_ports.items()
-        for protocol in ("tcp", "udp")
     }
     chains = {
         "sw-from-tasks": Chain(
@@ -51,7 +50,7 @@ def build_table(addresses: Collection[str], port: int, dynamic_ports: PortMappin
             "type filter hook input priority 0;",
         ),
     }
-    kind = "ipv4_addr . inet_proto . inet_service : ipv4_addr . inet_service"
+    kind = "ipv4_addr . inet_service : inet_service"
     return Table(_NAME, {"sw-chosen": Elements(kind, chosen)}, chains)
 
 

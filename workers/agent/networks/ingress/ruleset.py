@@ -90,12 +90,12 @@ def _balancing_rules(published: PublishedPort, plan: Plan) -> Iterator[str]:
         device, host = plan.attachment.device, plan.attachment.node.host
         ports = [port for _, port in published.local_tasks]
         selector = round_robin([f"{host} . {port}" for port in ports])
-        yield f'iifname "{device}" {protocol} dnat ip to {selector} {comment}'
+        yield f'iifname "{device}" {protocol} dnat ip addr . port to {selector} {comment}'
         for index, port in enumerate(ports):
             yield f"{protocol} numgen inc mod {len(ports) - index} 0 dnat to :{port} {comment}"
     else:
         selector = round_robin([f"{address} . {port}" for address, port in published.local_tasks])
-        yield f"{protocol} dnat ip to {selector} {comment}"
+        yield f"{protocol} dnat ip addr . port to {selector} {comment}"
 
 
 def _weighted_marks(nodes: Iterable[tuple[str, int]]) -> str:

@@ -173,7 +173,7 @@ def _balancing_rules(vip: VirtualIP) -> Iterator[str]:
     for port in sorted({port for target in targets for port in target.ports}):
         for protocol in ("tcp", "udp"):
             pairs = ["{} . {}".format(*target.destination(protocol, port)) for target in targets]
-            yield f"{protocol} dport {port} dnat ip to {round_robin(pairs)}"
+            yield f"{protocol} dport {port} dnat ip addr . port to {round_robin(pairs)}"
     if any(target.udp_address != target.address for target in targets):
         yield f"meta l4proto udp dnat to {round_robin([target.udp_address for target in targets])}"
     yield f"dnat to {round_robin([target.address for target in targets])}"
