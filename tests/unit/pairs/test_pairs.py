@@ -33,6 +33,8 @@ FEATURES = (
     "node_loss",
     "leader_change",
 )
+PAIRS = [(name, feature) for name in OPTIONS for feature in FEATURES]
+SAMPLE = PAIRS[::4]  # for CI: each option with two or three features, in rotation
 RUN_SECONDS = 22  # every schedule is due within this time
 
 
@@ -47,9 +49,17 @@ def test_option_has_a_usable_sample(name):
     assert [] == service_warnings.of_spec(spec)
 
 
-@pytest.mark.parametrize("feature", FEATURES)
-@pytest.mark.parametrize("name", OPTIONS)
+@pytest.mark.parametrize(("name", "feature"), SAMPLE)
 def test_option_with_feature(name, feature):
+    run_pair(name, feature)
+
+
+@pytest.mark.parametrize(("name", "feature"), [pair for pair in PAIRS if pair not in SAMPLE])
+def test_remaining_pair(name, feature):
+    run_pair(name, feature)
+
+
+def run_pair(name, feature):
     option = OPTIONS[name]
     scripts = JobScripts if option.scope is Scope.SCHEDULE else ServiceScripts
     cluster = Cluster(option, lambda cluster: getattr(scripts(cluster), feature)())

@@ -1,0 +1,1 @@
+"""Run the stages of deploy/test and summarize them."""
