@@ -6,6 +6,8 @@ with the kernel's state whenever either changes, and periodically in case an eve
 
 import asyncio
 import contextlib
+import errno
+import os
 import socket
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
@@ -339,12 +341,12 @@ class OverlayDriver:
             await self._remove_unused(state, {*required, *used})
             self._members = {**self._members, **plan.bridge_members(state, required.values())}
             if self._has_state:
+                await self._apply_policy(sources, state)
                 await self._docker_firewall.set_needed(bool(required))
                 await self._kernel.prefer_subnets(
                     plan.preferred_subnets(self._installed.values(), state)
                 )
                 await self._keeper.apply(self._installed.values())
-                await self._apply_policy(sources, state)
             self._has_state, self._host_error = bool(required or self._installed), ""
         except (SwarmError, OSError) as error:
             self._host_error = str(error)
@@ -397,7 +399,9 @@ class OverlayDriver:
                     arp.announce, network.bridge, network.mac, changes.announcements
                 )
         except (SwarmError, OSError) as error:
-            self._record_failure(network, str(error))
+            is_taken = str(error).endswith(os.strerror(errno.EADDRINUSE))
+            hint = f"; move the other program or VXLAN device off UDP port {network.port}"
+            self._record_failure(network, f"{error}{hint if is_taken else ''}")
             return
         if network.id not in self._installed:
             log.info(
