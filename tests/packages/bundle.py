@@ -13,7 +13,7 @@ WANTED_UNIT = "/etc/systemd/system/multi-user.target.wants/swarmd.service"
 @pytest.mark.skipif(not shutil.which("micromamba"), reason="micromamba is not installed")
 def test_bundle_finds_a_newer_python_beside_the_default(boot):
     """Debian 11 has Python 3.9 and etcd 3.3, which are both too old."""
-    with boot("bullseye", "python3 iproute2 nftables netbase etcd-server") as system:
+    with boot("bullseye") as system:
         status, output = system.run(f"{UNPACK}; {INSTALL}")
         assert status == 1
         assert "python3 is 3.9" in output

@@ -1,10 +1,17 @@
-"""Run a Debian root file system in its own namespaces, without a network or an init system."""
+"""Run a Debian root file system in its own namespaces, with or without systemd."""
 
+import contextlib
+import os
+import signal
 import subprocess
+import tempfile
 from pathlib import Path
 from typing import Self
 
+import psutil
+
 from tests.support.debian import Shell
+from workers.agent.networks.isolation.processes import cgroup_mount
 
 _COMMAND_TIMEOUT = 900
 _ENVIRONMENT = (
@@ -13,57 +20,69 @@ _ENVIRONMENT = (
     "DEBIAN_FRONTEND=noninteractive",
     "PIP_COMPILE=false",
 )
-# The shell stays as PID 1, which reaps orphans, until its input is closed. /opt is a separate file
-# system so that a test can fill it.
-_INIT = """
+_NAMESPACES = ("--mount", "--net", "--uts", "--ipc", "--cgroup", "--pid")
+# The system shares the kernel, so it must not change the clock, modules, devices or global sysctls.
+_RESTRICT = ("setpriv", "--bounding-set=-sys_time,-sys_module,-syslog", "env", "-i", *_ENVIRONMENT)
+_JOIN_CGROUP = ("sh", "-ec", 'echo 0 >"$0/cgroup.procs"; exec "$@"')
+_POWER_OFF = signal.SIGRTMIN + 4
+_MOUNTS = """
     ip link set lo up
     mount --bind "$1" "$1"
     cd "$1"
-    mount --rbind /dev dev
+    mount -t tmpfs -o mode=755 tmpfs dev
+    cp -a /dev/{null,zero,full,random,urandom,tty,fd,stdin,stdout,stderr} dev
+    mkdir -p dev/{pts,shm} srv/dist
+    mount -t devpts -o ptmxmode=666 devpts dev/pts
+    ln -s pts/ptmx dev
+    mount -t tmpfs tmpfs dev/shm
     mount -t proc proc proc
+    mount --bind proc/sys proc/sys
+    mount --bind proc/sys/net proc/sys/net
+    mount -o remount,bind,ro proc/sys
     mount -t sysfs -o ro sysfs sys
     mount -t tmpfs -o mode=755 tmpfs run
-    mount -t tmpfs -o mode=755,size=2G tmpfs opt
-    mkdir srv/dist
     mount --bind -o ro "$2" srv/dist
     pivot_root . mnt
     hash -r
     umount --lazy /mnt
-    echo ready
-    cat
-    exit
+    exec "${@:3}"
 """
 
 
 class System(Shell):
-    """A running system with the release files in /srv/dist."""
+    """A running system with the release files in /srv/dist, and no network or init system."""
+
+    # The shell stays as PID 1, which reaps orphans. /opt is a separate file system so that a test
+    # can fill it.
+    _INIT = "mount -t tmpfs -o mode=755,size=2G tmpfs /opt; echo ready; cat; exit"
 
     def __init__(self, tree: Path, dist: Path) -> None:
         self.tree = tree
         self._dist = dist
 
     def __enter__(self) -> Self:
-        unshare = ["unshare", "--mount", "--net", "--uts", "--ipc", "--pid", "--kill-child"]
-        command = [*unshare, "bash", "-ec", _INIT, "init", self.tree, self._dist]
-        self._init = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-        assert self._init.stdout.readline() == b"ready\n"
+        self._start()
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._init.communicate()  # the kernel kills the other processes when PID 1 exits
+        with contextlib.suppress(psutil.NoSuchProcess):
+            self.init.kill()  # the kernel kills the other processes
+        self._unshare.communicate()
+
+    def _start(self, *wrapper: str | Path) -> None:
+        unshare = ("setpriv", "--pdeathsig=KILL", "unshare", *_NAMESPACES, "--kill-child")
+        mount = ("bash", "-ec", _MOUNTS, "init", self.tree, self._dist)
+        command = [*wrapper, *unshare, *mount, *_RESTRICT, "bash", "-ec", self._INIT]
+        self._unshare = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        assert self._unshare.stdout.readline() == b"ready\n"
+        (self.init,) = psutil.Process(self._unshare.pid).children()
+
+    def _enter(self) -> list[str | Path]:
+        return ["nsenter", f"--target={self.init.pid}", *_NAMESPACES, *_RESTRICT]
 
     def run(self, script: str) -> tuple[int, str]:
-        pid = self._init.pid
-        namespaces = [
-            "--mount",
-            "--net",
-            "--uts",
-            "--ipc",
-            f"--pid=/proc/{pid}/ns/pid_for_children",
-        ]
-        enter = ["nsenter", f"--target={pid}", *namespaces, "env", "-i", *_ENVIRONMENT]
         result = subprocess.run(
-            [*enter, "bash", "-ec", script],
+            [*self._enter(), "bash", "-ec", script],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -84,3 +103,41 @@ class System(Shell):
     def task_pid(self) -> str:
         self.wait("swarmd status && pgrep -fx 'sleep 1d'")
         return self.check("pgrep -fx 'sleep 1d'")
+
+
+class SystemdSystem(System):
+    """A system with systemd as PID 1, in its own cgroup. It can boot again after it has stopped."""
+
+    _INIT = """
+        mount -t cgroup2 cgroup2 /sys/fs/cgroup
+        mount --make-rshared /
+        echo ready
+        read
+        container=other exec /sbin/init >/dev/null
+    """
+
+    def __enter__(self) -> Self:
+        assert cgroup_mount(), "systemd requires cgroup v2"
+        self._cgroup = Path(tempfile.mkdtemp(prefix="debian-", dir=cgroup_mount()))
+        self._cgroup.chmod(0o755)
+        (self._cgroup / "init.scope").mkdir()
+        self._start(*_JOIN_CGROUP, self._cgroup)
+        # A cgroup that contains a process cannot delegate controllers.
+        (self._cgroup / "init.scope/cgroup.procs").write_text(str(self._unshare.pid))
+        os.write(self._unshare.stdin.fileno(), b"boot\n")
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        super().__exit__()
+        for directory, _, _ in os.walk(self._cgroup, topdown=False):
+            Path(directory).rmdir()
+
+    def _enter(self) -> list[str | Path]:
+        return [*_JOIN_CGROUP, self._cgroup / "init.scope", *super()._enter()]
+
+    def wait_for_boot(self) -> None:
+        self.wait("systemctl is-active multi-user.target")
+
+    def shut_down(self) -> None:
+        self.init.send_signal(_POWER_OFF)
+        self._unshare.wait(_COMMAND_TIMEOUT)

@@ -1,0 +1,107 @@
+"""Debian servers in an isolated network that is laid out like a cloud's.
+
+The servers are in 10.0.0.0/24 and have only a default route. Their name server and Python package
+index are in the next subnet, and the client is outside the private block.
+"""
+
+import contextlib
+import subprocess
+import sys
+import uuid
+from pathlib import Path
+
+from tests.packages.system import System, SystemdSystem
+
+NAME_SERVER = "10.0.1.2"
+INDEX = "index.example.com"
+_GATEWAY = "10.0.0.254"
+
+
+class Cloud(contextlib.ExitStack):
+    """A router, a client and servers, each with its own copy of a root file system."""
+
+    def __init__(self, image: Path, dist: Path, directory: Path) -> None:
+        super().__init__()
+        self._image = image
+        self._dist = dist
+        self._directory = directory
+        self._power: dict[SystemdSystem, contextlib.ExitStack] = {}
+
+    def start_network(self) -> None:
+        tree = self._copy(self._image, "router")
+        self._router = self.enter_context(System(tree, self._dist))
+        self.client = self.enter_context(System(tree, self._dist))
+        _configure_links(
+            self._router,
+            "link add lan address 02:00:00:00:01:00 up type bridge",
+            f"link add wan up type veth peer eth0 netns {self.client.init.pid}",
+            f"address add {_GATEWAY}/24 dev lan",
+            f"address add {NAME_SERVER}/32 dev lo",
+            "address add 203.0.113.1/24 dev wan",
+        )
+        _configure_links(
+            self.client,
+            "link set eth0 up",
+            "address add 203.0.113.2/24 dev eth0",
+            "route add default via 203.0.113.1",
+        )
+        self._router.check(f"""
+            sysctl net.ipv4.ip_forward=1
+            apt-get update
+            apt-get install -y dnsmasq-base
+            dnsmasq --no-resolv --local=/#/ --host-record={INDEX},{NAME_SERVER}
+            mkdir /srv/index
+            busybox httpd -h /srv/index
+        """)
+
+    def publish_wheels(self, requirements: Path, python: str) -> None:
+        """Add the wheels of a requirements file to the package index."""
+        index = self._router.tree / "srv/index"
+        options = (f"--python-version={python}", "--only-binary=:all:", f"--dest={index}")
+        download = [sys.executable, "-m", "pip", "download", "-qr", requirements, *options]
+        subprocess.run(download, check=True)
+        links = [f'<a href="{wheel.name}"></a>' for wheel in index.iterdir()]
+        (index / "index.html").write_text("\n".join(links))
+
+    def add_server(self, name: str, address: str, image: Path | None = None) -> SystemdSystem:
+        """Boot a server from the base image, or from a copy of another server's files."""
+        tree = self._copy(image or self._image, name)
+        settings = {
+            "hostname": name,
+            "hosts": f"127.0.0.1 localhost\n::1 localhost\n127.0.1.1 {name}",
+            "machine-id": uuid.uuid4().hex,
+            "apt/apt.conf.d/assume-yes": 'APT::Get::Assume-Yes "true";',
+            "dpkg/dpkg.cfg.d/unsafe-io": "force-unsafe-io",
+            "pip.conf": f"[global]\nno-index=1\nfind-links=http://{INDEX}/\ntrusted-host={INDEX}",
+            "systemd/network/eth0.network": "[Match]\nName=eth0\n[Network]\nIPv6AcceptRA=no\n"
+            f"Address={address}/24\nGateway={_GATEWAY}\nDNS={NAME_SERVER}",
+        }
+        for path, text in settings.items():
+            (tree / "etc" / path).write_text(f"{text}\n")
+        (tree / "etc/resolv.conf").unlink(missing_ok=True)
+        (tree / "etc/resolv.conf").symlink_to("../run/systemd/resolve/stub-resolv.conf")
+        server = SystemdSystem(tree, self._dist)
+        self._power[server] = self.enter_context(contextlib.ExitStack())
+        self.power_on(server)
+        server.check("systemctl enable --now systemd-networkd systemd-networkd-wait-online")
+        return server
+
+    def power_on(self, server: SystemdSystem) -> None:
+        pid = self._power[server].enter_context(server).init.pid
+        mac = f"02:00:00:00:00:{list(self._power).index(server):02x}"
+        link = f"link add port{pid} up master lan type veth peer eth0 address {mac} netns {pid}"
+        _configure_links(self._router, link)
+        server.wait_for_boot()
+
+    def power_off(self, server: SystemdSystem) -> None:
+        server.shut_down()
+        self._power[server].close()
+
+    def _copy(self, image: Path, name: str) -> Path:
+        subprocess.run(["cp", "-a", image, self._directory / name], check=True)
+        return self._directory / name
+
+
+def _configure_links(system: System, *commands: str) -> None:
+    command = ["nsenter", f"--target={system.init.pid}", "--net", "ip", "-batch", "-"]
+    subprocess.run(command, input="\n".join(commands), text=True, check=True)
