@@ -5,22 +5,10 @@ import subprocess
 
 import pytest
 
+from tests.packages.cloud import Cloud
+from tests.packages.images import create_image
 from tests.packages.system import System
-from tests.support.debian import bootstrap
 from tests.support.release_files import build
-
-_TOOLS = "procps,man-db,bash-completion"
-_DEPENDENCIES = "python3 iproute2 nftables netbase"
-_PACKAGES = {
-    "bullseye": (_TOOLS, f"{_DEPENDENCIES} etcd-server"),
-    "bookworm": (_TOOLS, f"{_DEPENDENCIES} python3-venv"),
-    "trixie": (
-        f"{_TOOLS},systemd-sysv,systemd-resolved,dbus,sudo,curl,busybox-static",
-        f"{_DEPENDENCIES} python3-venv etcd-server redis-server docker.io docker-cli dnsmasq-base"
-        " ufw firewalld wireguard-tools wireguard-go",
-    ),
-}
-"""The packages that each release has installed, and those that it can install."""
 
 
 @pytest.fixture(scope="session")
@@ -32,14 +20,7 @@ def files(tmp_path_factory):
 def image(tmp_path_factory):
     """Return the root file system of a Debian release. It has no Python and a local apt source."""
     directory = tmp_path_factory.mktemp("images")
-
-    @functools.cache
-    def create(suite):
-        installed, available = _PACKAGES[suite]
-        bootstrap(directory / suite, suite, installed=installed, available=available)
-        return directory / suite
-
-    yield create
+    yield functools.cache(functools.partial(create_image, directory))
     shutil.rmtree(directory)
 
 
@@ -57,3 +38,12 @@ def boot(files, image, tmp_path_factory):
         shutil.rmtree(tree)
 
     return start
+
+
+@pytest.fixture(scope="module")
+def cloud(files, image, tmp_path_factory):
+    directory = tmp_path_factory.mktemp("cloud")
+    with Cloud(image("trixie"), files.package.parent, directory) as cloud:
+        cloud.start_network()
+        yield cloud
+    shutil.rmtree(directory)

@@ -10,7 +10,7 @@ import sys
 
 import pytest
 
-from tests.packages.cloud import INDEX, NAME_SERVER, Cloud
+from tests.packages.cloud import INDEX, NAME_SERVER
 from tests.support.paths import ROOT
 
 ADDRESSES = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
@@ -39,15 +39,6 @@ def releases(cloud):
 def placement(server, service):
     listing = f"swarmctl service ps {service} -f desired-state=running --format '{{{{.Node}}}}'"
     return sorted(server.check(listing).split())
-
-
-@pytest.fixture(scope="module")
-def cloud(files, image, tmp_path_factory):
-    directory = tmp_path_factory.mktemp("cloud")
-    with Cloud(image("trixie"), files.package.parent, directory) as cloud:
-        cloud.start_network()
-        yield cloud
-    shutil.rmtree(directory)
 
 
 @pytest.fixture(scope="module")

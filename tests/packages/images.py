@@ -1,0 +1,24 @@
+"""The root file system of each Debian release."""
+
+from pathlib import Path
+
+from tests.support.debian import bootstrap
+
+_TOOLS = "procps,man-db,bash-completion"
+_DEPENDENCIES = "python3 iproute2 nftables netbase"
+_PACKAGES = {
+    "bullseye": (_TOOLS, f"{_DEPENDENCIES} etcd-server"),
+    "bookworm": (_TOOLS, f"{_DEPENDENCIES} python3-venv"),
+    "trixie": (
+        f"{_TOOLS},systemd-sysv,systemd-resolved,dbus,sudo,curl,busybox-static",
+        f"{_DEPENDENCIES} python3-venv etcd-server redis-server docker.io docker-cli dnsmasq-base"
+        " ufw firewalld",
+    ),
+}
+"""The packages that each release has installed, and those that it can install."""
+
+
+def create_image(directory: Path, suite: str) -> Path:
+    installed, available = _PACKAGES[suite]
+    bootstrap(directory / suite, suite, installed=installed, available=available)
+    return directory / suite
