@@ -230,7 +230,7 @@ WARNINGS = {
     "service create --listen 90/tcp=lo nginx": "does not publish",
     "service create --sandbox host true": "runs as root",
     "service create --sandbox --data-directory --update-order start-first host true": "same data",
-    "service create --sandbox --state-directory a --rollback-order start-first host true": "a PID",
+    "service create --sandbox --state-directory a --rollback-order start-first host true": "locks",
     "service create --init host true": "init is ignored",
     "service create --with-registry-auth host true": "has no image",
     "service create --log-opt tag=x host true": "log option tag is ignored",

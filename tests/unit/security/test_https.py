@@ -155,3 +155,10 @@ def test_engine_is_not_verified_with_the_system_store(serve, tmp_path, monkeypat
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "system.pem"))
     with pytest.raises(OSError, match="certificate"):
         call_engine(serve(ROOT, UNTRUSTED), ROOT)
+
+
+def test_download_accepts_a_proxy_with_a_private_ca(serve, monkeypatch):
+    address = serve(ROOT, Certificate("server", ROOT, address="127.0.0.1"))
+    monkeypatch.setenv("http_proxy", f"https://{address}")
+    monkeypatch.setenv("no_proxy", "")
+    http_requests.get("http://127.0.0.1:1/", {}, SECONDS).close()
