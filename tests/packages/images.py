@@ -6,13 +6,13 @@ from tests.support.debian import bootstrap
 
 _TOOLS = "procps,man-db,bash-completion"
 _DEPENDENCIES = "python3 iproute2 nftables netbase"
+_SERVERS = "etcd-server redis-server docker.io docker-cli dnsmasq-base ufw firewalld"
 _PACKAGES = {
     "bullseye": (_TOOLS, f"{_DEPENDENCIES} etcd-server"),
     "bookworm": (_TOOLS, f"{_DEPENDENCIES} python3-venv"),
     "trixie": (
         f"{_TOOLS},systemd-sysv,systemd-resolved,dbus,sudo,curl,busybox-static",
-        f"{_DEPENDENCIES} python3-venv etcd-server redis-server docker.io docker-cli dnsmasq-base"
-        " ufw firewalld",
+        f"{_DEPENDENCIES} python3-venv {_SERVERS}",
     ),
 }
 """The packages that each release has installed, and those that it can install."""
