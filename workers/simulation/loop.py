@@ -109,11 +109,9 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     def create_task(
         self,
         coro: Generator[Any, None, T] | Coroutine[Any, Any, T],
-        *,
-        name: str | None = None,
-        context: Context | None = None,
+        **options: Any,  # these depend on the Python version
     ) -> asyncio.Task[T]:
-        return SimulatedTask(coro, next(self._sequence), loop=self, name=name, context=context)
+        return SimulatedTask(coro, next(self._sequence), loop=self, **options)
 
     def run_in_executor(  # type: ignore[override]
         self,
