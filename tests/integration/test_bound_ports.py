@@ -130,7 +130,7 @@ def test_changed_bind_address_applies_to_running_tasks(cluster):
 
 def test_rules_exist_before_the_process_starts(cluster, tmp_path):
     output = tmp_path / "rules"
-    script = f"nft list ruleset >{output}.new; mv {output}.new {output}"
+    script = f"{shutil.which('nft')} list ruleset >{output}.new; mv {output}.new {output}"
     cluster.create("early", 0, "--publish=127.0.0.1:9030:9031", "host", "sh", "-c", script)
     wait(output.exists, "the task")
     assert "tcp dport 9031" in output.read_text()

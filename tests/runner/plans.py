@@ -7,7 +7,12 @@ from tests.runner.selection import LISTS, select
 from tests.runner.stage import Stage
 from tests.runner.summary import find_skipped
 
-_NFT_RELEASES: Final = {"oldest": "bookworm", "newest": "trixie"}
+_NETWORK: Final = (*LISTS["basic_network"], *LISTS["network"])
+_NFT_RELEASES: Final = {
+    "bullseye": LISTS["basic_network"],
+    "bookworm": LISTS["network"],
+    "trixie": _NETWORK,
+}
 _CLUSTER_LOGIC: Final = ("unit/manager", "unit/pairs")
 _AS_USER: Final = ("deploy/test-as-user", "pytest")
 _AS_ROOT: Final = ("pytest", "--require-programs")
@@ -35,15 +40,14 @@ def complete(jobs: str, *, is_ci: bool) -> Plan:
     """Return the plan of --ci or --all."""
     omitted = LISTS["not_in_ci"] if is_ci else []
     main, logic, unit = _main_stages(_AS_USER, jobs, omitted)
-    elsewhere = ["unit", "fuzz", "simulation", *LISTS["network"]]
+    elsewhere = ["unit", "fuzz", "simulation", *_NETWORK]
     if is_ci:
         elsewhere += [entry for entry in LISTS["main"] if entry not in LISTS["also_as_root"]]
     parallel = [*_AS_ROOT, "-n", jobs]
     end_to_end = Stage("end-to-end", [*parallel, "tests", *select([], [*elsewhere, *omitted])])
-    network = [*parallel, *select(LISTS["network"], omitted)]
     nft = [
-        Stage(f"{name}-nft", ["deploy/test-nft", release, *network])
-        for name, release in _NFT_RELEASES.items()
+        Stage(f"nft-{release}", ["deploy/test-nft", release, *parallel, *select(tests, omitted)])
+        for release, tests in _NFT_RELEASES.items()
     ]
     packages = ["deploy/test-packages", *(["--ci"] if is_ci else []), "--require-programs"]
     simulation = Stage(
