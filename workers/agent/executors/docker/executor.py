@@ -1,6 +1,7 @@
 """The Docker executor: describes the engine, creates controllers and removes orphans."""
 
 import asyncio
+import contextlib
 import ipaddress
 from collections.abc import Iterable
 from pathlib import Path
@@ -31,8 +32,9 @@ from workers.agent.executors.docker.networks import BridgeNetworks
 from workers.agent.executors.docker.processes import ContainerProcesses
 from workers.agent.executors.docker.requirements import EngineFeatures
 from workers.agent.executors.docker.restart_guard import RestartGuard
-from workers.agent.executors.errors import ExecutorError, TemporaryError
+from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
 from workers.agent.problems import Problems
+from workers.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
 
@@ -65,13 +67,15 @@ class DockerExecutor:
         self._node = api.Node()
         self._known: set[str] = set()
         self._may_sweep = asyncio.Event()
-        self._connected = asyncio.Event()
+        self._sweeps = ReconcileLoop(
+            "remove orphaned containers", self._sweep_if_connected, clock, kind=ProblemKind.TASKS
+        )
         self._engine = Engine(address, clock, rng)
-        self._engine.on_connect(self._connected.set)
+        self._engine.on_connect(self._sweeps.wake)
         self._engine.on_connect(self._expect_engine)
         self._engine.on_outage(self._report_outage)
         abandoned = state_dir.container_owner.with_name("containers-abandoned")
-        self._restart_guard = RestartGuard(self._engine, abandoned)
+        self._restart_guard = RestartGuard(self._engine, abandoned, clock)
         self._networks = BridgeNetworks(self._engine, self._owner)
         engine_api = find_engine_api(config) if config and self._is_local else None
         self._context = ControllerContext(
@@ -118,7 +122,7 @@ class DockerExecutor:
     async def configure(self, node: api.Node) -> None:
         self._node = node
         if self._networks.configure(node):
-            self._connected.set()  # starts a sweep
+            self._sweeps.wake()  # starts a sweep
 
     def accepts(self, task: api.Task) -> bool:
         """Accept containers and network attachments."""
@@ -162,13 +166,16 @@ class DockerExecutor:
     async def _sweep_on_connect(self) -> None:
         """Remove orphans each time the engine connects."""
         await self._may_sweep.wait()
-        while True:
-            await self._connected.wait()
-            self._connected.clear()
-            try:
-                await self._sweep()
-            except (ExecutorError, *PARSE_ERRORS) as error:
-                log.warning("failed to check for orphaned containers", extra=fields(reason=error))
+        await self._sweeps.run()
+
+    async def _sweep_if_connected(self, _is_resync: bool) -> None:
+        try:
+            await self._sweep()
+        except PARSE_ERRORS as error:
+            raise TemporaryError(describe_invalid_response(error)) from error
+        except ExecutorError:
+            if self._engine.outage_start is None:  # An outage is a problem of its own.
+                raise
 
     async def _sweep(self) -> None:
         """Remove this node's containers and files that belong to no known task.
@@ -181,22 +188,25 @@ class DockerExecutor:
             lambda client: client.containers(all=True, filters={"label": [label]})
         )
         tasks_with_files = await asyncio.to_thread(self._files.task_ids)
+        errors = []
         for summary in containers:
             if summary["Labels"].get(container.TASK_ID_LABEL) not in self._known:
-                await self._remove_orphan(summary["Id"], summary["Names"][0])
+                try:
+                    await self._remove_orphan(summary["Id"], summary["Names"][0])
+                except ExecutorError as error:
+                    errors.append(error)
         for task_id in tasks_with_files - self._known:
             await asyncio.to_thread(self._files.remove, task_id)
         await self._networks.prune()
+        if errors:
+            raise errors[0]
 
     async def _remove_orphan(self, container_id: str, name: str) -> None:
-        log.warning("removing an orphaned container", extra=fields(container=name))
-        try:
+        if not self._sweeps.error:
+            log.warning("removing an orphaned container", extra=fields(container=name))
+        with contextlib.suppress(GoneError):
             await self._engine.call(
                 lambda client: client.remove_container(container_id, v=True, force=True)
-            )
-        except ExecutorError as error:
-            log.warning(
-                "cannot remove an orphaned container", extra=fields(container=name, reason=error)
             )
 
     async def _managed_plugins(self) -> list[dict[str, Any]]:

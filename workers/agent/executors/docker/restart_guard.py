@@ -9,11 +9,14 @@ from operator import methodcaller
 from pathlib import Path
 from typing import Final
 
+from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.state.mirror import MirroredFile
 from workers.agent.executors.docker.container import TASK_ID_LABEL
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.errors import ExecutorError
+from workers.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
 
@@ -23,12 +26,14 @@ _STOP_TIMEOUT: Final = 10  # seconds
 class RestartGuard:
     """A monitor for exited tasks whose containers still exist."""
 
-    def __init__(self, engine: Engine, path: Path) -> None:
+    def __init__(self, engine: Engine, path: Path, clock: Clock) -> None:
         """Create the monitor. `path` lists the abandoned tasks, for the next agent."""
         self._engine = engine
         self._exited: set[str] = set()
         self._pending: set[str] = set()
-        self._changed = asyncio.Event()
+        self._loop = ReconcileLoop(
+            "stop the containers of ended tasks", self._check_pending, clock, kind=ProblemKind.TASKS
+        )
         self._file = MirroredFile(path)
         self._abandoned: set[str] = set()
         with contextlib.suppress(OSError):
@@ -50,27 +55,34 @@ class RestartGuard:
         """Monitor a task whose container may still be running, also after an agent restart."""
         self._abandoned.add(task_id)
         self.add(task_id)
-        self._changed.set()
+        self._loop.wake()
 
     def discard(self, task_id: str) -> None:
         self._exited.discard(task_id)
         if task_id in self._abandoned:
             self._abandoned.remove(task_id)
-            self._changed.set()
+            self._loop.wake()
 
     async def run(self) -> None:
         """Check changed containers until cancelled."""
-        while True:
-            await self._changed.wait()
-            self._changed.clear()
-            if self._saved != self._abandoned:
-                self._saved = set(self._abandoned)
-                await asyncio.to_thread(self._file.write, "\n".join(sorted(self._saved)).encode())
-            while self._pending:
-                try:
-                    await self._stop_if_running(self._pending.pop())
-                except ExecutorError as error:
-                    log.debug("cannot inspect an exited container", extra=fields(reason=error))
+        await self._loop.run()
+
+    async def _check_pending(self, _is_resync: bool) -> None:
+        if self._saved != self._abandoned:
+            abandoned = set(self._abandoned)
+            await asyncio.to_thread(self._file.write, "\n".join(sorted(abandoned)).encode())
+            self._saved = abandoned
+        errors: dict[str, ExecutorError] = {}
+        self._pending &= self._exited
+        while self._pending:
+            task_id = self._pending.pop()
+            try:
+                await self._stop_if_running(task_id)
+            except ExecutorError as error:
+                errors[task_id] = error
+        if errors and self._engine.outage_start is None:  # After an outage, all are checked.
+            self._pending.update(errors)
+            raise errors[min(errors)]
 
     async def _stop_if_running(self, task_id: str) -> None:
         label = f"{TASK_ID_LABEL}={task_id}"
@@ -93,4 +105,4 @@ class RestartGuard:
     def _schedule_check(self, task_id: str) -> None:
         if task_id in self._exited:
             self._pending.add(task_id)
-            self._changed.set()
+            self._loop.wake()

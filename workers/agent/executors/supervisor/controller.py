@@ -25,9 +25,9 @@ from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.runtime import confinement
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.settings import options
 from swarmd.clock import Clock
-from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import MountedVolume
@@ -67,8 +67,7 @@ from workers.agent.executors.supervisor.plugin.child import Child
 from workers.agent.executors.supervisor.sandbox_host import SandboxHost
 from workers.agent.executors.supervisor.task_files import TaskFiles
 from workers.agent.executors.supervisor.task_network import TaskNetwork
-
-log = get_logger(__name__)
+from workers.reconcile import Failures
 
 _CHECK_RETRY_SECONDS: Final = 1.0
 _STOP_STATES: Final = ("STOPPING", "STOPPED")
@@ -412,16 +411,20 @@ class SupervisorController:
     async def _probe(self, check: HealthCheck) -> health.Result:
         # Skip checks while an operator stops the task: a failure would cancel a restart.
         await self._link.wait(self._task.id, lambda s: s.ended or s.state not in _STOP_STATES)
-        while True:
-            status = await self._require_status()
-            try:
-                child = await asyncio.to_thread(build_child, check, await self._context(status))
-                return await self._checks.run(check, child)
-            except RejectedError as error:
-                return health.Result(passed=False, output=str(error))
-            except TemporaryError as error:  # Not the task's fault, so it is not a failed check.
-                log.warning("cannot run a health check", extra=fields(reason=str(error)))
-                await self._clock.sleep(_CHECK_RETRY_SECONDS)
+        action = f"run the health check of task {tasks.name(self._task)}"
+        with Failures(action, self._clock, ProblemKind.TASKS) as failures:
+            while True:
+                status = await self._require_status()
+                try:
+                    child = await asyncio.to_thread(build_child, check, await self._context(status))
+                    return await self._checks.run(check, child)
+                except RejectedError as error:
+                    return health.Result(passed=False, output=str(error))
+                except (
+                    TemporaryError
+                ) as error:  # Not the task's fault, so it is not a failed check.
+                    failures.add(error)
+                    await self._clock.sleep(_CHECK_RETRY_SECONDS)
 
     async def _context(self, status: ProgramStatus) -> Child:
         """Describe another process in the running task, for a health check or exec."""

@@ -11,29 +11,34 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock
-from swarmd.logs import fields, get_logger
 from workers.agent.executors.errors import ExecutorError
 from workers.agent.executors.supervisor.messages import PathRule, RuleKind
 from workers.agent.executors.supervisor.plugin import mounts
 from workers.agent.executors.supervisor.plugin.child import Child
 from workers.agent.executors.supervisor.plugin.mount_plan import MountError
+from workers.reconcile import Failures
 
-log = get_logger(__name__)
 _POLL_SECONDS: Final = 1.0
 
 
 async def follow(describe_task: Callable[[], Awaitable[Child]], clock: Clock) -> None:
     """Keep a running task's paths current until cancelled. Return if it has none."""
     rules: list[PathRule] | None = None
-    applied = None
-    while rules != []:
-        await clock.sleep(_POLL_SECONDS)
-        with contextlib.suppress(ExecutorError):  # If supervisord is down, retry on the next poll.
-            rules = rules or _added_rules((await describe_task()).settings.path_rules)
-            if rules and (current := await asyncio.to_thread(_identify, rules)) != applied:
-                await asyncio.to_thread(_remount, await describe_task(), rules)
-                applied = current
+    applied, error = None, ""
+    with Failures("mount a replaced path", clock, ProblemKind.TASKS) as failures:
+        while rules != []:
+            await clock.sleep(_POLL_SECONDS)
+            with contextlib.suppress(ExecutorError):  # If supervisord is down, retry later.
+                rules = rules or _added_rules((await describe_task()).settings.path_rules)
+                if rules and (current := await asyncio.to_thread(_identify, rules)) != applied:
+                    error = await asyncio.to_thread(_remount, await describe_task(), rules)
+                    applied = current
+            if error:
+                failures.add(error)
+            else:
+                failures.clear()
 
 
 def _added_rules(rules: Iterable[PathRule]) -> list[PathRule]:
@@ -55,11 +60,12 @@ def _identify(rules: Iterable[PathRule]) -> set[tuple[str, int, int]]:
     return identities
 
 
-def _remount(task: Child, rules: Iterable[PathRule]) -> None:
+def _remount(task: Child, rules: Iterable[PathRule]) -> str:
+    """Return why the paths could not be mounted, or an empty string."""
     paths = [rule.target for rule in rules]
     try:
         with ThreadPoolExecutor(1) as thread:  # The thread stays in the namespace until it exits.
             thread.submit(mounts.refresh, task.sees_mounts_of, task.settings, paths).result()
     except MountError as error:
-        extra = fields(task=task.settings.id, reason=error)
-        log.warning("failed to mount a replaced path; restart the task", extra=extra)
+        return f"{error}; restart task {task.settings.id}"
+    return ""
