@@ -18,6 +18,7 @@ ERRORS = {
     "pinned to db1 (down)": TaskCondition.PINNED,
     "kept on db1 (down) for 15s": TaskCondition.KEPT,
     "waiting for db1 to reconnect": TaskCondition.WAITING,
+    "waiting for task t1 to stop: it has locked the data directory": TaskCondition.DATA_LOCKED,
     "network support is unavailable: no driver": TaskCondition.NO_NETWORK_SUPPORT,
     "command: /bin/web does not exist": TaskCondition.MISSING_PREREQUISITE,
     "dir: /srv does not exist": TaskCondition.MISSING_PREREQUISITE,
