@@ -42,7 +42,7 @@ def complete(jobs: str, *, is_ci: bool) -> Plan:
     main, logic, unit = _main_stages(_AS_USER, jobs, omitted)
     elsewhere = ["unit", "fuzz", "simulation", *_NETWORK]
     if is_ci:
-        elsewhere += [entry for entry in LISTS["main"] if entry not in LISTS["also_as_root"]]
+        elsewhere += LISTS["main"]  # --all repeats these as root
     parallel = [*_AS_ROOT, "-n", jobs]
     end_to_end = Stage("end-to-end", [*parallel, "tests", *select([], [*elsewhere, *omitted])])
     nft = [
@@ -53,7 +53,9 @@ def complete(jobs: str, *, is_ci: bool) -> Plan:
     simulation = Stage(
         "simulation", [*_AS_USER, *select(["simulation"], omitted)], is_low_priority=True
     )
-    version_tests = select([*LISTS["versions"], *([] if is_ci else ["unit"])], ["unit/pairs"])
+    version_tests = select(LISTS["versions"])
+    if not is_ci:
+        version_tests += select(["unit", "integration/test_lifecycle.py"], ["unit/pairs"])
     versions = [
         Stage(name, ["deploy/test-versions", environment, "--", *_AS_ROOT[1:], *version_tests])
         for name, environment in (("newest-python", "newest"), ("lowest-dependencies", "lowest"))
