@@ -18,7 +18,6 @@ ERRORS = {
     "pinned to db1 (down)": TaskCondition.PINNED,
     "kept on db1 (down) for 15s": TaskCondition.KEPT,
     "waiting for db1 to reconnect": TaskCondition.WAITING,
-    "waiting for task t1 to stop: it has locked the data directory": TaskCondition.DATA_LOCKED,
     "network support is unavailable: no driver": TaskCondition.NO_NETWORK_SUPPORT,
     "command: /bin/web does not exist": TaskCondition.MISSING_PREREQUISITE,
     "dir: /srv does not exist": TaskCondition.MISSING_PREREQUISITE,
@@ -142,8 +141,15 @@ def test_released_labels(label, key, text, value):
     assert (label is TaskLabel.RELOAD) == label.is_set(task)
 
 
+def test_data_lock_is_a_kind_of_waiting():
+    status = api.TaskStatus(err="waiting for task t1 to stop: it has locked the data directory")
+    assert {TaskCondition.DATA_LOCKED, TaskCondition.WAITING} == held(TaskCondition, status)
+    assert "t1" == TaskCondition.DATA_LOCKED.detail(status)
+
+
 def test_every_condition_and_label_has_a_released_example():
     examples = {*ERRORS.values(), *MESSAGES.values(), *NODES.values()}.union(*UPDATES.values())
+    examples.add(TaskCondition.DATA_LOCKED)  # in the previous test
     assert {None, *TaskCondition, *UpdateCondition, *NodeCondition} == examples
     labels = {label.key for name, label in vars(TaskLabel).items() if name.isupper()}
     assert labels == {key for _, key, _, _ in LABELS}
