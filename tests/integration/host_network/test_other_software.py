@@ -28,6 +28,11 @@ def without_repairs(*nodes):
             os.kill(pid, signal.SIGCONT)
 
 
+def has_usual_priorities(node):
+    priorities = {int(line.partition(":")[0]) for line in sh(node, "ip rule").splitlines()}
+    return priorities == {0, 100, 101, 32766, 32767}
+
+
 def connect(host, address, port):
     with ThreadPoolExecutor(1) as thread:
         thread.submit(enter_network_namespace, f"/run/netns/{host.name}").result()
@@ -41,6 +46,18 @@ def test_vpn_that_starts_later_takes_no_traffic(site, name):
         site.wait_healthy()
 
 
+def test_open_connection_to_a_virtual_ip_survives_the_start_of_a_vpn(site):
+    # Otherwise, a forgotten connection is translated again, and happens to get the same task.
+    sh(site.first, "echo 0 >/proc/sys/net/netfilter/nf_conntrack_tcp_loose")
+    virtual_ip = sh(site.task("app"), "getent hosts web").split()[0]
+    with connect(site.first.host, virtual_ip, 80) as connection, contextlib.ExitStack() as stack:
+        assert b"web" == connection.recv(9)
+        with without_repairs(site.first):
+            stack.enter_context(site.vpn(VPN_RULES["no priority"]))
+            connection.sendall(b"ping")
+        assert b"ping" == connection.recv(9)
+
+
 def test_strict_reverse_path_filter_with_marks(site):
     settings = "/proc/sys/net/ipv4/conf/all/src_valid_mark /proc/sys/net/ipv4/conf/all/rp_filter"
     for node in (site.first, site.second):
@@ -49,6 +66,7 @@ def test_strict_reverse_path_filter_with_marks(site):
 
 
 def test_rules_of_an_older_release_are_replaced(site):
+    wait(lambda: has_usual_priorities(site.first), "the end of the previous test's repairs")
     rules = sh(site.first, "ip -details rule")
     (mark,) = (word for word in rules.split() if word.startswith("0x5d"))
     sh(site.first, f"ip rule add pref 32765 fwmark {mark} lookup {int(mark, 16)}")
@@ -56,6 +74,7 @@ def test_rules_of_an_older_release_are_replaced(site):
 
 
 def test_systemd_networkd_deletes_no_rule(site):
+    wait(lambda: has_usual_priorities(site.first), "the end of the previous test's repairs")
     rules = sh(site.first, "ip rule")
     with without_repairs(site.first), site.first.networkd():
         assert rules == sh(site.first, "ip rule")

@@ -111,10 +111,12 @@ def build_table(vips: Sequence[VirtualIP], process_addresses: Mapping[str, str])
     """Build the NAT table. `process_addresses` maps local host processes to the node's address."""
     verdicts = {f"{vip.address} : goto {_chain_name(vip)}" for vip in vips}
     bridges = {f'{vip.address} . "{vip.attachment.device}"' for vip in vips}
+    sources = {f"{vip.address} : {vip.attachment.node.address}" for vip in vips}
     processes = {f"{process} : {node}" for process, node in process_addresses.items()}
     sets = {
         "sw-addresses": Elements("ipv4_addr", {vip.address for vip in vips}),
         "sw-bridges": Elements("ipv4_addr . ifname", bridges),
+        "sw-sources": Elements("ipv4_addr : ipv4_addr", sources),
         "sw-services": Elements("ipv4_addr : verdict", verdicts),
         "sw-processes": Elements("ipv4_addr : ipv4_addr", processes),
     }
@@ -138,7 +140,8 @@ def build_table(vips: Sequence[VirtualIP], process_addresses: Mapping[str, str])
         "sw-refuse-host": Chain(refuse, "type filter hook output priority -10;"),
         "sw-source": Chain(
             (
-                'oifname "sw*" ct original ip daddr @sw-addresses masquerade',
+                # `masquerade` would forget a connection that a VPN's rule briefly reroutes.
+                'oifname "sw*" snat to ct original ip daddr map @sw-sources',
                 # Keep Docker from masquerading connections between local host processes.
                 "ct original ip daddr @sw-addresses snat to ip saddr",
             ),
