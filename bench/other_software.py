@@ -2,7 +2,9 @@
 
 Two Debian 13 servers run the package under systemd. While a command runs on both, an outside client
 uses a published port through the node without the task, and a task on that node uses the service's
-name. Requires root and the programs that deploy/test-packages installs.
+name. For comparison, the client also uses a server that swarmd does not manage.
+
+Requires root and the programs that deploy/test-packages installs.
 """
 
 import shlex
@@ -74,7 +76,7 @@ _EVENTS = {  # the commands before, during and after each measurement
     "nftables flush": ("", "nft flush ruleset", ""),
     "nftables recipe": (_NFTABLES, "nft -f /etc/nftables.conf", "nft delete table inet filter"),
     **{
-        f"{name} reload": (f"{enable}\n{recipe(name)}", reload, reset)
+        f"{name} reload": (f"ufw allow ssh; {enable}\n{recipe(name)}", reload, reset)
         for name, (enable, reload, reset) in FIREWALLS.items()
     },
 }
@@ -82,7 +84,7 @@ _EVENTS = {  # the commands before, during and after each measurement
 
 @click.command()
 @click.option("--json", "as_json", is_flag=True, help="Print JSON instead of a table.")
-@click.option("--runs", default=3, show_default=True, help="Runs to take the worst of.")
+@click.option("--runs", default=2, show_default=True, help="Runs to take the worst of.")
 def main(as_json: bool, runs: int) -> None:
     """Measure each interruption with 2 and with 20 services."""
     show(measure(runs), as_json=as_json)
@@ -98,6 +100,7 @@ def measure(runs: int) -> Iterator[Figure]:
             cloud.start_network()
             cloud.client.check("apt-get install -y python3")
             servers = start_cluster(cloud)
+            servers[0].check("systemd-run busybox nc -ll -p 22 -e cat")
             yield from _measure_events("2 services", cloud.client, servers, runs)
             servers[0].check("""
                 for n in $(seq 9001 9018); do
@@ -113,7 +116,8 @@ def _measure_events(
 ) -> Iterator[Figure]:
     for event, commands in _EVENTS.items():
         results = [_run(client, servers, *commands) for _ in range(runs)]
-        port, lost_port, name, lost_name = map(max, zip(*results, strict=True))
+        plain, _, port, lost_port, name, lost_name = map(max, zip(*results, strict=True))
+        yield Figure(f"{size}, {event}: server without swarmd", plain, "s")
         yield Figure(f"{size}, {event}: published port", port, "s")
         yield Figure(f"{size}, {event}: service name", name, "s")
         yield Figure(f"{size}, {event}: lost connections", lost_port + lost_name, "of 10")
@@ -123,7 +127,7 @@ def _run(
     client: System, servers: Sequence[System], before: str, during: str, after: str
 ) -> list[float]:
     program = f"python3 -c {shlex.quote(_CLIENT)}"
-    with ThreadPoolExecutor(4) as threads:
+    with ThreadPoolExecutor(5) as threads:
 
         def run_on_servers(script: str) -> None:
             list(threads.map(lambda server: server.check(script), servers))
@@ -131,6 +135,7 @@ def _run(
         run_on_servers(before)
         time.sleep(1)  # for the repairs after the previous command
         clients = (
+            threads.submit(client.check, f"{program} {ADDRESSES[0]} 22 {_SECONDS}"),
             threads.submit(client.check, f"{program} {ADDRESSES[0]} 8080 {_SECONDS}"),
             threads.submit(servers[0].check, f"swarmctl exec app {program} web 80 {_SECONDS}"),
         )
