@@ -52,7 +52,7 @@ def restart_node(system):
 
 def test_installation_needs_no_proc_and_starts_nothing(system):
     """Tools that build images often install packages in a chroot without /proc."""
-    assert "swarmd start" in system.check(f"unshare --mount sh -c 'umount /proc && {INSTALL}'")
+    assert "swarmd start" in system.check(f"unshare --mount sh -c 'umount -l /proc && {INSTALL}'")
     assert system.run("swarmd status")[0] == 3
     assert system.check("find /etc/systemd -name 'swarmd*'") == ""
 
