@@ -104,7 +104,7 @@ def measure(runs: int) -> Iterator[Figure]:
             yield from _measure_events("2 services", cloud.client, servers, runs)
             servers[0].check("""
                 for n in $(seq 9001 9018); do
-                  swarmctl service create -d --network back -p $n:53/udp --name s$n host sleep 1d
+                  swarmctl service create -d --network back -p $n:$n/udp --name s$n host sleep 1d
                 done
             """)
             servers[0].wait("[ $(swarmctl service ls | grep -c 1/1) = 20 ]")
