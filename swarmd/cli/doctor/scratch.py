@@ -42,7 +42,7 @@ class NetworkPath:
 def accepts(
     load_rules: Callable[[], None], path: NetworkPath, protocol: str, port: int, task: str = ""
 ) -> bool:
-    """Return whether a port of a node with these rules leads to the node, or to a sample task."""
+    """Return whether a client reaches a node with these rules, or a sample task behind its port."""
     # unshare(2) affects only the calling thread, and the namespaces disappear when it exits.
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(_probe, load_rules, path, protocol, port, task).result()
