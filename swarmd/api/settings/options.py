@@ -30,6 +30,7 @@ _ARTIFACTS: Final = "service.artifact"
 _SETUP: Final = "service.artifact-setup"
 _DIRECTORIES: Final = "service.directories"
 SANDBOX_FEATURE: Final = "service.sandbox"
+LIFECYCLE_FEATURE: Final = "service.lifecycle"
 _MAX_QUOTED_CHARS: Final = 200
 _FIXED_AT_START: Final = ("restart_memory", "docker_socket", "node_loss", "node_loss_lease")
 
@@ -180,6 +181,25 @@ class ServiceOptions:
         "Start tasks only after these services are started, healthy or completed",
         unset={},
         example="db=healthy,migrate=completed",
+    )
+    run_at_boot: bool = _option(
+        "swarmd.run-at-boot",
+        option_types.BOOLEAN,
+        Scope.SERVICE,
+        "After a node boots, run the job or the replicas that had exited there again, whatever the"
+        " restart policy",
+        default="false",
+        example="true",
+        feature=LIFECYCLE_FEATURE,
+    )
+    min_uptime: float | None = _option(
+        "swarmd.min-uptime",
+        option_types.TIMEOUT,
+        Scope.SERVICE,
+        "Time after which a task has started successfully. A later exit is not part of a crash"
+        " loop, and a later exit with 0 does not fail an update",
+        example="1s",
+        feature=LIFECYCLE_FEATURE,
     )
     restart_max_delay: float | None = _option(
         "swarmd.restart-max-delay",
@@ -406,6 +426,26 @@ class ServiceOptions:
         "Send the stop signal to the whole process group",
         default="false",
         example="true",
+    )
+    stop_command: str = _option(
+        "swarmd.stop-command",
+        option_types.COMMAND,
+        Scope.PROCESS,
+        "Shell command that stops a task, with the main process in $MAINPID. The processes that"
+        " remain afterwards get the stop signal",
+        unset="",
+        example="pg_ctl stop -m fast",
+        feature=LIFECYCLE_FEATURE,
+    )
+    reload_command: str = _option(
+        "swarmd.reload-command",
+        option_types.COMMAND,
+        Scope.PROCESS,
+        "Shell command that reloads a task, with the main process in $MAINPID. It is used like the"
+        " reload signal, and takes precedence",
+        unset="",
+        example="nginx -s reload",
+        feature=LIFECYCLE_FEATURE,
     )
     nice: int | None = _option(
         "swarmd.nice",

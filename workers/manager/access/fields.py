@@ -167,12 +167,14 @@ FIELDS: Final[Mapping[str, Mapping[str, Rule]]] = {
 OPTIONS: Final[Mapping[str, Rule]] = {
     **_allowed("pin auto_rebalance drain_timeout node_loss node_loss_delay node_loss_lease"),
     **_allowed("restart_max_delay restart_memory breaker reload_signal stop_delay"),
+    **_allowed("run_at_boot min_uptime"),
     **_allowed("log_retention log_retention_size listen prefer_local auto_port"),
     **_allowed("umask exit_codes stop_as_group notify notify_timeout wait_for_children"),
     **_allowed("sandbox hidden_path private_tmp private_devices"),
     # The directory is named after the service, and the secret must also be one of the service's.
     **_allowed("data_directory shared_data artifact_secret"),
     # These commands run in the task's sandbox. Sandboxes share a build only within a stack.
+    **_allowed("reload_command stop_command"),
     **_allowed("artifact_setup artifact_setup_env artifact_setup_secrets artifact_setup_cpus"),
     **_allowed("artifact_setup_memory artifact_setup_timeout schedule_on_failure"),
     **_allowed("schedule schedule_timezone schedule_overlap schedule_missed schedule_timeout"),
