@@ -16,6 +16,7 @@ from swarmd.ctl.compose.objects import (
     accepts_host_processes,
     full_name,
     used_networks,
+    uses_host_mode,
 )
 from swarmd.ctl.compose.project import LoadContext, Project
 
@@ -47,6 +48,8 @@ def find_warnings(stack: str, project: Project, context: LoadContext) -> Iterato
 def _overridden(service: _Value) -> _Reasons:
     if "restart" in service and "restart_policy" in service.get("deploy", {}):
         yield ("restart",), "deploy.restart_policy overrides it"
+    if uses_host_mode(service) and service.get("networks"):
+        yield ("network_mode",), "networks overrides it"
     health = service.get("healthcheck", {})
     if health.get("disable"):
         for key in sorted(health.keys() - {"disable"}):
@@ -58,6 +61,8 @@ def _unsupported(service: _Value) -> _Reasons:
         for key in ("entrypoint", "command"):
             if service.get(key) == []:
                 yield (key,), f"an empty value does not clear the image's {key}"
+    if "network_mode" in service and not uses_host_mode(service):
+        yield ("network_mode",), "only `host` is supported, and only for a host process"
     for index, text in enumerate(service.get("security_opt", ())):
         try:
             security_options.apply(api.ContainerSpec(), text)

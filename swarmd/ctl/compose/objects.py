@@ -130,15 +130,23 @@ def service_networks(
     """Return a service's networks with their attachment settings.
 
     A service that lists none uses `default`, provided that the cluster supports overlay networking
-    for it, it is already attached to a network, or the file defines that network.
+    for it, it is already attached to a network, or the file defines that network. A host process
+    opts out with `network_mode: host`.
     """
     if attachments := service.get("networks"):
         return {name: settings or {} for name, settings in attachments.items()}
+    if uses_host_mode(service):
+        return {}
     was_attached = context.deployed.get(service_name, api.ServiceSpec()).task.networks
     is_attached = joins_overlay_by_default(service, context) or (
         was_attached and NODES in context.network_drivers
     )
     return {"default": {}} if is_attached or "default" in section else {}
+
+
+def uses_host_mode(service: Mapping[str, Any]) -> bool:
+    """Return whether the service is a host process with `network_mode: host`."""
+    return service.get("network_mode") == "host" and images.is_host(service.get("image", ""))
 
 
 def joins_overlay_by_default(service: Mapping[str, Any], context: LoadContext) -> bool:

@@ -200,6 +200,7 @@ _SERVICE: Final = Fields(
         "isolation": Text(("default", "process", "hyperv"), ignore_case=True),
         "labels": service_options.Labels(),
         "logging": Fields({"driver": Text(), "options": Pairs()}),
+        "network_mode": Text(),
         "networks": OneOf(
             {
                 list: Converted(
@@ -242,7 +243,6 @@ _SERVICE: Final = Fields(
             "ipc",
             "links",
             "mac_address",
-            "network_mode",
             "pid",
             "platform",
             "privileged",

@@ -8,6 +8,7 @@ from swarmd import api
 from swarmd.api import labels
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.networking import routing_mesh
+from swarmd.api.runtime import images
 from swarmd.api.scheduling.placement_keys import find_mistakes
 from swarmd.api.settings import options, service_warnings
 from swarmd.ctl.compose import ignored
@@ -96,6 +97,7 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
             *project.notices,
             *graph.notices,
             *_network_warnings(name, project, context),
+            *_default_network_hint(name, project, services),
             *_service_warnings(name, project, services, context),
             *(
                 str(project.locate(warning))
@@ -131,3 +133,20 @@ def _network_warnings(stack: str, project: Project, context: LoadContext) -> Ite
     networks = [name for name in networks if name not in PREDEFINED]
     if networks and not context.has_overlay:
         yield routing_mesh.no_driver_warning(networks)
+
+
+def _default_network_hint(
+    stack: str, project: Project, specs: dict[str, api.ServiceSpec]
+) -> Iterator[str]:
+    """Explain how to leave the default network, if nothing in the stack suggests a need for it."""
+    services = project.section("services")
+    if project.section("networks") or any(
+        service.get("ports") or service.get("networks") or not images.is_host(service["image"])
+        for service in services.values()
+    ):
+        return
+    if any(spec.task.networks for spec in specs.values()):
+        yield (
+            f"host processes join the overlay network {stack}_default. If they do not use service"
+            " names, set `network_mode: host` on each; to keep it, set `networks: [default]`"
+        )

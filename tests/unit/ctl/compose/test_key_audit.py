@@ -23,7 +23,7 @@ EVERY_KEY = json.loads(
         yaml.safe_load("""
 services:
   db: {image: db, restart: "no", healthcheck: {disable: true}, credential_spec: {file: f}}
-  job: {image: job, deploy: {mode: global-job}, credential_spec: {registry: r}}
+  job: {image: job, network_mode: host, deploy: {mode: global-job}, credential_spec: {registry: r}}
   web:
     image: web
     cap_add: [CHOWN]
