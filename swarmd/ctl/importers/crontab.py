@@ -18,6 +18,7 @@ from swarmd.ctl.importers.sources import ConversionError, Location, Source
 
 _ASSIGNMENT: Final = re.compile(r"""(["']?)([^\s="']+)\1\s*=\s*(.*)""")
 _TIME_FIELDS: Final = 5
+_REBOOT: Final = "@reboot"
 _COMMON_USERS: Final = re.compile("root|www-data|nobody|ubuntu|debian|ec2-user|vagrant|pi")
 _SETUP_COMMAND: Final = re.compile(r"cd|test|\[+|command|export|\.|source|sleep|fi|done|\d+")
 _SHELL_KEYWORD: Final = re.compile(r"^\s*(?:if|then|else|while|do|exec|!)\s")
@@ -39,7 +40,9 @@ _CRON_VARIABLES: Final = {
     "MLS_LEVEL": "SELinux contexts are not supported",
     "LOGNAME": "cron does not allow it to be changed",
 }
-_NO_REBOOT: Final = "@reboot is not converted: define a service for a program that starts at boot"
+_RUNS_AT_DEPLOYMENT: Final = (
+    "@reboot also runs when it is deployed: first stop the copy that cron started"
+)
 _NO_OVERLAP: Final = (
     "runs of a job do not overlap as they do under cron: the next run waits until the previous"
     f" run and its background processes have exited (see {labels.CRON_OVERLAP})"
@@ -66,15 +69,15 @@ def convert(source: Source, zone: str, owner: Owner | None) -> Draft:
             entry = _parse_entry(text, owner)
         except ValueError as error:
             raise ConversionError(str(error), location) from error
-        if entry.schedule.lower() == "@reboot":
-            draft.notices.append(Notice(location, _NO_REBOOT))
-            continue
+        if entry.schedule == _REBOOT:
+            draft.notices.append(Notice(location, _RUNS_AT_DEPLOYMENT))
+        else:
+            draft.notices.append(Notice(Location(source.name), _NO_OVERLAP))
         name = service_name(_program_name(entry.command), (job.name for job in draft.services))
         draft.services.append(Service(name, _job(entry, variables, zone)))
     draft.notices += variables.notices({"*": "no job follows it"})
-    if draft.services:
-        draft.notices.append(Notice(Location(source.name), _NO_OVERLAP))
-        draft.notices += owner.notices(source.name) if owner else []
+    if draft.services and owner:
+        draft.notices += owner.notices(source.name)
     return draft
 
 
@@ -97,8 +100,9 @@ def _parse_entry(text: str, owner: Owner | None) -> _Entry:
         raise ValueError(f"{program} is a user, not a program: use --system for a user column")
     if "/" in user:
         raise ValueError(f"{user} is not a user: use --user if there is no user column")
-    if schedule.lower() != "@reboot":
-        calendars.read(schedule)
+    if schedule.lower() == _REBOOT:
+        return _Entry(_REBOOT, user, command)
+    calendars.read(schedule)
     return _Entry(schedule, user, command)
 
 
@@ -118,10 +122,21 @@ def _job(entry: _Entry, variables: Section, zone: str) -> dict[str, Any]:
         "user": entry.user,
         "environment": environment,
         "labels": {OPTIONS["wait_for_children"].label: "true"},
+        **_trigger(entry.schedule, zone),
+    }
+
+
+def _trigger(schedule: str, zone: str) -> dict[str, Any]:
+    if schedule == _REBOOT:  # Not a job, because it often starts a program that never exits.
+        return {
+            "x-swarmd": {"run_at_boot": True},
+            "deploy": {"restart_policy": {"condition": "none"}},
+        }
+    return {
         "deploy": {
             "mode": "replicated-job",
             "labels": {
-                labels.CRON: entry.schedule,
+                labels.CRON: schedule,
                 labels.CRON_TIMEZONE: None if zone == "UTC" else zone,
                 labels.CRON_OVERLAP: "queue",
                 labels.CRON_MISSED: "skip",

@@ -61,7 +61,7 @@ class Draft:
                 yield ""
             for notice in sorted(set(service.notices)):
                 yield from _comment(str(notice), "  ")
-            definition = {"image": "host", **service.definition}
+            definition = {"image": "host", "network_mode": "host", **service.definition}
             if node:
                 placement = {"placement": {"constraints": [f"node.hostname == {node}"]}}
                 definition["deploy"] = service.definition["deploy"] | placement
@@ -90,6 +90,12 @@ def service_name(preferred: str, taken: Iterable[str]) -> str:
 def duration(seconds: float) -> str:
     """Format a Compose duration, which cannot have an exponent."""
     return f"{seconds:.6f}".rstrip("0").rstrip(".") + "s"
+
+
+def restart_together(monitor_seconds: float) -> dict[str, Any]:
+    """Return the `deploy` keys that replace all of a program's processes at once."""
+    config = {"parallelism": 0, "monitor": duration(monitor_seconds)}
+    return {"update_config": config, "rollback_config": config}
 
 
 def byte_size(count: int) -> str:

@@ -16,19 +16,25 @@ from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.short_syntax import split_command
 from swarmd.ctl.importers import supervisor_logging
 from swarmd.ctl.importers.directives import Notice
-from swarmd.ctl.importers.draft import Draft, Service, service_name, ulimit
+from swarmd.ctl.importers.draft import (
+    Draft,
+    Service,
+    duration,
+    restart_together,
+    service_name,
+    ulimit,
+)
 from swarmd.ctl.importers.owners import ROOT, Owner
 from swarmd.ctl.importers.placeholders import render_templates, split_variables, variable_names
 from swarmd.ctl.importers.supervisor_file import Config, Program
 
 _DEFAULT_UMASK: Final = 0o022
-_DEFAULT_MONITOR_SECONDS: Final = 5
 _COMMAND_PIECE: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|(?:\\.|[^\s'"\\])+""", re.DOTALL)
 _PROGRAM_HINTS: Final = {
     **supervisor_logging.HINTS,
     "serverurl": "programs cannot control the node's supervisord; use swarmctl",
     "startretries": "failed starts follow the restart policy, with backoff and no retry limit",
-    "killasgroup": "all remaining child processes are killed when a task stops",
+    "killasgroup": "remaining child processes are always stopped with their task",
 }
 _SECTION_HINTS: Final = {
     "eventlistener": "Supervisor events are not generated; use `swarmctl explain` or metrics",
@@ -47,7 +53,7 @@ def convert(config: Config, owner: Owner) -> Draft:
         owner = Owner(daemon_user)
     for program in config.programs:
         name = service_name(program.name, (service.name for service in draft.services))
-        definition = _definition(name, program, config, owner)
+        definition = _definition(program, config, owner)
         draft.services.append(Service(name, definition, program.section.notices(_PROGRAM_HINTS)))
     if not all(program.process.user for program in config.programs):
         draft.notices += owner.notices(config.files[0])
@@ -56,11 +62,13 @@ def convert(config: Config, owner: Owner) -> Draft:
     return draft
 
 
-def _definition(name: str, program: Program, config: Config, owner: Owner) -> dict[str, Any]:
+def _definition(program: Program, config: Config, owner: Owner) -> dict[str, Any]:
     program.section.accept("killasgroup", ("1", "true", "yes", "on"))
     program.section.accept("serverurl", ("auto",))
     stop_signal, start_seconds = program.take("stopsignal"), program.take("startsecs")
     has_grace_period = program.section.peek("stopwaitsecs")
+    autostart = program.take("autostart")
+    replicas = program.count if autostart else 0
     return {
         "command": _command(program),
         "working_dir": _directory(program, config),
@@ -75,15 +83,15 @@ def _definition(name: str, program: Program, config: Config, owner: Owner) -> di
         "stop_grace_period": f"{program.take('stopwaitsecs')}s" if has_grace_period else None,
         "ulimits": dict(_ulimits(config)),
         "logging": supervisor_logging.logging(program),
+        "x-swarmd": {"run_at_boot": autostart or None, "min_uptime": duration(start_seconds)},
         "deploy": {
-            "replicas": _replicas(name, program),
+            "replicas": None if replicas == 1 else replicas,
             "labels": {
-                "supervisor.group": None if program.group == program.name else program.group
+                "supervisor.group": None if program.group == program.name else program.group,
+                labels.STOPPED: None if autostart else f"replicas={program.count}",
             },
             "restart_policy": {"condition": _restart_condition(program)},
-            "update_config": {
-                "monitor": f"{start_seconds}s" if start_seconds > _DEFAULT_MONITOR_SECONDS else None
-            },
+            **restart_together(start_seconds),
         },
     }
 
@@ -171,14 +179,6 @@ def _ulimits(config: Config) -> Iterator[tuple[str, Any]]:
         if (minimum := config.inherited(option)) > default:
             limits = resource.getrlimit(kind)
             yield name, ulimit(*(-1 if limit < 0 else max(limit, minimum) for limit in limits))
-
-
-def _replicas(name: str, program: Program) -> int | None:
-    if program.take("autostart"):
-        return None if program.count == 1 else program.count
-    text = f"is false: start it with `swarmctl service scale STACK_{name}={program.count}`"
-    program.section.warn(program.section.peek("autostart")[-1], text)
-    return 0
 
 
 def _restart_condition(program: Program) -> str:

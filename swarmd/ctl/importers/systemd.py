@@ -12,7 +12,7 @@ from swarmd.api.settings.options import OPTIONS
 from swarmd.ctl.importers import systemd_calendar, systemd_command, systemd_logging, systemd_process
 from swarmd.ctl.importers import systemd_syntax as syntax
 from swarmd.ctl.importers.directives import Directive, Notice, Section, UnsupportedValueError
-from swarmd.ctl.importers.draft import Draft, Service, duration, service_name
+from swarmd.ctl.importers.draft import Draft, Service, duration, restart_together, service_name
 from swarmd.ctl.importers.owners import ROOT
 from swarmd.ctl.importers.sources import ConversionError
 from swarmd.ctl.importers.systemd_file import Unit
@@ -21,6 +21,11 @@ from swarmd.errors import InvalidArgumentError
 
 _DEFAULT_STOP_SECONDS: Final = 90
 _DEFAULT_RESTART_SECONDS: Final = 0.1
+_START_SECONDS: Final = 1  # as in supervisord; systemd does not monitor a start at all
+_NOT_AT_BOOT: Final = (
+    "has no WantedBy=, and no other unit needs it: the job runs when it is deployed; set"
+    " x-swarmd.run_at_boot to run it at each boot too"
+)
 # Each value of Type=, and how the converted service differs.
 _TYPES: Final = {
     "simple": "",
@@ -43,12 +48,9 @@ _RESTART: Final = {
     "on-abort": ("on-failure", "becomes on-failure, which includes non-zero exit codes"),
     "on-watchdog": ("none", "is not converted: use a healthcheck and on-failure"),
 }
-# ExecStop= commands that only signal the main process and wait.
-# After SIGTERM, PostgreSQL would wait until all its clients disconnect.
-_STOP_COMMANDS: Final = {
-    r"pg_ctl(cluster)?(?!.* (-m ?|--mode[ =])[si])( .*)? stop( .*)?": "SIGINT",
-    r"start-stop-daemon(?=.* --stop\b).* --(retry|signal)[ =]QUIT\b.*": "SIGQUIT",
-}
+_KILL_COMMAND: Final = re.compile(
+    r'(?:/usr)?(?:/bin/)?kill (?:-s |-)(?:SIG)?(?P<signal>HUP|USR1|USR2) "\$MAINPID"'
+)
 _DEPENDENCY_CONDITIONS: Final = {
     "oneshot": "service_completed_successfully",
     "notify": "service_healthy",
@@ -71,8 +73,7 @@ _HINTS: Final = {
     " SecureBits RemoveIPC AppArmorProfile SELinuxContext": (
         "the service runs without this protection"
     ),
-    "ExecReload": "use `swarmctl service restart`",
-    "ExecStop": "the service is stopped with its stop signal",
+    "ExecReload ExecStop": "a job ends when its command exits",
     "ExecStartPost ExecStopPost": "this command is not run",
     "PermissionsStartOnly": "all commands run with the service's user and protections",
     "WatchdogSec": "use a healthcheck",
@@ -82,7 +83,7 @@ _HINTS: Final = {
     "OnFailure": f"a scheduled job can use the label {labels.CRON_ON_FAILURE}",
     "RequiresMountsFor Condition* Assert*": "the service starts without this check",
     "RemainAfterExit": "the task ends when its command exits",
-    "KillMode SendSIGKILL": "all remaining processes are killed when a task stops",
+    "KillMode SendSIGKILL": "remaining processes are always stopped with their task",
     "Timeout*Sec RuntimeMaxSec": "this time limit is not enforced",
     "RandomizedDelaySec FixedRandomDelay": "the job starts exactly on schedule",
     "*Credential*": "use a secret, which is also placed in $CREDENTIALS_DIRECTORY",
@@ -98,6 +99,11 @@ def convert(units: Sequence[Unit], zone: str) -> Draft:
     _add_dependencies(units, services)
     files = []
     for unit in units:
+        if _type(unit) == "oneshot" and not unit.timers:
+            if _runs_at_boot(unit, units):
+                services[unit.name].definition["x-swarmd"] = {"run_at_boot": True}
+            else:
+                unit.warn(_NOT_AT_BOOT)
         for part in (unit, *unit.timers):
             services[unit.name].notices += _notices(part)
             files += part.files
@@ -113,7 +119,6 @@ def _definition(unit: Unit, zone: str) -> dict[str, Any]:
     success_codes = sorted(set(_success_codes(unit)) - {0})
     restart_policy, repeat_after = _restart_policy(unit)
     is_job = kind == "oneshot" or bool(unit.timers)
-    kill_signal, stop_signal = section.parse(_signal, "KillSignal"), _stop_command_signal(section)
     stop_timeout = section.parse(_timeout, "TimeoutStopSec", "TimeoutSec")
     return {
         "command": systemd_command.convert(
@@ -134,14 +139,15 @@ def _definition(unit: Unit, zone: str) -> dict[str, Any]:
             **systemd_process.options(unit),
             **file_system.labels(),
             **_readiness(unit),
-            labels.STOP_AS_GROUP: "true" if _stops_as_group(section) and not stop_signal else None,
+            labels.STOP_AS_GROUP: "true" if _stops_as_group(section) else None,
             labels.EXIT_CODES: ",".join(map(str, [0, *success_codes])) if success_codes else None,
         },
-        "stop_signal": stop_signal or kill_signal,
+        "stop_signal": section.parse(_signal, "KillSignal"),
         "stop_grace_period": duration(stop_timeout or _DEFAULT_STOP_SECONDS),
         "oom_score_adj": systemd_process.oom_score(unit),
         "ulimits": systemd_process.ulimits(section),
         "logging": systemd_logging.logging(unit),
+        "x-swarmd": {} if is_job else _lifecycle(unit, setup),
         "deploy": {
             "mode": "replicated-job" if is_job else None,
             "labels": {
@@ -151,6 +157,7 @@ def _definition(unit: Unit, zone: str) -> dict[str, Any]:
             },
             "resources": {"limits": systemd_process.resource_limits(section)},
             "restart_policy": restart_policy,
+            **({} if is_job else restart_together(_START_SECONDS)),
         },
     }
 
@@ -163,8 +170,6 @@ def _type(unit: Unit) -> str:
         raise directive.error(f"invalid value {directive.value!r}: use {', '.join(_TYPES)}")
     if difference := _TYPES[directive.value]:
         unit.service.warn(directive, difference)
-    if directive.value == "oneshot" and not unit.timers:
-        unit.service.warn(directive, "is oneshot: the job runs when deployed, not at each boot")
     return directive.value
 
 
@@ -181,14 +186,34 @@ def _signal(name: str) -> str:
     return name
 
 
-def _stop_command_signal(section: Section) -> str | None:
-    """Return the signal that the last ExecStop= command sends, if it is a known command."""
-    for directive in section.peek("ExecStop")[-1:]:
-        for pattern, name in _STOP_COMMANDS.items():
-            if re.fullmatch(rf"-?(\S*/)?{pattern}", directive.value):
-                section.warn(directive, f"is not run: the main process receives {name} instead")
-                return name
-    return None
+def _lifecycle(unit: Unit, setup: Sequence[str]) -> dict[str, Any]:
+    """Return the options that start, reload and stop a service that is not a job."""
+    reload_command = systemd_command.control_script(unit, "ExecReload", setup)
+    reload_signal = None
+    if kill := _KILL_COMMAND.fullmatch(reload_command or ""):
+        reload_command, reload_signal = None, kill["signal"]
+    elif _type(unit) == "notify-reload" and not reload_command:
+        reload_signal = unit.service.parse(_signal, "ReloadSignal") or "HUP"
+    return {
+        "run_at_boot": True,
+        "min_uptime": duration(_START_SECONDS),
+        "reload_signal": reload_signal,
+        "reload_command": reload_command,
+        "stop_command": systemd_command.control_script(unit, "ExecStop", setup),
+    }
+
+
+def _runs_at_boot(oneshot: Unit, units: Sequence[Unit]) -> bool:
+    """Return whether the unit is part of the boot, unlike a migration that is started by hand."""
+    if oneshot.sections["Install"].peek("WantedBy", "RequiredBy"):
+        return True
+    names = {oneshot.name, *oneshot.aliases}
+    return bool(oneshot.sections["Unit"].peek("Before")) or any(
+        names.intersection(unit.expand(directive.value).split())
+        for unit in units
+        if not unit.timers
+        for directive in unit.sections["Unit"].peek("Wants", "Requires", "BindsTo", "After")
+    )
 
 
 def _stops_as_group(section: Section) -> bool:
@@ -334,6 +359,8 @@ def _notices(unit: Unit) -> Iterator[Notice]:
         ):
             text = "is not converted: the service starts when it is deployed"
             unit.sections["Install"].warn(directive, text)
+    if _type(unit) == "oneshot" and not unit.timers:
+        unit.service.consume("RemainAfterExit")  # a job stays complete until the next boot
     for key, values in _DEFAULT_VALUES.items():
         unit.service.accept(key, values)
     for directive in unit.service.peek(*_SANDBOX_SWITCHES.split()):

@@ -20,6 +20,7 @@ from swarmd.ctl.importers.systemd_file import Unit
 _WORD_VARIABLE: Final = re.compile(r"\$(?![{$]).*", re.DOTALL)
 _SUBSTITUTION: Final = re.compile(r"(\$\{[^}:]*\}|\$\$)")
 VARIABLE_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+_BRACED: Final = {"$MAINPID": "${MAINPID}"}
 _PATH_TESTS: Final = {
     "PathExists": "test -e {}",
     "PathIsDirectory": "test -d {}",
@@ -92,7 +93,7 @@ def _shell_word(argument: str) -> str:
     return quoted or "''"
 
 
-def parse_commands(unit: Unit, text: str) -> Iterator[Command]:
+def parse_commands(unit: Unit, text: str, *, templated: bool = True) -> Iterator[Command]:
     """Parse the value of an Exec*= line, in which a lone `;` separates commands."""
     for is_separator, group in itertools.groupby(systemd_syntax.raw_words(text), ";".__eq__):
         if is_separator:
@@ -103,7 +104,9 @@ def parse_commands(unit: Unit, text: str) -> Iterator[Command]:
         if not program or program.startswith("|"):
             raise ValueError(f"{first!r} is not a program")
         arguments = [program, *(arguments[1:] if "@" in prefix else arguments)]
-        yield Command(prefix, [unit.expand(argument, templated=True) for argument in arguments])
+        yield Command(
+            prefix, [unit.expand(argument, templated=templated) for argument in arguments]
+        )
 
 
 def convert(
@@ -153,17 +156,34 @@ def convert(
     return ["/bin/sh", "-ec", render_templates("\n".join(lines))]
 
 
+def control_script(unit: Unit, key: str, setup: Sequence[str]) -> str | None:
+    """Return the shell script for ExecReload= or ExecStop=, if the unit has that directive."""
+    commands = [
+        # A number needs no splitting.
+        Command(command.prefix, [_BRACED.get(word, word) for word in command.arguments])
+        if command.splits_variables
+        else command
+        for command in _take_commands(unit, key, templated=False)
+    ]
+    if not commands:
+        return None
+    lines = [*setup, *_steps(commands[:-1], " || exit"), *_steps(commands[-1:], "")]
+    if any(command.splits_variables for command in commands):
+        lines.insert(0, _SPLIT_FUNCTION)
+    return "\n".join(lines)
+
+
 def _steps(commands: Sequence[Command], on_error: str) -> list[str]:
     return [
         command.shell() + (" || :" if command.ignores_failure else on_error) for command in commands
     ]
 
 
-def _take_commands(unit: Unit, key: str) -> list[Command]:
+def _take_commands(unit: Unit, key: str, *, templated: bool = True) -> list[Command]:
     commands = []
     for directive in unit.service.take_list(key):
         with unit.service.converting(directive):
-            for command in parse_commands(unit, directive.value):
+            for command in parse_commands(unit, directive.value, templated=templated):
                 commands.append(command)
                 if "+" in command.prefix or command.prefix.count("!") == 1:
                     text = "runs with the service's user and protections, despite its + or ! prefix"

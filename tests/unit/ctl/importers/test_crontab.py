@@ -7,6 +7,8 @@ import socket
 
 import pytest
 
+from swarmd import api
+from swarmd.api import defaults
 from swarmd.api.settings import options
 
 needs_root = pytest.mark.skipif(os.getuid() != 0, reason="requires root")
@@ -94,10 +96,22 @@ def test_path_determines_format_and_user(workspace, path, entry):
     assert (container.user, container.args[2]) == ("bob", "cd; id")
 
 
+def test_reboot_entry_runs_once_at_each_boot(convert):
+    result = convert("@reboot /srv/start.sh &\n")
+    values = options.of_service(result.spec)
+    assert (values.run_at_boot, values.wait_for_children, bool(values.schedule)) == (
+        True,
+        True,
+        False,
+    )
+    assert result.spec.replicated.replicas == 1
+    assert defaults.restart_condition(result.spec.task) == api.RestartPolicy.NONE
+
+
 def test_unconverted_lines_are_reported(convert):
     result = convert("MAILTO=me\n@reboot start\nMAILTO=''\nRANDOM_DELAY=5\n@daily x\nLATE=1\n")
     reported = re.findall(r":(\d): (\S+) is not converted", "\n".join(result.warnings))
-    assert reported == [("1", "MAILTO"), ("2", "@reboot"), ("4", "RANDOM_DELAY"), ("6", "LATE")]
+    assert reported == [("1", "MAILTO"), ("4", "RANDOM_DELAY"), ("6", "LATE")]
 
 
 @pytest.mark.parametrize(("variable", "zone"), [("TZ", "UTC"), ("CRON_TZ", "Asia/Tokyo")])

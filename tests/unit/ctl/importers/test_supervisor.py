@@ -6,6 +6,8 @@ import resource
 import pytest
 
 from swarmd import api
+from swarmd.api import defaults
+from swarmd.api.lifecycle import stopping
 from swarmd.api.settings import options
 
 WEB = "[program:web]\ncommand=web\n"
@@ -18,6 +20,7 @@ services:
   # main.conf:14: stdout_events_enabled is not converted: Supervisor events are not generated
   queue:
     image: host
+    network_mode: host
     command: php artisan queue:work --tries=3
     working_dir: /srv/shop
     user: www-data
@@ -33,10 +36,19 @@ services:
       options:
         max-size: 10m
         max-file: '11'
+    x-swarmd:
+      run_at_boot: true
+      min_uptime: 1s
     deploy:
       replicas: 2
       restart_policy:
         condition: any
+      update_config:
+        parallelism: 0
+        monitor: 1s
+      rollback_config:
+        parallelism: 0
+        monitor: 1s
 """
 
 
@@ -180,10 +192,17 @@ def test_unconverted_setting_is_reported_with_its_line(convert, lines):
     assert lines.splitlines()[-1].partition("=")[0] in warning
 
 
-def test_autostart_false_gives_no_replicas(convert):
+def test_autostart_false_gives_a_stopped_service(convert):
     result = convert(WEB + "autostart=false\nnumprocs=3\nprocess_name=%(process_num)s")
     assert result.spec.replicated.replicas == 0
-    assert "`swarmctl service scale STACK_web=3`" in result.warnings[0]
+    assert stopping.started(result.spec).replicated.replicas == 3
+    assert not options.of_service(result.spec).run_at_boot
+
+
+@pytest.mark.parametrize("seconds", [0, 3, 20])
+def test_program_is_monitored_for_startsecs(convert, seconds):
+    spec = convert(f"{WEB}startsecs={seconds}").spec
+    assert defaults.monitor(spec.update) == options.of_service(spec).min_uptime == seconds
 
 
 @pytest.mark.parametrize("count", [0, 3])

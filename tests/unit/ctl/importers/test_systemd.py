@@ -3,6 +3,7 @@
 import pwd
 import random
 import re
+import subprocess
 from textwrap import dedent
 
 import pytest
@@ -169,7 +170,7 @@ def test_variable_is_split_at_unquoted_spaces_and_never_evaluated(convert):
         "user=bob",
         "DynamicUser=yes",
         "Type=forking",
-        "ExecReload=kill -HUP $MAINPID",
+        "ExecStopPost=/bin/true",
         "ExecStartPre=+/bin/true",
         "ConfigurationDirectory=web",
         "StandardOutput=tty",
@@ -355,18 +356,54 @@ def test_mutated_units_are_rejected_or_deployable():
 
 
 @pytest.mark.parametrize(
-    ("command", "signal"),
+    ("lines", "signal"),
     [
-        ("/usr/bin/pg_ctlcluster -m fast 15-main stop", "SIGINT"),
-        ("pg_ctl stop -D /srv/db", "SIGINT"),
-        ("pg_ctl stop -m smart", ""),
-        ("pg_ctl stop\nExecStop=", ""),
-        ("-/sbin/start-stop-daemon --stop --retry QUIT/5 --pidfile /run/a", "SIGQUIT"),
-        ("/bin/web stop", ""),
+        ("ExecReload=/bin/kill -USR2 $MAINPID", "USR2"),
+        ("ExecReload=kill -s HUP ${MAINPID}", "HUP"),
+        ("Type=notify-reload", "HUP"),
+        ("Type=notify-reload\nReloadSignal=SIGUSR1", "SIGUSR1"),
     ],
 )
-def test_known_stop_command_becomes_a_signal_for_the_main_process(convert, command, signal):
-    result = convert(f"{START}ExecStop={command}")
-    assert result.container().stop_signal == signal
-    assert options.of_service(result.spec).stop_as_group == (not signal)
-    assert "ExecStop is not" in result.warnings[0]
+def test_reload_signal_is_converted(convert, lines, signal):
+    result = convert(START + lines)
+    assert result.spec.annotations.labels[options.OPTIONS["reload_signal"].label] == signal
+    assert (options.of_service(result.spec).reload_command, result.warnings) == ("", [])
+
+
+@pytest.mark.parametrize("key", ["Reload", "Stop"])
+@pytest.mark.parametrize(
+    ("commands", "expected"),
+    [
+        (["printf <%%s> $MAINPID $WORDS ${WORDS} %p {{a}}"], (0, "<7><a><b><a b><web><{{a}}>")),
+        (["false", "printf ran"], (1, "")),
+        (["-false", "printf ran"], (0, "ran")),
+        (["printf old", "", "printf 'new; exit 3'"], (0, "new; exit 3")),
+    ],
+)
+def test_control_commands_follow_systemd_rules(convert, key, commands, expected):
+    result = convert(START + "\n".join(f"Exec{key}={command}" for command in commands))
+    script = getattr(options.of_service(result.spec), f"{key.lower()}_command")
+    variables = {"MAINPID": "7", "WORDS": "a b"}
+    run = subprocess.run(
+        ["/bin/sh", "-c", script], env=variables, capture_output=True, text=True, check=False
+    )
+    assert ((run.returncode, run.stdout), result.warnings) == (expected, [])
+
+
+@pytest.mark.parametrize(
+    ("own_lines", "other_lines", "runs_at_boot"),
+    [
+        ("RemainAfterExit=yes\n[Install]\nWantedBy=multi-user.target", "", True),
+        ("", "[Unit]\nRequires=job.service\nAfter=job.service", True),
+        ("", "", False),
+    ],
+)
+def test_oneshot_runs_at_boot_if_systemd_starts_it(
+    convert_units, own_lines, other_lines, runs_at_boot
+):
+    result = convert_units(
+        {"job.service": f"{SERVICE}Type=oneshot\n{own_lines}", "web.service": SERVICE + other_lines}
+    )
+    assert options.of_service(result.services()["job"]).run_at_boot == runs_at_boot
+    assert options.of_service(result.services()["web"]).run_at_boot
+    assert len(result.warnings) == (not runs_at_boot)
