@@ -108,6 +108,14 @@ class UsageReader:
         age = time.clock_gettime(time.CLOCK_BOOTTIME) - main.start_ticks / _TICKS
         return Usage(cpu, *memory, len(pids), time.time() - age, time.monotonic())
 
+    def list_pids(self, task: api.Task) -> list[int]:
+        """Return the visible processes of a task. Raise OSError if it has exited."""
+        is_process, pid = tasks.is_host_process(task), task.status.container.pid
+        owner = task.id if is_process else task.status.container.container_id
+        if owner and (cgroups := self._cgroups(pid, owner)):
+            return _members(next(iter(cgroups.values())))
+        return self._tree(pid) if is_process else []
+
     def _process(self, pid: int) -> _Process:
         # The second field is the program's name, which can contain any byte.
         values = (self._proc / f"{pid}/stat").read_bytes().rpartition(b") ")[2].split()

@@ -78,6 +78,11 @@ class TaskCondition(_Condition):
     LEASE_EXPIRED = "err", "lease expired: the node lost contact with the managers"
     MEMORY_EXCEEDED = "err", "restart requested: memory use is {}"
     """The agent asks the manager to replace the running task."""
+    LOOPBACK_ONLY = (
+        "err",
+        "listens only on {}, which published port {} cannot reach: make the program listen on {}",
+    )
+    """The task keeps running, and accepts only direct connections from its own host."""
     RELOAD_FAILED = "err", "reload failed: {}"
     """The task keeps running with its previous secrets and configs."""
     RELOADED = "message", "reloaded (version {})", r"reloaded \(version ([0-9]+)\)"

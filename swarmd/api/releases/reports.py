@@ -55,6 +55,12 @@ def has_output(task: api.Task) -> bool:
     return not is_rejected or TaskCondition.SETUP_FAILED.holds(task.status)
 
 
+def describe_unreachable_port(service: api.Service, progress: Progress) -> str:
+    """Return a warning if a published port cannot reach a running task, and otherwise ""."""
+    reason = next(filter(TaskCondition.LOOPBACK_ONLY.is_text, progress.reasons), "")
+    return reason and f"{service.spec.annotations.name} {reason}"
+
+
 def describe_pause(service: api.Service, view: api.Service) -> str:
     """Return a warning that the update is still paused. `view` is from `without_slots`."""
     name = service.spec.annotations.name

@@ -21,7 +21,7 @@ from swarmd.api.enums import ANY_ACTION
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers
 from swarmd.api.releases import canaries
-from swarmd.api.releases.reports import describe_pause
+from swarmd.api.releases.reports import describe_pause, describe_unreachable_port
 from swarmd.api.releases.verdicts import Progress, Verdict, evaluate, without_slots
 from swarmd.clock import time_limit
 from swarmd.ctl.client.connection import Control
@@ -90,6 +90,8 @@ async def converge(
             click.echo(f"{name} runs next: {format_next_run(service, time.time())}", err=True)
         elif services.is_per_node(service) and not progress.desired:
             click.echo(f"{name} has no tasks yet: no available node is suitable", err=True)
+        elif warning := describe_unreachable_port(service, progress):
+            click.echo(f"Warning: {printable(warning)}", err=True)
     for warning in filter(None, (waiter.warning for waiter in waiters)):
         click.echo(f"Warning: {warning}", err=True)
     await warn_of_node_problems(control, service_ids)

@@ -54,6 +54,9 @@ class TrafficRouter:
     async def wait_listening(self, task: api.Task) -> None:
         """Return when a started task can take over the connections of the task it replaces."""
 
+    async def watch_ports(self, task: api.Task, report: Callable[[str], None]) -> None:
+        """Report why the published ports cannot reach a running task, or "", until they can."""
+
     async def drain(self, task: api.Task) -> None:
         """Stop sending new connections to the task, and return when it is safe to stop it."""
 
@@ -401,16 +404,18 @@ class TaskManager:
                 await self._wait(controller)
             case Call.SHUTDOWN:
                 if self._status.state == api.TaskState.RUNNING:
-                    await self._router.drain(self._task)
+                    await self._router.drain(self.snapshot())
                 try:
                     await controller.shutdown()
                 except GoneError:
                     log.debug("nothing to shut down", extra=self._fields())
 
     async def _wait(self, controller: Controller) -> None:
-        """Wait for the task to exit. Meanwhile, reload it and watch its memory if required."""
+        """Wait for the task to exit. Meanwhile, reload it and watch its memory and ports."""
         threshold = options.of_task(self._task).restart_memory
-        if not threshold and not reloads.is_pending(self._task, self._status):
+        if not (threshold or self._task.endpoint.ports) and not reloads.is_pending(
+            self._task, self._status
+        ):
             await controller.wait()
             return
         upkeep = asyncio.create_task(self._maintain(threshold))
@@ -427,13 +432,20 @@ class TaskManager:
         if reloads.is_pending(task, self._status):
             error = await reload_task(task, lambda: self._resolve(task, Call.PREPARE), self._clock)
             self._annotate(reloads.acknowledgement(task), error)
-        if threshold and not tasks.belongs_to_job(task):
-            await memory_watch.watch(
-                threshold,
-                lambda: memory_watch.resident_bytes(task, self._status),
-                self._report_memory,
-                self._clock,
-            )
+        async with asyncio.TaskGroup() as group:
+            if task.endpoint.ports:
+                group.create_task(self._router.watch_ports(self.snapshot(), self._report_ports))
+            if threshold and not tasks.belongs_to_job(task):
+                await memory_watch.watch(
+                    threshold,
+                    lambda: memory_watch.resident_bytes(task, self._status),
+                    self._report_memory,
+                    self._clock,
+                )
+
+    def _report_ports(self, error: str) -> None:
+        if not self._status.err or TaskCondition.LOOPBACK_ONLY.holds(self._status):
+            self._annotate(self._status.message, error)
 
     def _report_memory(self, request: str) -> None:
         if request or TaskCondition.MEMORY_EXCEEDED.holds(self._status):

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from swarmd import api
 from swarmd.api import defaults, nodes, services, tasks, times
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import breakers, dependencies, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import canaries, reports, verdicts
@@ -22,6 +23,11 @@ class Status:
     service: api.Service
     progress: Progress
     warning: str = ""
+
+    @property
+    def has_error(self) -> bool:
+        """Whether a task reports an error that can hold up the service."""
+        return not all(map(TaskCondition.LOOPBACK_ONLY.is_text, self.progress.reasons))
 
 
 def is_working(tx: ReadTx, service: api.Service, now: float) -> bool:
@@ -68,7 +74,7 @@ def get_status(tx: ReadTx, deployment: Deployment, member: Deployment.Member) ->
 
 def cannot_progress(tx: ReadTx, status: Status, ignored: Collection[str], now: float) -> bool:
     """Return whether a service reports an error, or waits for a dependency that cannot finish."""
-    if status.progress.reasons:
+    if status.has_error:
         return True
     names = [name for name in dependencies.read(status.service.spec) if name not in ignored]
     unmet = start_order.unmet_dependencies(tx, status.service) if names else {}
@@ -111,7 +117,9 @@ def _evaluate(
         progress = dataclasses.replace(progress, verdict=Verdict.WAITING, is_final=False)
     elif services.is_per_node(service) and not progress.desired and not progress.is_final:
         warning = f"{service.spec.annotations.name} has no tasks yet: no available node is suitable"
-    return Status(service, progress, warning)
+    return Status(
+        service, progress, warning or reports.describe_unreachable_port(service, progress)
+    )
 
 
 def _awaits_update(tx: ReadTx, service: api.Service, current: Iterable[api.Task]) -> bool:

@@ -96,7 +96,7 @@ def find_detached_block(tx: ReadTx, deployment: Deployment, now: float) -> Fail 
     if not waiting or not _are_stuck(waiting, ()):
         return None
     delay = "no progress while another deployment waited"
-    blocked = (status for status in waiting.values() if status.progress.reasons)
+    blocked = (status for status in waiting.values() if status.has_error)
     return _failure([_describe_wait(tx, status, delay) for status in blocked])
 
 
@@ -212,7 +212,7 @@ def _has_steps(deployment: Deployment) -> bool:
 
 def _are_stuck(waiting: dict[str, Status], failed: Iterable[str]) -> bool:
     """Return whether each waiting service reports an error or depends on one that cannot finish."""
-    stuck = {*failed, *(name for name, status in waiting.items() if status.progress.reasons)}
+    stuck = {*failed, *(name for name, status in waiting.items() if status.has_error)}
     graph = {name: dependencies.read(status.service.spec) for name, status in waiting.items()}
     for name in dependencies.in_order(graph):
         if stuck.intersection(graph[name]):

@@ -15,12 +15,22 @@ from swarmd.api.settings import options
 from swarmd.clock import Clock, time_limit
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress import conntrack
-from workers.agent.networks.ingress.listeners import list_listeners
+from workers.agent.networks.ingress.listeners import list_listeners, list_task_listeners
 
 _DISCOVERY_TIMEOUT: Final = 1.0
 # By default, Traefik lists the tasks every 15 s and applies changes up to 2 s later.
 _TRAEFIK_REFRESH_SECONDS: Final = 20.0
 _TRAEFIK_USES_VIRTUAL_IP: Final = ("traefik.swarm.lbswarm", "traefik.docker.lbswarm")
+
+
+async def can_have_clients(task: api.Task) -> bool:
+    """Return whether connections may be on their way to a task. If in doubt, they may."""
+    if task.endpoint.ports or options.of_task(task).stop_delay:
+        return True
+    if not task.networks:
+        return False
+    listeners = await asyncio.to_thread(list_task_listeners, task)
+    return listeners is None or not all(listener.is_loopback for listener in listeners)
 
 
 async def wait_replacement_listed(task: api.Task, discovery: Discovery) -> None:

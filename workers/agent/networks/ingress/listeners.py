@@ -12,12 +12,16 @@ from typing import Final
 
 import psutil
 
+from swarmd import api
+from workers.task_usage import UsageReader
+
 _PROC: Final = Path("/proc")
 _LISTEN: Final = "0A"
 _UNCONNECTED: Final = "07"
 _FILES: Final = {"tcp": ("tcp", "tcp6"), "udp": ("udp", "udp6")}
 _IPV4_MAPPED: Final = "0000000000000000FFFF0000"
-_ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104  not used for binding
+_IPV6_LOOPBACK: Final = "00000000000000000000000001000000"
+ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104  not used for binding
 _TASK_CGROUP: Final = re.compile(r"/swarmd/[^/\n]+/([^/\n]+)")
 
 
@@ -31,6 +35,7 @@ class Listener:
     inode: str
     backlog: int = field(default=0, compare=False)
     """The number of connections that are waiting to be accepted."""
+    is_loopback: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +63,23 @@ def list_listeners(protocol: str, process: str = "self") -> Iterator[Listener]:
             continue  # IPv6 is disabled, or the process has exited
 
 
+def list_task_listeners(task: api.Task) -> list[Listener] | None:
+    """Return the listeners of a task's processes, or None if they cannot be inspected."""
+    try:
+        pids = UsageReader().list_pids(task)
+        files = {target for pid in pids for target in _open_files(_PROC / str(pid))}
+    except OSError:
+        return None
+    if not any(target.startswith("socket:") for target in files):
+        return [] if files else None
+    return [
+        listener
+        for protocol in _FILES
+        for listener in list_listeners(protocol, str(task.status.container.pid))
+        if f"socket:[{listener.inode}]" in files
+    ]
+
+
 def _parse_listeners(protocol: str, rows: Iterable[str]) -> Iterator[Listener]:
     ephemeral = _ephemeral_ports()
     state = _LISTEN if protocol == "tcp" else _UNCONNECTED
@@ -71,7 +93,9 @@ def _parse_listeners(protocol: str, rows: Iterable[str]) -> Iterator[Listener]:
         if protocol == "udp" and int(port, 16) in ephemeral:
             continue  # a client socket that is waiting for a response
         backlog = int(fields[4].split(":")[1], 16)
-        yield Listener(protocol, _parse_address(address), int(port, 16), fields[9], backlog)
+        ipv4 = _parse_address(address)
+        is_loopback = ipv4.startswith("127.") or address == _IPV6_LOOPBACK
+        yield Listener(protocol, ipv4, int(port, 16), fields[9], backlog, is_loopback)
 
 
 def _ephemeral_ports() -> range:
@@ -82,7 +106,7 @@ def _ephemeral_ports() -> range:
 def _parse_address(text: str) -> str:
     """Parse a hex address in host byte order. Return "" for an IPv6-only address."""
     if not text.strip("0"):
-        return _ANY_ADDRESS
+        return ANY_ADDRESS
     if len(text) > 8:  # noqa: PLR2004  hex digits of an IPv4 address
         if not text.startswith(_IPV4_MAPPED):
             return ""

@@ -16,9 +16,18 @@ from swarmd.api.tasks import is_wanted_job
 from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
 from workers.agent.networks.discovery import Discovery
-from workers.agent.networks.ingress import conntrack, liveness, plan, readiness, routes, ruleset
+from workers.agent.networks.ingress import (
+    conntrack,
+    liveness,
+    loopback,
+    plan,
+    readiness,
+    routes,
+    ruleset,
+)
 from workers.agent.networks.ingress.balancer import Balancer
 from workers.agent.networks.ingress.drain import (
+    can_have_clients,
     has_dns,
     wait_dns_expired,
     wait_drained,
@@ -116,13 +125,18 @@ class RoutingMesh(TrafficRouter):
     async def wait_listening(self, task: api.Task) -> None:
         await readiness.wait_listening(task, self._discovery, self._clock)
 
+    async def watch_ports(self, task: api.Task, report: Callable[[str], None]) -> None:
+        await loopback.watch(task, self._discovery, report, self._clock)
+
     async def drain(self, task: api.Task) -> None:
         """Stop routing new connections to a task, and wait for pending ones to be accepted.
 
-        Returns immediately if the task has neither published ports nor a DNS name.
+        Returns immediately if the task cannot have clients.
         """
-        await wait_replacement_listed(task, self._discovery)
         address = _ingress_address(task) if self._is_installed else ""
+        if not (address or await can_have_clients(task)):
+            return
+        await wait_replacement_listed(task, self._discovery)
         if address or task.id in self._discovery.tasks:
             self._draining.add(task.id)
             self.refresh()
@@ -134,8 +148,7 @@ class RoutingMesh(TrafficRouter):
         with contextlib.suppress(TimeoutError):
             async with time_limit(_DRAIN_TIMEOUT):
                 await self._loop.sync()
-                pid = next((pid for local, pid in self._processes() if local.id == task.id), 0)
-                await wait_drained(address, pid, self._clock)
+                await wait_drained(address, task.status.container.pid, self._clock)
 
     async def _watch_discovery(self) -> None:
         async for _ in self._discovery.changes():

@@ -52,7 +52,8 @@ class ConflictDetector:
                 continue
             direct.add(key)
             # Until a task is running, its health check must not be balanced to another replica.
-            if listener.address and not pid:
+            # A loopback listener can only be reached directly.
+            if listener.address and (not pid or listener.is_loopback):
                 taken.add((listener.address, *key))
                 programs |= {} if is_own else {key: str(owner)}
         self._log_changes(programs, contested, published)

@@ -85,6 +85,6 @@ def _is_alive(pid: int) -> bool:
 
 
 def _listening_ports(pid: int) -> frozenset[int]:
-    return frozenset(
-        listener.port for listener in list_listeners("tcp", str(pid)) if listener.address
-    )
+    """Include loopback listeners, so that the task's error is reported without a delay."""
+    listeners = list_listeners("tcp", str(pid))
+    return frozenset(item.port for item in listeners if item.address or item.is_loopback)

@@ -19,6 +19,7 @@ from ipaddress import IPv4Address
 from typing import Final
 
 from workers.agent.networks.ingress import plan
+from workers.agent.networks.ingress.listeners import ANY_ADDRESS
 from workers.agent.networks.ingress.plan import Peer, Plan, PublishedPort
 from workers.agent.networks.ingress.tables import Chain, Elements, Table, round_robin
 from workers.agent.networks.overlay import desired
@@ -28,7 +29,6 @@ MARK: Final = 0x5D000000
 MARK_MASK: Final = 0xFF000000
 REPLY_BIT: Final = 0x01000000
 """Part of MARK, but cleared in the packet mark of a request."""
-ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104  not used for binding
 FORWARD_ADDRESS: Final = "240.93.0.1"
 _LOCAL_ZONE: Final = 0xFFFF  # conntrack zone of connections from local containers
 LOCAL_ZONE_RULE: Final = f'iifname "sw*" fib daddr type local ct original zone set {_LOCAL_ZONE}'

@@ -41,7 +41,7 @@ def task_rules(task: api.Task, service: FoundService | None) -> tuple[str, ...]:
         return ()
     allowed, rejected = [], []
     for port in task.endpoint.ports:
-        binding = _bind_address(task, port, service)
+        binding = bind_address(task, port, service)
         is_direct = (
             port.publish_mode == api.PortConfig.HOST or port.published_port == port.target_port
         )
@@ -59,7 +59,7 @@ def task_rules(task: api.Task, service: FoundService | None) -> tuple[str, ...]:
     return (*bridges, *allowed, *rejected) if rejected else ()
 
 
-def _bind_address(task: api.Task, port: api.PortConfig, service: FoundService | None) -> str:
+def bind_address(task: api.Task, port: api.PortConfig, service: FoundService | None) -> str:
     """Prefer the service's current address, because a change does not replace its tasks."""
     if service is not None and port in service.ports:
         return listening.bind_address(service.listen, port)
