@@ -68,9 +68,11 @@ class InvalidArgumentError(SwarmError):
 
 class NotFoundError(SwarmError):
     status = Status.NOT_FOUND
+    kind = object_id = ""  # unknown if the error came from another process
 
     def __init__(self, kind: str, object_id: str) -> None:
         super().__init__(f"{kind} {object_id} not found")
+        self.kind, self.object_id = kind, object_id
 
 
 class AlreadyExistsError(SwarmError):

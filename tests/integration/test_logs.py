@@ -200,3 +200,39 @@ def test_failed_job_is_reported_by_a_name_that_selects_its_logs(node: RealNode):
     name = re.search(r"(job\.\S+) exited with 3", result.stderr)[1]
     assert name in node.ctl("service", "ps", "job").stdout.split()
     assert (["failing"], []) == logs(node, "service", "logs", "--raw", name)
+
+
+@pytest.fixture(scope="module")
+def shop(node: RealNode) -> None:
+    for name in ("api", "worker"):
+        label = "--label=com.docker.stack.namespace=shop"
+        create(node, f"shop_{name}", f"echo first; echo {name}; sleep 1000", label)
+
+
+@pytest.mark.usefixtures("shop")
+def test_stack_logs_show_only_the_services_of_the_stack(node: RealNode):
+    command = ("stack", "logs", "--raw", "--tail=1", "shop")
+    wait(lambda: logs(node, *command) == (["api", "worker"], []), "the last line of each service")
+    for name in ("web", ""):
+        assert f"Error: stack {name} not found\n" == node.ctl("stack", "logs", name).stderr
+
+
+@pytest.mark.usefixtures("shop")
+@pytest.mark.parametrize(
+    ("command", "hint"),
+    [
+        *(
+            (f"service {verb} api", "did you mean shop_api?")
+            for verb in ("ps", "rm", "stop", "start", "restart", "inspect", "history", "update")
+        ),
+        *((f"{verb} api", "did you mean shop_api?") for verb in ("ps", "logs", "stats", "explain")),
+        ("exec api true", "did you mean shop_api?"),
+        ("service scale api=2", "did you mean shop_api?"),
+        ("service restart api.1", "did you mean shop_api.1?"),
+        ("service restart shop_*", "for the whole stack, run `swarmctl stack restart shop`"),
+        ("logs shop", "for the whole stack, run `swarmctl stack logs shop`"),
+    ],
+)
+def test_unknown_service_has_a_suggestion(node: RealNode, command: str, hint: str):
+    result = node.ctl(*command.split())
+    assert (1, f"{hint}\n") == (result.returncode, result.stderr.partition("not found: ")[2])

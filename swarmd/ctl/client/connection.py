@@ -16,7 +16,7 @@ import click
 
 from swarmd.ctl.output.table import printable_text
 from swarmd.ctl.settings import Settings
-from swarmd.errors import ExitStatus, SwarmError
+from swarmd.errors import ExitStatus, NotFoundError, SwarmError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.rpc.lists import call_with_retry, get_status_name
 
@@ -111,6 +111,12 @@ class Control:
         """Call a method of the control API by name."""
         return await getattr(self.api, method)(request, **options)
 
+    async def describe_error(self, error: SwarmError) -> str:
+        """Return an error's message, with a suggestion if a service was not found."""
+        from swarmd.ctl.client import suggestions  # noqa: PLC0415 - deferred for startup time
+
+        return await suggestions.describe_error(self.pages, error)
+
     def _get_origin(self) -> tuple[str, bytes]:
         from swarmd.rpc import origin  # noqa: PLC0415 - deferred for startup time
 
@@ -136,7 +142,10 @@ def with_control(
     def call(settings: Settings, *arguments: Any, **options: Any) -> int | None:
         async def run(relay: "Relay | None") -> int | None:
             async with connect(settings, relay) as control:
-                return await command(control, *arguments, **options)
+                try:
+                    return await command(control, *arguments, **options)
+                except NotFoundError as error:
+                    raise SwarmError(await control.describe_error(error)) from error
 
         with start_relay(settings) as relay:  # ssh connects while the imports continue
             import asyncio  # noqa: PLC0415

@@ -26,7 +26,10 @@ async def select(control: Control, name: str) -> Selection:
     Raise if the service is stopped.
     """
     service_name, dot, replica = name.partition(".")  # service names contain no dots
-    service = await resolve(control, "service", service_name)
+    try:
+        service = await resolve(control, "service", service_name)
+    except NotFoundError:
+        raise NotFoundError("service", name) from None  # a suggestion must keep the slot
     require_started(service)
     if not dot:
         return Selection(name, service, None)

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes
-from swarmd.api.labels import ONE_OFF
+from swarmd.api.labels import ONE_OFF, STACK
 from swarmd.ctl.client.connection import Control
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.rpc.lists import KINDS, get_status_name, read_list
@@ -56,6 +56,12 @@ async def list_tasks(
 async def list_labelled(control: Control, kind: str, labels: Mapping[str, str]) -> list[Any]:
     """List the objects that have all of the labels. An empty value matches any value."""
     return await _list(control, kind, labels=labels)
+
+
+async def list_stack_objects(control: Control, kind: str, stack: str) -> dict[str, Any]:
+    """Fetch the stack's objects of one kind, by full name."""
+    objects = await list_labelled(control, kind, {STACK: stack})
+    return {obj.spec.annotations.name: obj for obj in objects}
 
 
 async def list_named(control: Control, kind: str, names: Iterable[str]) -> dict[str, Any]:

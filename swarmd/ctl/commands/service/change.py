@@ -357,7 +357,7 @@ async def scale(
             failed_slots = await find_failed_slots(control, service)
             await _scale(control, service, count)
         except SwarmError as error:
-            click.echo(f"Error: {name}: {error}", err=True)
+            click.echo(f"Error: {name}: {await control.describe_error(error)}", err=True)
             failed = 1
         else:
             click.echo(f"{name} scaled to {count}")

@@ -86,7 +86,7 @@ async def ps(control: Control, names: tuple[str, ...], **flags: Any) -> int:
         try:
             services.append(await resolve(control, "service", name))
         except SwarmError as error:
-            click.echo(f"Error: {error}", err=True)
+            click.echo(f"Error: {await control.describe_error(error)}", err=True)
             exit_status = 1
     if services:
         tasks = await list_tasks(control, service_ids=[service.id for service in services])

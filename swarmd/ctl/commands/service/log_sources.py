@@ -9,7 +9,13 @@ from typing import Final
 from swarmd import api
 from swarmd.api.runtime import task_logs
 from swarmd.ctl.client.connection import CALL_TIMEOUT_SECONDS, Control
-from swarmd.ctl.client.resolve import display_name, list_named, list_tasks, resolve
+from swarmd.ctl.client.resolve import (
+    display_name,
+    list_named,
+    list_stack_objects,
+    list_tasks,
+    resolve,
+)
 from swarmd.errors import NotFoundError
 
 _REPLICA: Final = re.compile(r"(.+)\.([1-9][0-9]{0,8})")
@@ -32,12 +38,21 @@ async def find_sources(control: Control, kinds: Sequence[str], names: Sequence[s
     """Look up each name in `kinds`, in order, and then among the removed tasks."""
     sources = Sources()
     for name in names:
+        if "stack" in kinds:
+            await _add_stack(control, name, sources)
+            continue
         found = "service" in kinds and (
             await _add_service(control, name, sources) or await _add_replica(control, name, sources)
         )
         if not (found or await _add_task(control, name, sources)):
             raise NotFoundError(" or ".join(kinds), name)
     return sources
+
+
+async def _add_stack(control: Control, name: str, sources: Sources) -> None:
+    if not (name and (services := await list_stack_objects(control, "service", name))):
+        raise NotFoundError("stack", name)
+    sources.services |= {service.id: key for key, service in services.items()}
 
 
 async def _add_service(control: Control, name: str, sources: Sources) -> bool:

@@ -1,4 +1,4 @@
-"""The `swarmctl service logs` command, and the code that it shares with `task logs`.
+"""The `swarmctl service logs` command, and the code that all log commands share.
 
 Each line is prefixed with its task, and a task's stderr is written to stderr. If some logs are
 unavailable, the command prints the rest, reports the error and exits with a non-zero status.
@@ -80,7 +80,7 @@ _OPTIONS: Final = (
 
 
 def logs_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the flags shared by `service logs` and `task logs`."""
+    """Add the flags that all log commands share."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command

@@ -12,7 +12,7 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.labels import STACK, VERSION_OF
+from swarmd.api.labels import VERSION_OF
 from swarmd.api.releases import canaries
 from swarmd.api.releases.equivalence import keep_stored_form
 from swarmd.api.releases.payload_versions import base_name
@@ -22,7 +22,7 @@ from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.artifacts import pin_artifacts
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.image_digests import keep_digest, pin_images
-from swarmd.ctl.client.resolve import list_labelled, list_named
+from swarmd.ctl.client.resolve import list_named, list_stack_objects
 from swarmd.ctl.compose.objects import IMAGE_LABEL, LOCAL_NETWORKS
 from swarmd.ctl.compose.stack import Stack
 from swarmd.errors import (
@@ -55,12 +55,6 @@ class DeploySettings(NamedTuple):
     """Encoded registry credentials, by image. Other images keep their current credentials."""
     resolve_image: str
     """When to pin image tags to digests: always, changed or never."""
-
-
-async def list_stack_objects(control: Control, kind: str, stack: str) -> dict[str, Any]:
-    """Fetch the stack's objects of one kind, by full name."""
-    objects = await list_labelled(control, kind, {STACK: stack})
-    return {obj.spec.annotations.name: obj for obj in objects}
 
 
 async def prepare(

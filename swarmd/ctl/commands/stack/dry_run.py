@@ -14,7 +14,7 @@ from swarmd.api.releases.payload_versions import next_version
 from swarmd.api.settings import options
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.releases import call_releases
-from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
+from swarmd.ctl.client.resolve import display_name, list_all, list_stack_objects, list_tasks
 from swarmd.ctl.client.secret_versions import latest_versions
 from swarmd.ctl.commands.stack import deploy
 from swarmd.ctl.compose.stack import Stack
@@ -29,7 +29,7 @@ async def describe_deployment(
 ) -> list[str]:
     """Return the lines of a plan. Raise SwarmError if the manager would reject the deployment."""
     await deploy.check_external(control, stack)
-    existing = await deploy.list_stack_objects(control, "service", stack.name)
+    existing = await list_stack_objects(control, "service", stack.name)
     obsolete = deploy.obsolete_services(stack, existing) if settings.prune else []
     lines = [f"Would remove service {display_name(service)}" for service in obsolete]
     objects = await deploy.fetch_references(control, stack)

@@ -15,9 +15,9 @@ from swarmd.api.releases import canaries
 from swarmd.api.settings import option_support
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.releases import call_releases
-from swarmd.ctl.client.resolve import list_tasks
+from swarmd.ctl.client.resolve import list_stack_objects, list_tasks
 from swarmd.ctl.client.updating import update_service
-from swarmd.ctl.commands.stack.deploy import Reporter, list_stack_objects, remove, wrap_rpc_error
+from swarmd.ctl.commands.stack.deploy import Reporter, remove, wrap_rpc_error
 from swarmd.ctl.output.table import printable, printable_text
 from swarmd.ctl.rollout.converge import converge
 from swarmd.ctl.rollout.following import Options

@@ -1,0 +1,223 @@
+"""The `swarmctl stack deploy` and `config` commands, which read Compose files."""
+
+import asyncio
+import os
+import sys
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+import click
+
+from swarmd import api
+from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
+from swarmd.api.runtime import images
+from swarmd.api.settings import cluster_warnings
+from swarmd.api.settings.node_reports import wait_for_reports
+from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.client.image_digests import RESOLVE_IMAGE_ENV
+from swarmd.ctl.client.references import find_registry_auth
+from swarmd.ctl.client.resolve import list_all, list_stack_objects
+from swarmd.ctl.commands.stack.deploy import (
+    DeploySettings,
+    network_warnings,
+    prepare,
+)
+from swarmd.ctl.completion import complete_files
+from swarmd.ctl.compose import host_services
+from swarmd.ctl.compose.network_support import excluded_node_warnings, with_cluster_networks
+from swarmd.ctl.compose.project import LoadContext, Project, load, read_file
+from swarmd.ctl.compose.stack import Stack, build_stack
+from swarmd.ctl.compose.text import MAX_FILE_BYTES
+from swarmd.ctl.compose.yaml_writer import with_absolute_paths, write
+from swarmd.ctl.output.table import printable
+from swarmd.ctl.rollout.following import Options, deployment_options, run_deployment
+from swarmd.ctl.values import Strings, flatten
+from swarmd.errors import SwarmError
+
+_STDIN: Final = "-"
+_files_option: Final = click.option(
+    "-c",
+    "--compose-file",
+    "files",
+    type=Strings(),
+    multiple=True,
+    required=True,
+    shell_complete=complete_files,
+    help="Compose file, or - for standard input (repeatable; later files override earlier ones)",
+)
+
+
+@click.command(
+    "deploy",
+    cls=SwarmCommand,
+    examples="""
+    swarmctl stack deploy -c compose.yml shop
+    swarmctl stack deploy -c compose.yml -c compose.production.yml --prune shop
+    swarmctl stack deploy -c compose.yml --dry-run shop
+    """,
+)
+@click.argument("name", metavar="STACK")
+@_files_option
+@click.option(
+    "--prune", is_flag=True, help="Remove services that are no longer in the Compose files"
+)
+@click.option(
+    "--with-registry-auth",
+    is_flag=True,
+    help="Send your `docker login` credentials to the nodes",
+)
+@click.option(
+    "--resolve-image",
+    type=click.Choice(("always", "changed", "never")),
+    default="always",
+    show_default=True,
+    envvar=RESOLVE_IMAGE_ENV,
+    show_envvar=True,
+    help="When to pin image tags to digests",
+)
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Show what would change and which tasks would be replaced, and change nothing",
+)
+@click.option(
+    "--rollback-on-failure",
+    is_flag=True,
+    help="Roll back the whole stack if a service fails or --timeout expires",
+)
+@deployment_options
+@with_control
+async def deploy_command(
+    control: Control,
+    name: str,
+    files: tuple[tuple[str, ...], ...],
+    *,
+    prune: bool,
+    with_registry_auth: bool,
+    resolve_image: str,
+    dry_run: bool,
+    rollback_on_failure: bool,
+    options: Options,
+) -> int:
+    """Create or update a stack and wait for it to converge
+
+    The leader runs the deployment, so it continues if this command is interrupted. If another
+    deployment of the stack is running, this one waits for it.
+    """
+    if dry_run and options.is_json:
+        raise click.UsageError("--dry-run has no JSON output: omit --format")
+    members = await wait_for_reports(lambda: list_all(control, "node"))
+    networks = await list_all(control, "network")
+    context = with_cluster_networks(_load_context(flatten(files)), members, networks)
+    if not context.attaches_host_processes:
+        current = await list_stack_objects(control, "service", name)
+        specs = {key.removeprefix(f"{name}_"): service.spec for key, service in current.items()}
+        context = replace(context, deployed=specs)
+    desired = await asyncio.to_thread(_read_stack, name, flatten(files), context)
+    for notice in (*desired.notices, *excluded_node_warnings(desired, members, networks)):
+        click.echo(f"warning: {printable(notice)}", err=True)
+    credentials = await _find_credentials(desired) if with_registry_auth else {}
+    settings = DeploySettings(prune, credentials, resolve_image)
+    if dry_run:
+        from swarmd.ctl.commands.stack.dry_run import describe_deployment  # noqa: PLC0415
+
+        for line in await describe_deployment(control, desired, settings):
+            click.echo(printable(line))
+        await _print_deploy_warnings(control, desired, members)
+        return 0
+
+    request = StartDeploymentRequest(
+        action=Deployment.DEPLOY, subject=name, prune=prune, rollback_on_failure=rollback_on_failure
+    )
+
+    async def add_specs(request: StartDeploymentRequest) -> None:
+        specs = await prepare(control, desired, settings, options.report)
+        request.ClearField("specs")
+        request.specs.extend(specs.values())
+        await _print_deploy_warnings(control, desired, members)
+
+    async def deploy_from_client() -> int:
+        from swarmd.ctl.commands.stack import older_managers  # noqa: PLC0415
+
+        if not request.specs:
+            await add_specs(request)
+        return await older_managers.deploy(control, request, options)
+
+    return await run_deployment(control, request, options, deploy_from_client, add_specs)
+
+
+async def _find_credentials(desired: Stack) -> dict[str, str]:
+    credentials = {}
+    used = {spec.task.container.image for spec in desired.services.values()}
+    for image in filter(lambda image: not images.is_host(image), used):
+        credentials[image] = await asyncio.to_thread(find_registry_auth, image)
+        if not credentials[image]:
+            click.echo(f"warning: --with-registry-auth: no login for {image}", err=True)
+    return credentials
+
+
+async def _print_deploy_warnings(
+    control: Control, desired: Stack, members: Sequence[api.Node]
+) -> None:
+    deployed = await list_stack_objects(control, "network", desired.name)
+    for warning in network_warnings(desired, deployed):
+        click.echo(f"warning: {printable(warning)}", err=True)
+    for service_name, spec in desired.services.items():
+        for warning in cluster_warnings.of_service(spec, members):
+            click.echo(f"warning: {service_name}: {warning}", err=True)
+
+
+def _read_stack(name: str, files: list[str], context: LoadContext) -> Stack:
+    project = _read_project(files, context)
+    desired = build_stack(name, project, context)
+    host_services.check(desired, project, context)
+    return desired
+
+
+def _load_context(files: list[str]) -> LoadContext:
+    """Create a context based in the first file's directory, or the current one for stdin."""
+    if not files:
+        raise click.BadParameter("the file name is empty", param_hint="--compose-file")
+    directory = Path.cwd() if files[0] == _STDIN else Path(files[0]).absolute().parent
+    return LoadContext(directory, os.environ, read_file)
+
+
+def _read_project(files: list[str], context: LoadContext, *, interpolate: bool = True) -> Project:
+    contents = []
+    for file in files:
+        try:
+            data = _read_stdin() if file == _STDIN else read_file(Path(file))
+        except OSError as error:
+            raise SwarmError(f"cannot read {file}: {error.strerror}") from error
+        contents.append(("standard input" if file == _STDIN else file, data))
+    return load(contents, context, interpolate=interpolate)
+
+
+def _read_stdin() -> bytes:
+    return sys.stdin.buffer.read(MAX_FILE_BYTES + 1)
+
+
+@click.command(
+    cls=SwarmCommand,
+    examples="swarmctl stack config -c compose.yml -c compose.production.yml | "
+    "swarmctl stack deploy -c - shop",
+)
+@_files_option
+@click.option("--skip-interpolation", is_flag=True, help="Do not substitute environment variables")
+def config(files: tuple[tuple[str, ...], ...], *, skip_interpolation: bool) -> None:
+    """Print the merged Compose files with variables substituted"""
+    names = flatten(files)
+    context = _load_context(names)
+    try:
+        project = _read_project(names, context, interpolate=not skip_interpolation)
+    except SwarmError as error:
+        raise click.ClickException(str(error)) from error
+    for notice in project.notices:
+        click.echo(f"warning: {notice}", err=True)
+    value = project.value
+    if context.directory != Path.cwd() and not skip_interpolation:
+        value = with_absolute_paths(value, context)
+    click.echo(write(value, escape=not skip_interpolation), nl=False)

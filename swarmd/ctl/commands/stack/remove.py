@@ -1,0 +1,60 @@
+"""The `swarmctl stack remove` command."""
+
+from typing import Any
+
+import click
+
+from swarmd.api.lifecycle.dependencies import dependents_first
+from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.client.resolve import list_stack_objects
+from swarmd.ctl.commands.stack.deploy import (
+    KINDS,
+    remove,
+)
+from swarmd.ctl.rollout.stopped_tasks import wait_for_tasks_to_stop
+from swarmd.errors import SwarmError
+from swarmd.timeouts import OPTIONAL_TIMEOUT
+
+
+@click.command("remove", cls=SwarmCommand)
+@click.argument("names", metavar="STACK...", nargs=-1, required=True)
+@click.option(
+    "-d",
+    "--detach/--no-detach",
+    default=True,
+    help="Do not wait for tasks to stop (the default; use --detach=false to wait)",
+)
+@OPTIONAL_TIMEOUT
+@with_control
+async def remove_command(
+    control: Control, names: tuple[str, ...], *, detach: bool, timeout_seconds: float | None
+) -> int:
+    """Remove stacks with their services, secrets, configs and networks"""
+    status = 0
+    detach = detach and timeout_seconds is None  # --timeout implies waiting
+    for name in names:
+        objects = {kind: await list_stack_objects(control, kind, name) for kind in KINDS}
+        if not any(objects.values()):
+            click.echo(f"Nothing found in stack: {name}", err=True)
+        for batch in dependents_first(objects.pop("service")):
+            for service in batch:
+                status |= await _try_remove(control, "service", service)
+            if not detach:
+                status |= await wait_for_tasks_to_stop(
+                    control, [service.id for service in batch], timeout_seconds
+                )
+        for kind, by_name in objects.items():
+            for _, obj in sorted(by_name.items()):
+                status |= await _try_remove(control, kind, obj)
+    return status
+
+
+async def _try_remove(control: Control, kind: str, obj: Any) -> int:
+    """Remove an object and return an exit status, so that a failure does not stop the caller."""
+    try:
+        await remove(control, kind, obj, click.echo)
+    except SwarmError as error:
+        click.echo(str(error), err=True)
+        return 1
+    return 0
