@@ -17,7 +17,7 @@ _T = TypeVar("_T")
 _LOCAL_RESTARTS: Final = re.compile(r" ?\(local restarts: ([0-9]{1,9})\)")
 _RESTART_NOTICE: Final = ": restart "
 _BEFORE_OUTPUT: Final = re.compile(
-    r"(?:health checks failed in a row|unhealthy container)(?=: )|(?=; last status: )"
+    r"(?:health checks failed in a row|unhealthy container)(?=: )|(?=; (?:last status|output): )"
     r'|expanding (?:env "[^="]*|map entry "[^"]*")(?==)'  # releases before 0.4.0 quote the value
 )
 _PREREQUISITES: Final = ("command", "dir", "user", "groups", "env-file", "path", "sandbox")
@@ -85,6 +85,8 @@ class TaskCondition(_Condition):
     """The task keeps running, and accepts only direct connections from its own host."""
     RELOAD_FAILED = "err", "reload failed: {}"
     """The task keeps running with its previous secrets and configs."""
+    UNCLEAN_STOP = "err", "unclean stop: {}"
+    """The task was killed after its grace period, or its stop command failed."""
     RELOADED = "message", "reloaded (version {})", r"reloaded \(version ([0-9]+)\)"
     """The task has the secrets and configs of this spec version."""
     STOPPING = "message", "stopping for node shutdown"
@@ -136,6 +138,11 @@ def waits_for_node(status: api.TaskStatus) -> bool:
     return bool(status.err) and (
         TaskCondition.PINNED.holds(status) or TaskCondition.KEPT.holds(status)
     )
+
+
+def with_output(cause: str, output: str) -> str:
+    """Append text that the task wrote to an error, in a form that `split_output` recognizes."""
+    return f"{cause}; output: {output}" if output else cause
 
 
 def split_output(text: str) -> tuple[str, str]:

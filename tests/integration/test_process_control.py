@@ -274,3 +274,24 @@ def test_listener_receives_the_service_name_and_does_not_block_shutdown():
         create(node, "--name web", "sleep", "1000")
         assert 0 == node.swarmd("stop", "--tasks").returncode
         wait(lambda: not node.processes(), "all processes to exit", SECONDS)
+
+
+def test_reload_uses_the_signal_or_the_command(node: RealNode):
+    service_id, output = create_server(node, "again", "")
+    assert "--reload-signal SIGNAL again" in node.ctl("service", "reload", "again").stderr
+    ctl(node, "service update --reload-signal HUP again")
+    assert "again.2\n" == ctl(node, "service reload again.2")
+    wait(lambda: len(lines(output)) == 3, "the signal", SECONDS)
+    command = '! grep bad "$CREDENTIALS_DIRECTORY/conf/site" && kill -HUP $MAINPID'
+    ctl(node, "service update again --label-rm swarmd.reload-signal --reload-command", command)
+    wait(lambda: len(lines(output)) == 5, "the new tasks", SECONDS)
+    before = node.running(service_id)
+    ctl(node, "config update again", write(node, "two"))
+    wait(lambda: lines(output)[5:] == ["two"] * 2, "the reloads", SECONDS)
+    node.ctl("config", "update", "again", write(node, "bad"))
+    paused = api.UpdateStatus.UpdateState.PAUSED
+    wait(lambda: update_state(node, service_id) == paused, "the pause", SECONDS)
+    result = node.ctl("service", "reload", "again")
+    assert "the reload command failed (exit status 1); output: bad" in result.stderr
+    assert (1, before) == (result.returncode, node.running(service_id))
+    ctl(node, "service rm again")

@@ -13,6 +13,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api
+from swarmd.api.lifecycle import reloads
 from swarmd.api.runtime import exec_requests
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock, SystemClock
@@ -39,7 +40,7 @@ from swarmd.system.etcd_program import etcd_unavailable_reason
 from workers.agent.agent import Agent
 from workers.agent.calls.exec import ExecHandler
 from workers.agent.calls.server import CallServer
-from workers.agent.calls.signals import signal_tasks
+from workers.agent.calls.signals import reload_tasks, signal_tasks
 from workers.agent.calls.stats import send_stats
 from workers.agent.certificates.enrollment import enroll
 from workers.agent.certificates.renewal import Renewal
@@ -176,6 +177,7 @@ async def run_agent(
         calls = CallServer(
             {
                 "signal": partial(signal_tasks, tasks),
+                reloads.OPERATION: partial(reload_tasks, tasks),
                 exec_requests.OPERATION: ExecHandler(
                     tasks, config.hostname, enabled=config.exec != "disabled"
                 ),

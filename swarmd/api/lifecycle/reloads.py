@@ -1,13 +1,32 @@
 """The protocol for giving a running task new secrets and configs.
 
 The manager changes the references and the spec version of the task, and labels it. The agent then
-replaces the files, sends the service's reload signal and acknowledges the version in the status
+replaces the files, reloads the program and acknowledges the version in the status
 message. Both sides derive their next step from the task, so either can restart at any point.
 """
+
+from typing import Final
 
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.runtime import images
+from swarmd.api.settings import options
+
+OPERATION: Final = "reload"
+"""The node call that runs the reload commands of the tasks in a SignalRequest."""
+COMMAND_TIMEOUT: Final = 60.0
+
+
+def is_configured(spec: api.ServiceSpec) -> bool:
+    """Return whether the service has a reload signal, or a reload command that applies to it."""
+    values = options.of_service(spec)
+    has_command = bool(values.reload_command) and images.is_host(spec.task.container.image)
+    return has_command or values.reload_signal is not None
+
+
+def has_command(task: api.Task) -> bool:
+    return bool(options.of_task(task).reload_command) and images.is_host(task.spec.container.image)
 
 
 def mark_requested(task: api.Task, now: float) -> None:

@@ -240,8 +240,8 @@ class ServiceOptions:
         "swarmd.reload-signal",
         option_types.SIGNAL,
         Scope.SERVICE,
-        "If only the contents of secrets or configs change, replace the files and send this signal"
-        " instead of restarting the tasks",
+        "Signal for `service reload`. If only the contents of secrets or configs change, replace"
+        " the files and send it instead of restarting the tasks",
         example="HUP",
         feature=_SINCE_0_3,
     )

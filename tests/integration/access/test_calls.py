@@ -76,6 +76,8 @@ async def test_objects_of_another_stack_cannot_be_named(admin):
     signal = SignalRequest(task_ids=[task.id], signal=9).SerializeToString()
     opening = CallFrame.Open(operation="signal", request=signal)
     assert "send signal 9 to bank_web" in await deployer.refusal("NodeCalls.CallNode", open=opening)
+    opening.operation = "reload"
+    assert "reload bank_web" in await deployer.refusal("NodeCalls.CallNode", open=opening)
     for name in ("Releases.ListStackRevisions", "Releases.RestoreStack"):
         await deployer.refusal(name, GetMessageClass(METHODS[name].input_type)(name="bank"))
     for action in Deployment.Action.values():

@@ -127,6 +127,17 @@ class Reloadable(Controller, Protocol):
         """Write the secrets and configs that the controller was created with."""
 
 
+@runtime_checkable
+class RunsCommands(Controller, Protocol):
+    """A controller that supports reload and stop commands."""
+
+    async def run_reload_command(self) -> None:
+        """Run the task's reload command. Raise ExecutorError with its output if it fails."""
+
+    async def stop_problem(self) -> str:
+        """Return why the finished shutdown was not graceful, or "" if nothing is known."""
+
+
 class Executor(Protocol):
     """An engine that runs tasks on this host."""
 

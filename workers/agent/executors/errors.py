@@ -43,3 +43,7 @@ class ExitError(ExecutorError):
     def __init__(self, code: int, reason: str = "") -> None:
         super().__init__(reason or f"task: non-zero exit ({code})")
         self.code = code
+
+
+def killed_message(grace_seconds: float) -> str:
+    return f"killed after the stop grace period ({grace_seconds:g}s)"

@@ -1,15 +1,16 @@
-"""Replace a running task's secrets and configs, and send it the reload signal."""
+"""Replace a running task's secrets and configs, and reload its program."""
 
 from collections.abc import Callable
 from typing import Final
 
-from swarmd import api
-from swarmd.api import tasks
+from swarmd import api, masking
+from swarmd.api import conditions, tasks
 from swarmd.api.conditions import TaskCondition
+from swarmd.api.lifecycle import reloads
 from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
-from workers.agent.executors import Controller, Reloadable
+from workers.agent.executors import Controller, Reloadable, RunsCommands
 from workers.agent.executors.errors import ExecutorError, RejectedError, TemporaryError
 
 log = get_logger(__name__)
@@ -38,12 +39,33 @@ async def reload_task(
             return ""
 
 
+async def run_command(task: api.Task, controller: Controller | None) -> None:
+    """Run the task's reload command, or raise ExecutorError."""
+    if not (reloads.has_command(task) and isinstance(controller, RunsCommands)):
+        raise RejectedError("the task has no reload command")
+    try:
+        await controller.run_reload_command()
+    except TemporaryError:
+        raise
+    except ExecutorError as error:
+        raise ExecutorError(mask_error(task, str(error))) from error
+
+
+def mask_error(task: api.Task, text: str) -> str:
+    """Hide credentials in an error, and the task's variables in any output that it quotes."""
+    cause, output = conditions.split_output(text)
+    return masking.hide_credentials(cause + masking.hide_values(output, task.spec.container.env))
+
+
 async def _reload_once(task: api.Task, controller: Controller) -> None:
     try:
-        signum = options.of_task(task).reload_signal
-        if signum is None or not isinstance(controller, Reloadable):
+        signum, has_command = options.of_task(task).reload_signal, reloads.has_command(task)
+        if not (signum or has_command) or not isinstance(controller, Reloadable):
             raise RejectedError("this task cannot be reloaded")
         await controller.replace_files()
-        await controller.signal(signum)
+        if signum and not has_command:
+            await controller.signal(signum)
+        else:
+            await run_command(task, controller)
     finally:
         await controller.close()

@@ -4,6 +4,7 @@ Nothing here depends on a session, so a restarted agent supervises its tasks wit
 """
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable
 from random import Random
 from typing import Final
@@ -11,7 +12,7 @@ from typing import Final
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd import api, masking
-from swarmd.api import conditions, equality, tasks, times
+from swarmd.api import conditions, defaults, equality, tasks, times
 from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.lifecycle import reloads
 from swarmd.api.scheduling.node_problems import ProblemKind
@@ -20,7 +21,7 @@ from swarmd.backoff import Backoff
 from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
 from swarmd.system.shortages import is_shortage
-from workers.agent.executors import Controller, PublishesPorts, Reloadable
+from workers.agent.executors import Controller, PublishesPorts, Reloadable, RunsCommands
 from workers.agent.executors.errors import (
     AlreadyStartedError,
     ExecutorError,
@@ -31,9 +32,10 @@ from workers.agent.executors.errors import (
     RejectedError,
     RestartRequestedError,
     TemporaryError,
+    killed_message,
 )
 from workers.agent.tasks import memory_watch, task_steps
-from workers.agent.tasks.reloads import reload_task
+from workers.agent.tasks.reloads import mask_error, reload_task, run_command
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.statuses import Statuses
 from workers.agent.tasks.task_steps import Call, Step
@@ -67,6 +69,7 @@ class TrafficRouter:
 _MIN_RETRY_SECONDS: Final = 1.0
 _MAX_RETRY_SECONDS: Final = 30.0
 _ENGINE_TIMEOUT: Final = 5.0
+_KILLED_EXIT_CODE: Final = 137
 _STARTUP_CALLS: Final = frozenset({Call.PREPARE, Call.START})
 _STARTED: Final = frozenset({api.TaskState.STARTING, api.TaskState.RUNNING})
 
@@ -227,6 +230,13 @@ class TaskManager:
         await self._controller.signal(signum)
         log.info("task signalled", extra=self._fields(signal=signum))
 
+    async def reload(self) -> None:
+        """Run the task's reload command, or raise ExecutorError."""
+        if self._status.state not in _STARTED or self._controller is None:
+            raise GoneError("the task is not running")
+        await run_command(self._task, self._controller)
+        log.info("task reloaded", extra=self._fields())
+
     def retry(self) -> None:
         """Retry a failed step immediately, because one of its dependencies has changed."""
         if self._in_backoff:
@@ -308,6 +318,7 @@ class TaskManager:
 
     async def _run_step(self, step: Step) -> None:
         """Run a step, retrying temporary errors, and record the resulting state."""
+        began = self._clock.monotonic()
         self._backoff.reset()
         while True:
             try:
@@ -333,8 +344,23 @@ class TaskManager:
                 container, ports = await self._container_status(), await self._port_status()
                 if step.call is Call.START and container is not None:
                     await self._wait_listening(container, ports)
-                self._set_status(step.state, self._message(step), container, ports)
+                is_stop = step.call is Call.SHUTDOWN
+                err = await self._stop_error(container, began) if is_stop else ""
+                self._set_status(step.state, self._message(step), container, ports, err=err)
                 return
+
+    async def _stop_error(self, container: api.ContainerStatus | None, began: float) -> str:
+        """Return the status error of a shutdown that was not graceful, or ""."""
+        problem, grace = "", defaults.stop_grace(self._task.spec)
+        if container is not None and isinstance(self._controller, RunsCommands):
+            with contextlib.suppress(TemporaryError):
+                problem = await self._controller.stop_problem()
+        was_killed = container is not None and container.exit_code == _KILLED_EXIT_CODE
+        if not problem and was_killed and 0 < grace <= self._clock.monotonic() - began:
+            problem = killed_message(grace)
+        if problem:
+            log.warning("task did not stop gracefully", extra=self._fields(reason=problem))
+        return problem and TaskCondition.UNCLEAN_STOP.text(problem)
 
     def _message(self, step: Step) -> str:
         """Return a step's status message. A task that restarts locally needs no reload."""
@@ -493,9 +519,7 @@ class TaskManager:
             self._failures.clear_unless_repeated()
 
     async def _fail(self, error: Exception) -> None:
-        cause, output = conditions.split_output(str(error) or type(error).__name__)
-        output = masking.hide_values(output, self._task.spec.container.env)
-        message = masking.hide_credentials(cause + output)
+        message = mask_error(self._task, str(error) or type(error).__name__)
         if isinstance(error, ExecutorError):
             log.warning("task failed", extra=self._fields(reason=message))
         else:

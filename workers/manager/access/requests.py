@@ -14,7 +14,6 @@ from swarmd import api
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.exec_pb2 import ExecRequest
-from swarmd.api.protos.signals_pb2 import SignalRequest
 from swarmd.api.protos.stats_pb2 import StatsRequest
 from swarmd.api.releases import payload_versions
 from swarmd.api.runtime import exec_requests
@@ -212,8 +211,7 @@ def call_node(request: Request) -> None:
         command = decode(ExecRequest, opening.request)
         task = _get_task(request.tx, command.task_id)
         specs.check_exec(request.tx, request.permissions, task, command)
-    elif opening.operation == targets.SIGNAL:
-        signal = decode(SignalRequest, opening.request)
+    elif (signal := targets.signal_request(opening)) is not None:
         for task_id in signal.task_ids:
             stack = targets.stack(_get_task(request.tx, task_id))
             replace(request, message=signal).require(Grant.OPERATOR, stack)

@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 from google.protobuf.descriptor import MethodDescriptor
 
 from swarmd import api
-from swarmd.api.lifecycle import one_off
+from swarmd.api.lifecycle import one_off, reloads
 from swarmd.api.protos.deployments_pb2 import (
     Deployment,
     StartDeploymentRequest,
@@ -20,7 +20,6 @@ from swarmd.rpc.node_calls import decode
 from swarmd.store import ReadTx
 from workers.manager.access.permissions import stack_of
 
-SIGNAL: Final = "signal"
 _KINDS: Final = ("service", "task", "secret", "config", "network", "volume")
 _TABLE_BY_FIELD: Final = {
     **{f"{kind}_id": f"{kind}s" for kind in _KINDS},
@@ -83,7 +82,7 @@ def describe(tx: ReadTx, method: MethodDescriptor, request: Any) -> str:
         return f"run `{command} {request.subject[:_MAX_NAME_LENGTH]}`"
     verb = _VERBS.get(method.name) or re.sub(r"(?<=[a-z])(?=[A-Z])", " ", method.name).lower()
     if isinstance(request, SignalRequest):
-        verb = f"send signal {request.signal} to"
+        verb = f"send signal {request.signal} to" if request.signal else "reload"
     elif isinstance(request, api.UpdateServiceRequest) and request.rollback:
         verb = "roll back service"
     names = list(dict.fromkeys(annotations(obj).name for obj in find(tx, request)))
@@ -97,12 +96,19 @@ def describe(tx: ReadTx, method: MethodDescriptor, request: Any) -> str:
     return f"{verb} {', '.join(names)}".rstrip()
 
 
+def signal_request(opening: CallFrame.Open) -> SignalRequest | None:
+    """Return the request of a call that signals or reloads tasks. A reload has no signal."""
+    if opening.operation == reloads.OPERATION:
+        return SignalRequest(task_ids=decode(SignalRequest, opening.request).task_ids)
+    return decode(SignalRequest, opening.request) if opening.operation == "signal" else None
+
+
 def describe_change(tx: ReadTx, method: MethodDescriptor, request: Any) -> Change | None:
     """Describe a request before it is served. Return None if it needs no entry of this kind."""
     if isinstance(request, CallFrame):
-        if request.open.operation != SIGNAL:
+        request = signal_request(request.open)
+        if request is None:
             return None  # exec has its own entry
-        request = decode(SignalRequest, request.open.request)
     if getattr(request, "dry_run", False) or getattr(request, "only_if_blocked", False):
         return None
     services = {

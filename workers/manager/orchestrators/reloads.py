@@ -18,7 +18,7 @@ _STABLE_SECONDS: Final = 30.0
 
 def reload(tx: WriteTx, service: api.Service, task: api.Task, now: float) -> api.Task | None:
     """Ask the task's agent to reload it. Return None if the task must be replaced instead."""
-    if options.of_service(service.spec).reload_signal is None:
+    if not reloads.is_configured(service.spec):
         return None
     node = tx.nodes.get(task.node_id)
     if not _is_stable(task, now) or node is None or not options.is_supported(_OPTION, node):
@@ -40,8 +40,8 @@ def reload(tx: WriteTx, service: api.Service, task: api.Task, now: float) -> api
     if is_dirty(service, updated, node) or artifacts.of_task(updated) != artifacts.of_task(task):
         return None
     updated.spec_version.CopyFrom(service.spec_version)
-    signal = service.spec.annotations.labels[_OPTION.label]
-    updated.service_annotations.labels[_OPTION.label] = signal
+    if signal := service.spec.annotations.labels.get(_OPTION.label):
+        updated.service_annotations.labels[_OPTION.label] = signal
     new_task.mark_update(updated, service)
     reloads.mark_requested(updated, now)
     return tx.tasks.update(updated)

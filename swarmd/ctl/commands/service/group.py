@@ -22,6 +22,9 @@ _COMMANDS: Final = {
     "restart": LazyCommand(
         f"{_PACKAGE}.restart", "Perform a rolling restart of services or replicas", _LIFECYCLE
     ),
+    "reload": LazyCommand(
+        f"{_PACKAGE}.signals", "Reload services or replicas without restarting them", _LIFECYCLE
+    ),
     "signal": LazyCommand(
         f"{_PACKAGE}.signals", "Send a signal to services or replicas", _LIFECYCLE
     ),

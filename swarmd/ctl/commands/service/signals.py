@@ -1,4 +1,4 @@
-"""The `swarmctl service signal` command."""
+"""The `swarmctl service signal` and `swarmctl service reload` commands."""
 
 import asyncio
 from collections import defaultdict
@@ -8,8 +8,10 @@ import click
 
 from swarmd import api
 from swarmd.api import tasks
+from swarmd.api.lifecycle import reloads
 from swarmd.api.protos.signals_pb2 import SignalReply, SignalRequest
 from swarmd.api.runtime import signals
+from swarmd.api.settings import options
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client import replicas
 from swarmd.ctl.client.connection import Control, with_control
@@ -19,6 +21,8 @@ from swarmd.ctl.output.table import printable
 from swarmd.errors import FailedPreconditionError, SwarmError
 
 _MAX_CONCURRENT_NODES: Final = 16
+_RUN_COMMAND: Final = 0  # in place of a signal
+_RELOAD_TIMEOUT: Final = reloads.COMMAND_TIMEOUT + 30
 
 
 def _parse_signal(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
@@ -44,30 +48,79 @@ async def signal(control: Control, signum: int, names: tuple[str, ...]) -> int:
     The main process of each running task receives the signal. If it exits, the restart policy
     applies. For a global service, SLOT is the name of a node.
     """
-    targets: dict[str, api.Task] = {}
+    targets = []
     for name in names:
-        targets |= {task.id: task for task in await _running_tasks(control, name)}
-    by_node: defaultdict[str, list[str]] = defaultdict(list)
-    for task in targets.values():
-        by_node[task.node_id].append(task.id)
+        selection = await replicas.select(control, name)
+        targets += [(task, signum) for task in await _running_tasks(control, selection)]
+    return await _send_all(control, targets)
+
+
+@click.command(
+    cls=SwarmCommand,
+    examples="""
+    swarmctl service reload web
+    swarmctl service reload web.2 proxy
+    """,
+)
+@click.argument("names", metavar="SERVICE[.SLOT]...", **name_arguments("service"))
+@with_control
+async def reload(control: Control, names: tuple[str, ...]) -> int:
+    """Reload services or replicas without restarting them
+
+    Each running task runs its --reload-command, or else its main process receives the
+    --reload-signal. If the command fails or takes more than a minute, the task keeps running. For
+    a global service, SLOT is the name of a node.
+    """
+    targets = []
+    for name in names:
+        selection = await replicas.select(control, name)
+        running = await _running_tasks(control, selection)
+        targets += [(task, _reload_signal(selection.service, task)) for task in running]
+    return await _send_all(control, targets)
+
+
+def _reload_signal(service: api.Service, task: api.Task) -> int:
+    if reloads.has_command(task):
+        return _RUN_COMMAND
+    # A new signal does not replace the tasks, so their labels may lack it.
+    if signum := options.of_service(service.spec).reload_signal:
+        return signum
+    name = display_name(service)
+    if reloads.is_configured(service.spec):
+        raise FailedPreconditionError(
+            f"{display_name(task)} started before {name} had a reload command: finish its update"
+        )
+    alternative = " or --reload-command" if tasks.is_host_process(task) else ""
+    raise FailedPreconditionError(
+        f"{name} has no reload signal or command: set one with `swarmctl service update"
+        f" --reload-signal SIGNAL {name}`{alternative}, or run `swarmctl service restart {name}`"
+    )
+
+
+async def _send_all(control: Control, targets: list[tuple[api.Task, int]]) -> int:
+    """Send each task its signal, print the results and return the exit status."""
+    batches: defaultdict[tuple[str, int], list[str]] = defaultdict(list)
+    for task, signum in targets:
+        batches[task.node_id, signum].append(task.id)
     limit = asyncio.Semaphore(_MAX_CONCURRENT_NODES)
     results = await asyncio.gather(
-        *(_send(control, node_id, task_ids, signum, limit) for node_id, task_ids in by_node.items())
+        *(_send(control, node_id, ids, signum, limit) for (node_id, signum), ids in batches.items())
     )
     errors = {task_id: reason for result in results for task_id, reason in result.items()}
-    for task in targets.values():
-        if task.id in errors:
-            click.echo(printable(f"Error: {display_name(task)}: {errors[task.id]}"), err=True)
+    for task_id, name in {task.id: display_name(task) for task, _ in targets}.items():
+        if task_id in errors:
+            lines = f"Error: {name}: {errors[task_id]}".splitlines()
+            click.echo("\n  ".join(map(printable, lines)), err=True)
         else:
-            click.echo(display_name(task))
+            click.echo(name)
     return 1 if errors else 0
 
 
-async def _running_tasks(control: Control, name: str) -> list[api.Task]:
-    selected = await replicas.selected_tasks(control, await replicas.select(control, name))
+async def _running_tasks(control: Control, selection: replicas.Selection) -> list[api.Task]:
+    selected = await replicas.selected_tasks(control, selection)
     running = [task for task in selected if tasks.is_running(task) and tasks.is_wanted_job(task)]
     if not running:
-        raise FailedPreconditionError(f"{name} has no running task")
+        raise FailedPreconditionError(f"{selection.name} has no running task")
     return sorted(running, key=lambda task: (task.slot, task.node_id))
 
 
@@ -80,7 +133,16 @@ async def _send(
     request = SignalRequest(task_ids=task_ids, signal=signum).SerializeToString()
     try:
         async with limit:
-            reply = await call_node(control.channel, node_id, "signal", request)
+            if signum == _RUN_COMMAND:
+                reply = await call_node(
+                    control.channel,
+                    node_id,
+                    reloads.OPERATION,
+                    request,
+                    timeout_seconds=_RELOAD_TIMEOUT,
+                )
+            else:
+                reply = await call_node(control.channel, node_id, "signal", request)
     except SwarmError as error:
         return dict.fromkeys(task_ids, str(error))
     return dict(SignalReply.FromString(reply).errors)

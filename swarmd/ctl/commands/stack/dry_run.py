@@ -8,6 +8,7 @@ from swarmd import api, masking
 from swarmd.api import services
 from swarmd.api.display.words import counted
 from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import reloads
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.releases import revisions, spec_diff
 from swarmd.api.releases.payload_versions import next_version
@@ -174,7 +175,7 @@ def _only_reloads(old: api.ServiceSpec, new: api.ServiceSpec) -> bool:
     }
     before, after = (api.ServiceSpec(task=spec.task, endpoint=spec.endpoint) for spec in (old, new))
     return (
-        options.of_service(new).reload_signal is not None
+        reloads.is_configured(new)
         and options.task_settings(old) == options.task_settings(new)
         and all(
             (change.setting, change.key) in files and change.old is not None

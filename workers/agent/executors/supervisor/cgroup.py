@@ -92,6 +92,15 @@ def _move_processes_to_leaf(unit: Path) -> None:
             (leaf / "cgroup.procs").write_text(pid)
 
 
+def members_of(cgroup: Path) -> list[int]:
+    """Return the PIDs in a cgroup, including nested cgroups that the task created."""
+    pids: list[int] = []
+    for directory, _, _ in os.walk(cgroup):
+        with contextlib.suppress(OSError):  # The cgroup was removed, so it has no members.
+            pids += map(int, Path(directory, "cgroup.procs").read_text().split())
+    return pids
+
+
 @dataclass(slots=True)
 class TaskCgroup:
     """The cgroups of one task. The first one tracks its processes."""
@@ -116,12 +125,7 @@ class TaskCgroup:
                 os.kill(pid, signal.SIGKILL)
 
     def members(self) -> list[int]:
-        """Return the PIDs in the cgroup, including nested cgroups that the task created."""
-        pids: list[int] = []
-        for directory, _, _ in os.walk(self.hierarchies[0][1]):
-            with contextlib.suppress(OSError):  # The cgroup was removed, so it has no members.
-                pids += map(int, Path(directory, "cgroup.procs").read_text().split())
-        return pids
+        return members_of(self.hierarchies[0][1])
 
     def is_empty(self) -> bool:
         version, path = self.hierarchies[0]

@@ -70,7 +70,7 @@ class Runner:
                 key.data()
             self._reap()
             for check in self._overdue():
-                _respond(check.number, is_late=True)
+                _respond(check.number, is_late=True, said=_decode(check.captured))
                 self._abort(check)
         for check in self._running.values():
             _kill(check.pid)
@@ -141,7 +141,7 @@ class Runner:
             _respond(
                 check.number,
                 code=os.waitstatus_to_exitcode(status),
-                said=captured.decode(errors="replace").strip(),
+                said=_decode(captured),
                 why_not=exec_error.decode(errors="replace"),
             )
 
@@ -168,6 +168,10 @@ def _pipe(parent_fds: contextlib.ExitStack, child_fds: contextlib.ExitStack) -> 
     child_fds.callback(os.close, writer)
     os.set_blocking(reader, False)
     return reader, writer
+
+
+def _decode(output: bytes) -> str:
+    return output.decode(errors="replace").strip()
 
 
 def _read_available(descriptor: int) -> bytes:

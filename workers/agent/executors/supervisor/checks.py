@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from swarmd.launcher import python_command
+from swarmd.supervision.exits import describe_exit
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.supervisor import command, lookup, private_supervisord
 from workers.agent.executors.supervisor.health import HealthCheck, Result
@@ -63,13 +64,26 @@ class Checks:
 
         Raise TemporaryError if the runner itself exits, which does not count as a failed check.
         """
+        return _parse_result(check, await self._request(child, check.timeout))
+
+    async def run_command(self, child: Child, seconds: float) -> tuple[str, str]:
+        """Run another command like a check. Return how it failed, if it did, and its output."""
+        response = await self._request(child, seconds)
+        if response.get("is_late"):
+            return f"timed out after {seconds:g}s", response.get("said", "")
+        if exec_error := response["why_not"]:
+            return f"failed: {exec_error}", ""
+        code = response["code"]
+        return f"failed ({describe_exit(code)})" if code else "", response["said"]
+
+    async def _request(self, child: Child, seconds: float) -> dict[str, Any]:
         requests = await self._ensure_runner()
         self._number += 1
         number = self._number
         response = self._pending[number] = asyncio.get_running_loop().create_future()
-        _send(requests, number=number, timeout=check.timeout, child=child.to_dict())
+        _send(requests, number=number, timeout=seconds, child=child.to_dict())
         try:
-            return _parse_result(check, await response)
+            return await response
         finally:
             del self._pending[number]
             if response.cancelled():

@@ -20,14 +20,14 @@ from pathlib import Path
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import tasks, times
+from swarmd.api import conditions, tasks, times
 from swarmd.api.conditions import TaskLabel
-from swarmd.api.lifecycle import node_loss
+from swarmd.api.lifecycle import node_loss, reloads
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.runtime import confinement
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.settings import options
-from swarmd.clock import Clock
+from swarmd.clock import Clock, time_limit
 from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import MountedVolume
@@ -48,10 +48,12 @@ from workers.agent.executors.supervisor import (
     exec_process,
     health,
     lookup,
+    main_process,
     output,
     program,
     replaced_paths,
     sandbox,
+    survivors,
 )
 from workers.agent.executors.supervisor.checks import Checks, build_child, in_task
 from workers.agent.executors.supervisor.credentials import TaskCredentials
@@ -151,10 +153,12 @@ class SupervisorController:
             client = await self._link.wait_connected()
             await self._network.isolate(client.url)
             await client.start(self._task.id)
-        status = await self._link.wait(self._task.id, lambda s: s.ended or s.state == "RUNNING")
-        if status.failure or (status.ended and service.notify):
-            await self._raise_for_exit(await self._wait_exited())
-        if not status.ended:
+        status = await self._link.wait(
+            self._task.id, lambda s: _main_has_exited(s) or s.state == "RUNNING"
+        )
+        if status.failure or (_main_has_exited(status) and service.notify):
+            await self._raise_for_exit(await self._wait_replaceable())
+        if not _main_has_exited(status):
             await self._watch_health(Health(), {HealthState.HEALTHY, HealthState.UNHEALTHY})
         if was_started:
             raise AlreadyStartedError(f"task {self._task.id} was already started")
@@ -164,7 +168,7 @@ class SupervisorController:
         with self._following_paths():
             if not (await self._require_status()).ended:
                 await self._watch_health(Health(HealthState.HEALTHY), {HealthState.UNHEALTHY})
-            await self._raise_for_exit(await self._wait_exited())
+            await self._raise_for_exit(await self._wait_replaceable())
 
     async def shutdown(self) -> None:
         """Send the stop signal, then SIGKILL after the grace period; wait for all processes."""
@@ -176,13 +180,23 @@ class SupervisorController:
         await self._stop(client.kill)
 
     async def signal(self, signum: int) -> None:
-        status = await self._link.status(self._task.id)
-        if status is None or not status.pid:
-            raise GoneError("the task is not running")
+        status = await self._require_running()
+        pid = main_process.find(status, sandbox=options.of_task(self._task).sandbox)
         try:
-            os.kill(status.pid, signum)  # supervisord cannot send real-time signals
+            os.kill(pid, signum)  # supervisord cannot send real-time signals
         except OSError as error:
-            raise ExecutorError(f"cannot signal process {status.pid}: {error.strerror}") from error
+            raise ExecutorError(f"cannot signal process {pid}: {error.strerror}") from error
+
+    async def run_reload_command(self) -> None:
+        status, text = await self._require_running(), options.of_task(self._task).reload_command
+        child = main_process.shell_command(text, await self._context(status), status)
+        failure, printed = await self._checks.run_command(child, reloads.COMMAND_TIMEOUT)
+        if failure:
+            raise ExecutorError(conditions.with_output(f"the reload command {failure}", printed))
+
+    async def stop_problem(self) -> str:
+        status = await self._link.status(self._task.id)
+        return status.stop_problem if status else ""
 
     async def replace_files(self) -> None:
         status, host = await self._require_status(), await self._host()
@@ -202,7 +216,8 @@ class SupervisorController:
         self._plan, self._stop_requested = None, False
 
     async def remove(self) -> None:
-        await self.terminate()
+        status = await self._link.status(self._task.id)
+        await (self.shutdown() if status and status.survivors else self.terminate())
         await self._link.remove(self._task.id)
         await self._credentials.discard()
         await asyncio.wrap_future(self._dirs.remove(self._task.id))
@@ -334,6 +349,8 @@ class SupervisorController:
             unavailable=unavailable,
             port=self._network.port,
         )
+        if stop_command := options.of_task(self._task).stop_command:
+            settings = replace(settings, stop_command=stop_command)
         if variables := self._network.environment():
             settings = replace(settings, environment=variables | settings.environment)
         return self._confine(settings, container) if confinement.level_of(self._task) else settings
@@ -380,7 +397,7 @@ class SupervisorController:
         if check is None:
             return
         health_waiter = asyncio.create_task(self._wait_health(check, initial, states))
-        exit_waiter = asyncio.create_task(self._wait_exited())
+        exit_waiter = asyncio.create_task(self._wait_main_exited())
         try:
             await asyncio.wait({health_waiter, exit_waiter}, return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -388,7 +405,8 @@ class SupervisorController:
                 waiter.cancel()
             await asyncio.gather(health_waiter, exit_waiter, return_exceptions=True)
         if not exit_waiter.cancelled():
-            await self._raise_for_exit(exit_waiter.result())
+            exit_waiter.result()
+            await self._raise_for_exit(await self._wait_replaceable())
             return
         current = health_waiter.result()
         if current.state is HealthState.UNHEALTHY:
@@ -471,19 +489,53 @@ class SupervisorController:
             raise _gone_error(self._task.id)
         return status
 
+    async def _require_running(self) -> ProgramStatus:
+        status = await self._link.status(self._task.id)
+        if status is None or not status.pid or status.survivors:
+            raise GoneError("the task is not running")
+        return status
+
+    async def _wait_replaceable(self) -> ProgramStatus:
+        """Wait until the main process has exited and another task can take its place."""
+        status = await self._wait_main_exited()
+        if not (status.ended or tasks.belongs_to_job(self._task)):
+            status = await self._wait_briefly(lambda s: s.ended)
+            if killed := await asyncio.to_thread(survivors.kill_listeners, status.survivors):
+                status = await self._wait_briefly(lambda s: killed.isdisjoint(s.survivors))
+            if status.survivors and survivors.may_overlap(self._task):
+                return status
+        return status if status.ended else await self._wait_exited()
+
+    async def _wait_briefly(self, until: Callable[[ProgramStatus], bool]) -> ProgramStatus:
+        with contextlib.suppress(TimeoutError):
+            async with time_limit(survivors.WAIT_SECONDS):
+                await self._link.wait(self._task.id, until)
+        return await self._wait_status(lambda _: True)
+
+    async def _wait_main_exited(self) -> ProgramStatus:
+        return await self._wait_status(_main_has_exited)
+
     async def _wait_exited(self) -> ProgramStatus:
-        """Wait for the program to exit, delete its credentials, and return its final status."""
+        return await self._wait_status(lambda status: status.ended)
+
+    async def _wait_status(self, until: Callable[[ProgramStatus], bool]) -> ProgramStatus:
+        """Wait for a status, and delete the program's credentials if it has ended."""
         try:
-            status = await self._link.wait(self._task.id, lambda status: status.ended)
+            status = await self._link.wait(self._task.id, until)
         except GoneError:
             await self._credentials.discard()
             raise
-        await self._credentials.discard()
+        if status.ended:
+            await self._credentials.discard()
         return status
 
     async def _has_exited(self) -> bool:
         status = await self._link.status(self._task.id)
         return status is None or status.ended
+
+
+def _main_has_exited(status: ProgramStatus) -> bool:
+    return status.ended or bool(status.survivors)
 
 
 def _waits_for_dependencies(task: api.Task) -> bool:

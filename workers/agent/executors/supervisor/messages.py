@@ -15,7 +15,7 @@ supervisord imports this module, so it must use only the standard library.
 import functools
 import json
 from collections.abc import Mapping
-from dataclasses import MISSING, dataclass, field, fields
+from dataclasses import MISSING, dataclass, field, fields, replace
 from enum import StrEnum
 from typing import Any, Final, NamedTuple, Self
 
@@ -121,6 +121,7 @@ class ProgramSettings:
     wait_for_children: bool = False
     path_rules: list[PathRule] = field(default_factory=list)
     sandbox: bool = False  # use Landlock, and PID and IPC namespaces
+    stop_command: str = ""
 
     def to_dict(self) -> dict[str, Any]:
         """Return the non-default fields, plus `limits`, which the 0.1.0 plugin requires."""
@@ -163,9 +164,18 @@ class ProgramStatus:
     started_at: float = 0.0
     ended_at: float = 0.0
     cgroups: list[str] = field(default_factory=list)  # paths of its cgroup.procs files
+    # Only `getChanges` returns the remaining fields.
+    announced_pid: int = 0  # from MAINPID= in a notification; not verified
+    survivors: list[int] = field(default_factory=list)  # after the main process exited by itself
+    stop_problem: str = ""  # why the stop was not graceful
 
     def to_dict(self) -> dict[str, Any]:
-        return _fields(self)
+        values = _fields(self).items()
+        return {name: value for name, value in values if value or name not in _ADDED_STATUS}
+
+    def without_added_fields(self) -> Self:
+        """Return the status in the form that every agent accepts."""
+        return replace(self, **{name: _defaults(ProgramStatus)[name] for name in _ADDED_STATUS})
 
     @classmethod
     def from_dict(cls, received: Mapping[str, Any]) -> Self:
@@ -210,12 +220,13 @@ class PluginInfo:
         return cls(received["version"], frozenset(received["settings"]))
 
 
+_ADDED_STATUS: Final = ("announced_pid", "survivors", "stop_problem")
 _ADDED_SETTINGS: Final = frozenset(  # Settings introduced after 0.1.0.
     {
         "exit_codes",
         *("stop_as_group", "umask", "nice", "capability_add", "capability_drop", "notify"),
         *("notify_timeout", "runtime_directories", "runtime_directory_mode", "wait_for_children"),
-        *("log_targets", "path_rules", "sandbox"),
+        *("log_targets", "path_rules", "sandbox", "stop_command"),
     }
 )
 FIRST_PLUGIN: Final = PluginInfo(  # This version has no `getPlugin` method.

@@ -246,6 +246,7 @@ def _setup_settings(
         notify=False,
         notify_timeout=0.0,
         wait_for_children=False,
+        stop_command="",
     )
 
 

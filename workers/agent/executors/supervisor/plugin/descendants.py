@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import Final
 
-from workers.agent.executors.supervisor.leftovers import orphans
+from workers.agent.executors.supervisor.leftovers import oldest_orphan, orphans
 from workers.agent.executors.supervisor.plugin.process_scanner import ProcessScanner
 from workers.agent.executors.supervisor.plugin.task import KILL_TIMEOUT, TaskProcess
 
@@ -97,11 +97,13 @@ class Descendants:
 
     def _check_running(self, watch: _Watch) -> None:
         process, pids = watch.process, self._members(watch)
-        if pids:
+        if process.is_running_stop_command:
+            self.discard(process.settings.id)  # A new watch begins after the command.
+        elif pids:
             # Align the checks, so that all tasks share one wake-up.
             watch.due = (time.monotonic() // _RUN_POLL_SECONDS + 1) * _RUN_POLL_SECONDS
             if process.pid not in pids:  # Report and signal a live PID, never a reused one.
-                process.pid = min(orphans(pids))
+                process.pid = oldest_orphan(pids)
                 process.config.owner.on_change(process)
         elif pids is not None:
             process.finalize()
@@ -111,13 +113,19 @@ class Descendants:
 
         A parent is expected to stop its own children, so they are signalled only after it exits.
         """
+        process, now = watch.process, time.monotonic()
         if pids := self._members(watch):
-            unsignalled = orphans(pids) - watch.signalled
+            process.record_remaining(pids)
+            as_group = process.survivors and process.settings.stop_as_group and not watch.signalled
+            unsignalled = (set(pids) if as_group else orphans(pids)) - watch.signalled
             watch.signalled |= unsignalled
-            _send_signal(unsignalled, watch.process.settings.stop_signal)
-            watch.due = time.monotonic() + _STOP_POLL_SECONDS
+            _send_signal(unsignalled, process.settings.stop_signal)
+            # Most exit at once, and a restart is waiting for that.
+            watch.due = now + min(max(now - watch.began, _KILL_POLL_SECONDS), _STOP_POLL_SECONDS)
         elif pids is not None:
-            watch.process.finalize()
+            process.finalize()
+            if not watch.signalled and (killing := self._watches.get(process.settings.id)):
+                killing.due = watch.due  # An exit without children needs no second scan.
 
     def _kill(self, watch: _Watch) -> None:
         process, was_abandoned = watch.process, watch.phase is _Phase.ABANDONED

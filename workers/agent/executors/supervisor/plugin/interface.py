@@ -129,6 +129,7 @@ class SwarmdInterface:
         for status in changes.programs:
             if self._tasks.processes[status.id].settings.path_rules:
                 status.cgroups[:] = ["/dev/null/a command in a confined task needs swarmd 0.4.0"]
+        changes.programs[:] = [status.without_added_fields() for status in changes.programs]
         return changes.to_json()
 
     def getChanges(self, boot: str, number: int, notify_path: str) -> str:

@@ -23,7 +23,13 @@ class NotifySocket:
     Any local process can send to it, so `accepts` checks each sender's PID and UID.
     """
 
-    def __init__(self, timeout: float, accepts: Callable[[int, int], bool]) -> None:
+    def __init__(
+        self,
+        timeout: float,
+        accepts: Callable[[int, int], bool],
+        on_main_pid: Callable[[int], None],
+    ) -> None:
+        self._on_main_pid = on_main_pid
         self._accepts = accepts
         self._deadline = time.monotonic() + (timeout or math.inf)
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
@@ -56,7 +62,7 @@ class NotifySocket:
             except OSError:
                 return
             pid, uid, _ = _CREDENTIALS.unpack(ancillary[0][2])
-            if not self.is_ready and self._accepts(pid, uid):
+            if (not self.is_ready or b"MAINPID=" in message) and self._accepts(pid, uid):
                 self._apply(message)
 
     def handle_error(self) -> None:
@@ -70,6 +76,8 @@ class NotifySocket:
             name, _, value = line.partition(b"=")
             if line == b"READY=1":
                 self.is_ready = True
+            elif name == b"MAINPID" and re.fullmatch(rb"\d{1,9}", value):
+                self._on_main_pid(int(value))
             elif name == b"STATUS":
                 self.status = value[:_MAX_STATUS_BYTES].decode(errors="replace")
             elif name == b"EXTEND_TIMEOUT_USEC" and re.fullmatch(rb"\d{1,20}", value):

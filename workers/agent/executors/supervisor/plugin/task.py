@@ -13,6 +13,7 @@ import signal
 import time
 from collections.abc import Iterable
 from contextlib import AbstractContextManager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, Protocol
 
@@ -21,8 +22,14 @@ from supervisor.options import ProcessConfig
 from supervisor.process import Subprocess
 from supervisor.states import ProcessStates, getProcessStateDescription
 
+from workers.agent.executors.errors import killed_message
+from workers.agent.executors.supervisor import main_process
 from workers.agent.executors.supervisor.cgroup import CgroupTree, TaskCgroup
-from workers.agent.executors.supervisor.leftovers import INSTANCE_VARIABLE, TASK_VARIABLE
+from workers.agent.executors.supervisor.leftovers import (
+    INSTANCE_VARIABLE,
+    TASK_VARIABLE,
+    oldest_orphan,
+)
 from workers.agent.executors.supervisor.messages import ProgramSettings, ProgramStatus
 from workers.agent.executors.supervisor.plugin import pid_namespace
 from workers.agent.executors.supervisor.plugin.child import (
@@ -37,12 +44,16 @@ from workers.agent.executors.supervisor.plugin.notify import NotifySocket
 from workers.agent.executors.supervisor.plugin.output import TaskOutput
 from workers.agent.executors.supervisor.plugin.process_table import EVENTS
 from workers.agent.executors.supervisor.plugin.runtime_directories import RuntimeDirectories
+from workers.agent.executors.supervisor.plugin.stop_command import StopCommand
 from workers.agent.executors.supervisor.plugin.work_queue import WorkQueue
 from workers.agent.executors.supervisor.plugin.zygote import NoZygoteError, Zygote
 
 _SIGNAL_BASE: Final = 128
 PRIORITY: Final = 999  # supervisor's default
 KILL_TIMEOUT: Final = 2.0  # Only a process that is stuck in the kernel takes longer.
+# The end of the grace period is reserved for the stop signal, in case the stop command hangs.
+_SIGNAL_SHARE: Final = 0.2
+_MAX_SIGNAL_SECONDS: Final = 10.0
 
 
 class TaskOptions:
@@ -89,6 +100,9 @@ class Owner(Protocol):
 
     def on_change(self, process: "TaskProcess") -> None:
         """Record that the process's state has changed."""
+
+    def wake_within(self, seconds: float) -> None:
+        """Run supervisord's loop again within this time."""
 
     def watch_descendants(self, process: "TaskProcess") -> bool:
         """Return whether the reaped process may have descendants, and watch them if so.
@@ -156,8 +170,14 @@ class TaskConfig(ProcessConfig):  # type: ignore[misc]
                 result: ExecDispatcher(process, result),
             }
             if self.settings.notify:
-                process.notify = NotifySocket(self.settings.notify_timeout, process.is_own_sender)
+                process.notify = NotifySocket(
+                    self.settings.notify_timeout, process.is_own_sender, process.announce_main
+                )
                 dispatchers[process.notify.fileno()] = process.notify
+            if self.settings.stop_command:
+                process.stop_command = StopCommand(process.on_stop_command_exit)
+                process.stop_command.add_output(pipes["child_stdout"])
+                process.stop_command.add_output(pipes["child_stderr"])
             process.exec_pipe = dispatchers[result]
             undo.pop_all()
         return dispatchers, pipes
@@ -236,13 +256,27 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         self._init_pipe: int | None = None  # Closing it ends the sandbox's PID namespace.
         self.parent = 0
         self.wait_status = 0
-        self.is_reaped = False
         self.is_killed = False
         self.failure = ""
         self.settled = False  # True once all of its processes are gone.
         self.out_of_memory = ""
         self.queued_work: list[tuple[WorkQueue, int]] = []  # Tickets to wait for before it ends.
         self._kill_at = math.inf  # Monotonic, unlike Supervisor's own deadline.
+        self.stop_command: StopCommand | None = None
+        self._signal_at = math.inf  # The deadline of a running stop command.
+        self._stop_problems: list[str] = []
+        self._announced_pid = 0
+        self._reaped_pid = 0
+        self.survivors: list[int] = []  # The processes left after the main one exited by itself.
+        self._state_at_exit = ProcessStates.RUNNING
+
+    @property
+    def is_reaped(self) -> bool:
+        return bool(self._reaped_pid)
+
+    @property
+    def is_running_stop_command(self) -> bool:
+        return self._signal_at < math.inf
 
     def spawn(self) -> int | None:
         """Fork and exec, at most once. The result of exec arrives in a later loop iteration."""
@@ -346,8 +380,12 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
 
     def transition(self) -> None:
         if self.state == ProcessStates.STOPPING:
-            if time.monotonic() >= self._kill_at:
+            now = time.monotonic()
+            if now >= self._signal_at:
+                self._end_stop_command("timed out")
+            elif now >= self._kill_at:
                 self._kill_overdue()
+            self.config.owner.wake_within(min(self._signal_at, self._kill_at) - now)
         elif self.state != ProcessStates.STARTING:
             super().transition()
         elif self.notify and not self.notify.is_ready:
@@ -363,6 +401,9 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             self.config.owner.on_exit(self)
         else:
             self.config.options.warn(f"killing {self.config.name} ({self.pid}) with SIGKILL")
+            if not self.is_killed and (seconds := self.settings.grace_seconds):
+                subject = "child processes were " if self.is_reaped else ""
+                self._stop_problems.append(subject + killed_message(seconds))
             self.kill(signal.SIGKILL)
 
     def is_own_sender(self, pid: int, uid: int) -> bool:
@@ -373,6 +414,11 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         if pid == self.pid or uid in (0, self.settings.uid):
             return True
         return self.cgroup is not None and pid in self.cgroup.members()
+
+    def announce_main(self, pid: int) -> None:
+        if pid != self._announced_pid:
+            self._announced_pid = pid
+            self.config.owner.on_change(self)
 
     def _fail_unready(self, when: str) -> None:
         if self.notify and not self.notify.is_ready and not self.failure:
@@ -386,41 +432,105 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
                 dispatcher.handle_read_event()
 
     def kill(self, sig: int) -> str | None:
-        seconds = KILL_TIMEOUT if sig == signal.SIGKILL else self.settings.grace_seconds
+        # As in systemd, a program that never became ready gets only the signal.
+        is_stop = self.administrative_stop and self.state == ProcessStates.RUNNING
+        command = self.stop_command if is_stop else None
+        is_kill = sig == signal.SIGKILL and not command
+        seconds = KILL_TIMEOUT if is_kill else self.settings.grace_seconds
         self._kill_at = time.monotonic() + seconds
-        if sig == signal.SIGKILL:
+        if is_kill:
             self.is_killed = True
+            self._close_stop_command()
             if self.cgroup:
                 self.cgroup.kill()
             if self.is_reaped:
                 self.finalize()
                 return None
-        if self.is_reaped:  # The owner signals the remaining processes.
-            self.killing = True
-            self.change_state(ProcessStates.STOPPING)
-            if not self.config.owner.watch_descendants(self):
-                self.finalize()
-            return None
-        message: str | None = super().kill(sig)
-        return message
+        if not (command or self.is_reaped):
+            message: str | None = super().kill(sig)
+            return message
+        self.killing = True
+        self.change_state(ProcessStates.STOPPING)
+        if command:
+            self._start_stop_command(command)
+        else:
+            self._send_stop_signal()
+        return None
+
+    def _start_stop_command(self, command: StopCommand) -> None:
+        settings = self.settings
+        has_mounts = settings.mounts or settings.path_rules
+        context = replace(self._build_child(), sees_mounts_of=self.pid if has_mounts else 0)
+        try:
+            command.start(main_process.shell_command(settings.stop_command, context, self.status()))
+        except OSError as error:
+            self._end_stop_command(f"could not start: {error.strerror}")
+            return
+        self.config.options.pidhistory[command.pid] = command
+        reserve = min(settings.grace_seconds * _SIGNAL_SHARE, _MAX_SIGNAL_SECONDS)
+        self._signal_at = self._kill_at - reserve
+
+    def on_stop_command_exit(self, code: int) -> None:
+        with self.config.owner.guard(self):
+            code = code if code >= 0 else _SIGNAL_BASE - code
+            self._end_stop_command(f"exited with {code}" if code else "")
+
+    def _end_stop_command(self, failure: str) -> None:
+        if failure:
+            self._stop_problems.append(f"the stop command {failure}")
+        self._close_stop_command()
+        self._send_stop_signal()
+
+    def _close_stop_command(self) -> None:
+        if self.stop_command:
+            self.stop_command.close()
+        self.stop_command, self._signal_at = None, math.inf
+
+    def _send_stop_signal(self) -> None:
+        if not self.is_reaped:
+            target = -self.pid if self.settings.stop_as_group else self.pid
+            self.config.options.kill(target, self.settings.stop_signal)
+        elif not self.config.owner.watch_descendants(self):  # The owner signals those that remain.
+            self.finalize()
+
+    def record_remaining(self, pids: list[int]) -> None:
+        """Record the processes that outlive the main one, and begin their grace period."""
+        if self.killing or pids == self.survivors:
+            return
+        if not self.survivors:
+            if not self.wait_status:
+                self._fail_unready("before it exited")
+            # Not through `change_state`: event listeners must see an exit, not a requested stop.
+            self._state_at_exit, self.state = self.state, ProcessStates.STOPPING
+            self._kill_at = time.monotonic() + self.settings.grace_seconds
+        self.survivors, self.pid = pids, oldest_orphan(pids)
+        self.config.owner.on_change(self)
 
     def finish(self, _pid: int, sts: int) -> None:
         """Handle the exit of the main process. supervisord calls this after reaping it."""
         if not self.pid:
             return  # It was aborted.
         self.wait_status = sts
-        self.is_reaped = True
-        waits = self.state == ProcessStates.STOPPING or self.settings.wait_for_children
+        self._reaped_pid = self.pid
+        if self.is_running_stop_command:
+            return
         with self.config.owner.guard(self):
-            if self.is_killed or not waits or not self.config.owner.watch_descendants(self):
+            if self.is_killed or not self.config.owner.watch_descendants(self):
                 self.finalize()
 
     def finalize(self) -> None:
         """Kill the remaining process group and record the exit, unless that is already done."""
         if not self.pid:
             return
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.killpg(self.pid, signal.SIGKILL)
+        groups = {self.pid, self._reaped_pid or self.pid}
+        if main_process.exists(self._reaped_pid):  # Another process has its number by now.
+            groups.remove(self._reaped_pid)
+        for group in groups:
+            with contextlib.suppress(ProcessLookupError, PermissionError):
+                os.killpg(group, signal.SIGKILL)
+        if self.survivors:
+            self.state, self.survivors = self._state_at_exit, []
+        self._close_stop_command()
         dispatchers = list(self.dispatchers.values())
         super().finish(self.pid, self.wait_status)
         self._close_logs(dispatchers)
@@ -454,6 +564,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         self.queued_work += [(self.config.owner.log_queue, item.close_log()) for item in outputs]
 
     def _close_channels(self) -> None:
+        self._close_stop_command()
         if self._init_pipe is not None:
             os.close(self._init_pipe)
             self._init_pipe = None
@@ -480,4 +591,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             started_at=self.laststart,
             ended_at=self.laststop,
             cgroups=self.cgroup.join_files() if self.cgroup else [],
+            announced_pid=self._announced_pid,
+            survivors=self.survivors,
+            stop_problem="; ".join(self._stop_problems),
         )

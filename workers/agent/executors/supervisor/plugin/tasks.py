@@ -124,7 +124,6 @@ class Tasks:
             self._release(process)
             if process.state in RUNNING_STATES:
                 process.shut_down()
-                self._wakeup.within(process.settings.grace_seconds)
             elif not process.laststart:
                 self._cancel_start(process)
 
@@ -182,11 +181,14 @@ class Tasks:
         process.sequence = self._sequence
         self.notifier.notify()
 
+    def wake_within(self, seconds: float) -> None:
+        self._wakeup.within(seconds)
+
     def watch_descendants(self, process: TaskProcess) -> bool:
-        """Watch the processes that outlive the main one, and stop them if the task is stopping."""
+        """Watch the processes that outlive the main one, and stop them unless they may stay."""
         if process.cgroup and process.cgroup.is_empty():
             return False
-        if process.state == ProcessStates.STOPPING:
+        if process.state == ProcessStates.STOPPING or not process.settings.wait_for_children:
             self._descendants.stop(process)
         else:
             self._descendants.wait(process)

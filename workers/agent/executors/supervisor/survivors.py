@@ -1,0 +1,62 @@
+"""Decide how the processes that outlive a main process affect the task's replacement.
+
+supervisord gives them the stop signal and the grace period, which for a queue worker can be an
+hour. The service must not be down for that long, unless two runs of it would be unsafe.
+"""
+
+import contextlib
+import socket
+from collections.abc import Iterable
+from typing import Any, Final
+
+import psutil
+
+from swarmd import api
+from swarmd.api import tasks
+from swarmd.api.runtime import data_locks
+from swarmd.api.settings import options
+from swarmd.api.settings.option_types import NodeLoss
+from workers.agent.networks.isolation.processes import is_isolated
+
+WAIT_SECONDS: Final = 1.0
+"""How long every replacement waits for them."""
+_FIRST_EPHEMERAL_PORT: Final = 32768
+
+
+def may_overlap(task: api.Task) -> bool:
+    """Return whether the task can be reported as exited while some of its processes remain."""
+    values = options.of_task(task)
+    has_data = (
+        data_locks.has_data(values)
+        or values.writable_path
+        or any(
+            mount.type != api.Mount.TMPFS and not mount.readonly
+            for mount in task.spec.container.mounts
+        )
+    )
+    return not (
+        (has_data and not values.shared_data)
+        or values.node_loss is not NodeLoss.REPLACE
+        or tasks.belongs_to_job(task)
+        or is_isolated(task)  # the packet filter covers only tasks that have not exited
+    )
+
+
+def kill_listeners(pids: Iterable[int]) -> set[int]:
+    """Kill the processes whose sockets a replacement needs, and return their PIDs. Blocks."""
+    killed = set()
+    for pid in pids:
+        with contextlib.suppress(psutil.Error):
+            process = psutil.Process(pid)
+            if any(map(_is_server_socket, process.net_connections("all"))):
+                process.kill()
+                killed.add(pid)
+    return killed
+
+
+def _is_server_socket(connection: Any) -> bool:
+    if connection.family == socket.AF_UNIX:
+        return bool(connection.laddr.startswith("/"))
+    if connection.type == socket.SOCK_DGRAM and connection.laddr and not connection.raddr:
+        return bool(connection.laddr.port < _FIRST_EPHEMERAL_PORT)
+    return bool(connection.status == psutil.CONN_LISTEN)
