@@ -1,0 +1,190 @@
+"""Run the programs of a supervisord.conf under plain supervisord or under swarmd."""
+
+import contextlib
+import shlex
+import subprocess
+import sys
+import tempfile
+import time
+import xmlrpc.client
+from abc import ABC, abstractmethod
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import psutil
+import yaml
+from supervisor.xmlrpc import SupervisorTransport
+
+from bench.daemon import TIMEOUT, Daemon, daemon, wait
+
+SLEEP: Final = "sleep 100000"
+_STACK: Final = "shop"
+_POLL_SECONDS: Final = 0.02
+_HEADER: Final = """\
+[supervisord]
+nodaemon=true
+logfile=%(here)s/supervisord.log
+pidfile=%(here)s/supervisord.pid
+childlogdir=%(here)s
+[unix_http_server]
+file=%(here)s/supervisord.sock
+[supervisorctl]
+serverurl=unix://%(here)s/supervisord.sock
+[rpcinterface:supervisor]
+supervisor.rpcinterface_factory=supervisor.rpcinterface:make_main_rpcinterface
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Program:
+    """A section of the file. Its script runs in the file's directory."""
+
+    name: str
+    script: str
+    count: int = 1
+    settings: Sequence[str] = ()
+    has_overlay: bool = False
+    """Whether to delete `network_mode` from the converted service."""
+
+    def section(self) -> str:
+        lines = [f"[program:{self.name}]", f"command=sh -c {shlex.quote(self.script)}"]
+        if self.count > 1:
+            lines += [f"numprocs={self.count}", "process_name=%(process_num)d"]
+        return "\n".join((*lines, "directory=%(here)s", *self.settings, ""))
+
+
+class Manager(ABC):
+    """A running process manager. A command that fails raises CalledProcessError."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.file = directory / "supervisord.conf"
+
+    def write(self, *programs: Program) -> None:
+        """Replace the programs in the file, without applying it."""
+        self.file.write_text(_HEADER + "".join(map(Program.section, programs)))
+
+    @abstractmethod
+    def apply(self) -> None:
+        """Apply the file, and return when its programs have run for `startsecs`."""
+
+    @abstractmethod
+    def control(self, verb: str, program: Program) -> None:
+        """Start or restart a program, and return when it has run for `startsecs`."""
+
+    @abstractmethod
+    def list_processes(self) -> str:
+        """Return the listing of all programs."""
+
+    @abstractmethod
+    def pids(self) -> list[int]:
+        """Return the manager's own processes, without the programs."""
+
+
+class Supervisord(Manager):
+    """Plain supervisord, driven by supervisorctl."""
+
+    def apply(self) -> None:
+        self._ctl("update")  # This does not wait for the programs.
+        transport = SupervisorTransport(serverurl=f"unix://{self.file.with_suffix('.sock')}")
+        with xmlrpc.client.ServerProxy("http://localhost", transport) as proxy:
+            rpc: Any = proxy.supervisor
+            while any(info["statename"] == "STARTING" for info in rpc.getAllProcessInfo()):
+                time.sleep(_POLL_SECONDS)
+
+    def control(self, verb: str, program: Program) -> None:
+        self._ctl(verb, f"{program.name}:*" if program.count > 1 else program.name)
+
+    def list_processes(self) -> str:
+        return self._ctl("status")
+
+    def pids(self) -> list[int]:
+        return [int(self.file.with_suffix(".pid").read_text())]
+
+    def _ctl(self, *args: str) -> str:
+        return _run("supervisorctl", "-c", str(self.file), *args)
+
+
+class Swarmd(Manager):
+    """A swarmd node with the converted file, driven by swarmctl."""
+
+    def __init__(self, directory: Path, node: Daemon, *, sandbox: bool) -> None:
+        super().__init__(directory)
+        self._node = node
+        self._sandbox = sandbox
+        self._stack_file = directory / "stack.yml"
+
+    def write(self, *programs: Program) -> None:
+        super().write(*programs)
+        stack = yaml.safe_load(self._ctl("stack", "from-supervisor", str(self.file)))
+        for program in programs:
+            service = stack["services"][program.name]
+            if program.has_overlay:
+                del service["network_mode"]
+            if self._sandbox:
+                options = service.setdefault("x-swarmd", {})
+                options |= {"sandbox": True, "writable_path": [str(self.directory)]}
+        self._stack_file.write_text(yaml.safe_dump(stack))
+
+    def apply(self) -> None:
+        self._ctl("stack", "deploy", "-c", str(self._stack_file), _STACK)
+
+    def control(self, verb: str, program: Program) -> None:
+        self._ctl("service", verb, f"{_STACK}_{program.name}")
+
+    def list_processes(self) -> str:
+        return self._ctl("stack", "ps", _STACK)
+
+    def pids(self) -> list[int]:
+        commands = {
+            process.pid: " ".join(process.info["cmdline"] or ())
+            for process in psutil.process_iter(["cmdline"])
+        }
+        home = str(self._node.home)
+        roots = [psutil.Process(pid) for pid, command in commands.items() if home in command]
+        family = {item.pid for root in roots for item in (root, *root.children(recursive=True))}
+        return sorted(pid for pid in family if commands.get(pid) != SLEEP)
+
+    def _ctl(self, *args: str) -> str:
+        return _run("swarmctl", "--socket", str(self._node.socket), *args)
+
+
+@contextlib.contextmanager
+def running_supervisord() -> Iterator[Manager]:
+    """Yield plain supervisord without programs."""
+    with tempfile.TemporaryDirectory() as directory:
+        manager = Supervisord(Path(directory))
+        manager.write()
+        command = [_script("supervisord"), "-c", str(manager.file)]
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
+            try:
+                wait(manager.file.with_suffix(".pid").exists)
+                yield manager
+            finally:
+                process.terminate()
+
+
+@contextlib.contextmanager
+def running_swarmd(*, sandbox: bool = False, networks: bool = False) -> Iterator[Manager]:
+    """Yield a node without services."""
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        daemon(SWARMD_NETWORKS="auto" if networks else "off") as node,
+    ):
+        node.start()
+        yield Swarmd(Path(directory), node, sandbox=sandbox)
+
+
+def _script(name: str) -> str:
+    return str(Path(sys.executable).with_name(name))
+
+
+def _run(name: str, *args: str) -> str:
+    command = [_script(name), *args]
+    try:
+        return subprocess.check_output(command, stderr=subprocess.PIPE, text=True, timeout=TIMEOUT)
+    except subprocess.CalledProcessError as error:
+        error.add_note(error.stdout + error.stderr)
+        raise
