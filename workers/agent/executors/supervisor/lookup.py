@@ -8,6 +8,7 @@ import contextlib
 import errno
 import os
 import struct
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -18,7 +19,7 @@ from swarmd.api.runtime.capabilities import Capabilities
 from swarmd.api.settings.options import ServiceOptions
 from swarmd.errors import InvalidArgumentError
 from workers.agent.executors.errors import RejectedError
-from workers.agent.executors.supervisor import account
+from workers.agent.executors.supervisor import account, system_locale
 from workers.agent.executors.supervisor.account import Account
 from workers.agent.executors.supervisor.messages import HostInfo
 
@@ -33,6 +34,7 @@ class TaskContext:
     file_variables: dict[str, str] = field(default_factory=dict, repr=False)
     runtime_directories: list[str] = field(default_factory=list)
     capabilities: Capabilities = Capabilities(0, 0)  # noqa: RUF009 - immutable
+    locale: Mapping[str, str] = field(default_factory=dict)
 
     def creates(self, directory: str) -> bool:
         """Return whether the directory is created when the task starts."""
@@ -57,7 +59,8 @@ def for_new_task(
     except InvalidArgumentError as error:
         raise RejectedError(f"env-file: {error}") from error
     directories = _runtime_directories(options, host)
-    return TaskContext(user, variables, directories, _capabilities(container, host))
+    masks = _capabilities(container, host)
+    return TaskContext(user, variables, directories, masks, system_locale.current())
 
 
 def for_running_task(
@@ -84,7 +87,8 @@ def for_running_task(
         except (OSError, InvalidArgumentError):
             variables |= _process_environment(pid, user.uid)
     directories = _runtime_directories(options, host)
-    return TaskContext(user, variables, directories, _capabilities(container, host))
+    masks = _capabilities(container, host)
+    return TaskContext(user, variables, directories, masks, system_locale.current())
 
 
 def working_directory(configured: str, pid: int) -> str:

@@ -96,6 +96,9 @@ def environment(
         "USER": account.name,
         "LOGNAME": account.name,
     }
+    own_names = {entry.partition("=")[0] for entry in container.env}.union(context.file_variables)
+    if own_names.isdisjoint(("LANG", "LC_ALL")):
+        variables |= context.locale
     if credentials:
         variables[CREDENTIALS] = credentials
     if context.runtime_directories:
