@@ -94,6 +94,16 @@ class DnsClients:
         """Return whether any registered task still exists."""
         return any(link.exists() for directory in self._directories for link in directory.glob("*"))
 
+    def any_running(self) -> bool:
+        """Return whether any process has the resolver files of one of this node's tasks mounted."""
+        directories = [f"/tasks/{task_id}/".encode() for task_id in self._dirs.task_ids()]
+        for path in Path("/proc").glob("[0-9]*"):
+            with contextlib.suppress(OSError):
+                mounts = (path / "mountinfo").read_bytes()
+                if any(directory in mounts for directory in directories):
+                    return True
+        return False
+
     def _register(self, task_id: str, client: DnsClient, addresses: Sequence[str]) -> None:
         def write(root: StateDir) -> None:
             write_file(root.tasks / task_id / _RECORD_FILE, json.dumps(asdict(client)).encode())

@@ -1,15 +1,16 @@
-"""A temporary DNS server that answers while swarmd restarts: python -m workers.names.standby.
+"""A DNS server that answers while swarmd is stopped: python -m workers.names.standby.
 
 Tasks keep running without swarmd, and need DNS. A server that stops therefore passes its sockets to
 a detached standby process, and the next server takes them back. The sockets stay open throughout,
 so queries that arrive during a handover are queued instead of lost.
 
 The standby changes no files or firewall rules. It exits after the handover, when the last task that
-uses DNS is removed, or after five minutes.
+uses DNS is removed, or within five minutes after that task has exited.
 """
 
 import asyncio
 import contextlib
+import itertools
 import os
 import socket
 import subprocess
@@ -26,7 +27,7 @@ from workers.names.server import Server, Sockets
 from workers.names.setup import create_resolver
 from workers.names.shared_address import SharedAddress
 
-_LIFETIME_SECONDS: Final = 300
+_PROCESS_CHECK_SECONDS: Final = 300
 _HANDOVER_SECONDS: Final = 5.0
 _SOCKET_NAME: Final = "dns-standby.sock"
 
@@ -79,13 +80,16 @@ async def _serve(state_dir: StateDir, listener: socket.socket, sockets: Sockets)
     asyncio.get_running_loop().add_reader(listener, has_successor.set)
     resolver = create_resolver(state_dir, clock)
     async with Server(resolver, shared_address=SharedAddress(state_dir), sockets=sockets):
-        for _ in range(_LIFETIME_SECONDS):
+        for seconds in itertools.count(1):
             await wait_event(has_successor, clock, 1)
             if has_successor.is_set():
                 with listener.accept()[0] as connection:
                     socket.send_fds(connection, [b"\0"], [item.fileno() for item in sockets])
                 return
             if not clients.any_registered():
+                return
+            is_due = seconds % _PROCESS_CHECK_SECONDS == 0
+            if is_due and not await asyncio.to_thread(clients.any_running):
                 return
 
 
