@@ -233,6 +233,8 @@ class TaskLabel:
     RESTART_DELAY: Final = _seconds("swarmd.restart.delay")
     RESTART_HELD: Final = _seconds("swarmd.restart.held")
     """The extra seconds that the task waited for a circuit breaker or for its predecessor."""
+    UPTIME: Final = _seconds("swarmd.uptime")
+    """How long the task ran by its node's clock. It is set at the exit, for `min_uptime` only."""
     START_REASON: Final = _Label[StartReason | None](
         "swarmd.start-reason",
         None,

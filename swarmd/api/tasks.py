@@ -199,12 +199,14 @@ def start_time(task: api.Task) -> float:
 
 
 def uptime_seconds(task: api.Task) -> float:
-    """Return the seconds from the task's earliest start to its last state change.
+    """Return the measured uptime, or else the seconds from the earliest start to the last change.
 
     A rejected task never ran, so its result is 0 even if it spent a long time pulling an image.
     """
     if task.status.state == api.TaskState.REJECTED:
         return 0.0
+    if TaskLabel.UPTIME.is_set(task):
+        return TaskLabel.UPTIME.read(task)
     extra_delay = TaskLabel.RESTART_HELD.read(task)
     return max(0.0, since(task) - start_time(task) - extra_delay)
 

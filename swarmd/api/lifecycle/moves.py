@@ -11,6 +11,8 @@ from enum import Enum, StrEnum, auto
 from swarmd import api
 from swarmd.api import nodes, tasks
 from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.lifecycle import restarts
+from swarmd.api.settings import options
 
 
 class Reason(StrEnum):
@@ -31,6 +33,8 @@ class State(Enum):
     """The task has stopped and has no replacement."""
     BLOCKED = auto()
     """The task has stopped, and no node can run its replacement."""
+    CRASHED = auto()
+    """The task has stopped, and its replacement failed within its `min_uptime`."""
     FAILED = auto()
     """The move was cancelled, and the task keeps running."""
 
@@ -109,7 +113,20 @@ def outcome(old: api.Task, slot: Iterable[api.Task], node: api.Node | None) -> O
     is_reachable = node is not None and not nodes.is_down(node)
     if current is not None and tasks.is_assigned(current) and is_reachable:
         return Outcome(State.MOVING, "", successor)
-    return _outcome_after_stop(successor, error)
+    return _outcome_of_exit(later) or _outcome_after_stop(successor, error)
+
+
+def _outcome_of_exit(replacements: Iterable[api.Task]) -> Outcome | None:
+    """Return whether the first replacement that has exited, if any, outlasted its `min_uptime`."""
+    for task in replacements:
+        if options.of_task(task).min_uptime is None:
+            continue
+        if task.status.state == api.TaskState.COMPLETE or restarts.exited_after_start(task):
+            return Outcome(State.DONE, "", task)
+        is_failure = task.status.state in (api.TaskState.FAILED, api.TaskState.REJECTED)
+        if is_failure and not tasks.is_excused(task):
+            return Outcome(State.CRASHED, task.status.err, task)
+    return None
 
 
 def _outcome_after_stop(successor: api.Task | None, error: str) -> Outcome:

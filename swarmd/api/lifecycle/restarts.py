@@ -8,7 +8,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import conditions, defaults, tasks
+from swarmd.api import conditions, defaults, tasks, times
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.runtime import images
 from swarmd.api.settings import options
@@ -43,8 +43,31 @@ def should_restart(task: api.Task, attempts: int) -> bool:
     return max_attempts == 0 or attempts < max_attempts
 
 
+def record_uptime(task: api.Task, status: api.TaskStatus) -> None:
+    """Label the task with its uptime, if it has `min_uptime` and the new status reports its exit.
+
+    The estimate from its creation time includes scheduling, which can take as long as that limit.
+    """
+    is_exit = status.state > api.TaskState.RUNNING and not tasks.is_terminal(task)
+    if is_exit and options.of_task(task).min_uptime is not None:
+        seconds = times.seconds(status.timestamp) - times.seconds(task.status.timestamp)
+        TaskLabel.UPTIME.write(task, max(0.0, seconds) if tasks.is_running(task) else 0.0)
+
+
+def exited_after_start(task: api.Task, monitor: float = 0.0) -> bool:
+    """Return whether the task outlasted its `min_uptime`, and also `monitor` if it failed."""
+    required = options.of_task(task).min_uptime
+    if required is None or task.status.state not in (api.TaskState.COMPLETE, api.TaskState.FAILED):
+        return False
+    if task.status.state == api.TaskState.FAILED:
+        required = max(required, monitor, _MIN_UPTIME_SECONDS)
+    return tasks.uptime_seconds(task) >= required
+
+
 def was_stable(task: api.Task, uptime: float, last_delay: float = 0.0) -> bool:
     """Return whether the task ran long enough to end a crash loop."""
+    if (min_uptime := options.of_task(task).min_uptime) is not None:
+        return uptime >= max(min_uptime, _MIN_UPTIME_SECONDS)
     if _restarts_immediately(task):
         return uptime >= HOST_STABLE_SECONDS
     return uptime >= max(STABLE_SECONDS, last_delay)
@@ -87,8 +110,11 @@ def _base_delay(task: api.Task, failures: int, uptime: float) -> float:
     # second would use up all its attempts within a second.
     exits_at_once = task.status.state == api.TaskState.COMPLETE and uptime < _MIN_UPTIME_SECONDS
     uses_up_attempts = task.spec.restart.max_attempts > 0 and failures > 1
-    if _restarts_immediately(task) and not (exits_at_once or uses_up_attempts):
-        return 0.0
+    if _restarts_immediately(task) and not uses_up_attempts:
+        if not exits_at_once:
+            return 0.0
+        if options.of_task(task).min_uptime is not None:
+            return _MIN_UPTIME_SECONDS - uptime
     return defaults.restart_delay(task.spec)
 
 

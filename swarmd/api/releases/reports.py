@@ -7,7 +7,7 @@ from swarmd import api
 from swarmd.api import services
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.releases import canaries
-from swarmd.api.releases.verdicts import Progress
+from swarmd.api.releases.verdicts import MIN_UPTIME_HINT, Progress
 
 _Update = api.UpdateStatus.UpdateState
 _NON_ZERO: Final = re.compile(r"non-zero exit \((\d+)\)(.*)$", re.DOTALL)
@@ -43,7 +43,7 @@ def describe_failure(service: api.Service, progress: Progress, hostname: str) ->
 
 def describe_exit(task: api.Task, reason: str) -> str:
     if task.status.state == api.TaskState.COMPLETE and task.id in reason:
-        return " exited with 0 shortly after starting"
+        return f" exited with 0 shortly after starting ({MIN_UPTIME_HINT})"
     error = task.status.err or reason
     exited = _NON_ZERO.search(error)
     return f" exited with {exited[1]}{exited[2]}" if exited else f": {error}"

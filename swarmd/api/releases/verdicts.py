@@ -5,7 +5,7 @@ has no successor in its slot will not be restarted. The same rules therefore app
 and restart policy:
 
     Slot state    Condition
-    running       The slot's only active task is running.
+    running       The slot's only active task is running, or restarts after a successful start.
     complete      The last task succeeded and will not be replaced.
     failed        The last task failed and will not be replaced, or the slot is in a crash loop.
     pending       None of the above.
@@ -24,10 +24,11 @@ from swarmd import api
 from swarmd.api import defaults, services, tasks
 from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import moves
+from swarmd.api.lifecycle import moves, restarts
 
 CRASH_LOOP_THRESHOLD: Final = 3
 """The number of consecutive short-lived tasks in a slot that indicates a crash loop."""
+MIN_UPTIME_HINT: Final = "if it recycles itself, set --min-uptime below its shortest run"
 _MAX_ATTEMPTS: Final = 10  # do not wait for more restarts, even if the policy allows them
 _START_SECONDS: Final = 10.0  # time allowed for a task to start
 _LONG_DELAY_SECONDS: Final = 60.0
@@ -75,6 +76,7 @@ class _Slot:
     state: SlotState
     last: api.Task  # the task that determines the state
     is_crash_loop: bool = False
+    is_proven: bool = False  # a task outlasted `min_uptime`, so its restarts need no monitoring
 
 
 def evaluate(
@@ -123,7 +125,7 @@ def evaluate(
         verdict = Verdict.WAITING
     any_running = any(slot.state is SlotState.RUNNING for slot in slots)
     goal = "complete" if services.is_job(service) or (converged and not any_running) else "running"
-    task_ids = frozenset(slot.last.id for slot in slots)
+    task_ids = frozenset(slot.last.id for slot in slots if not slot.is_proven)
     updated = sum(_is_current(service, slot.last) for slot in converged)
     return Progress(
         verdict,
@@ -178,7 +180,8 @@ def _is_convergence_final(service: api.Service, converged: Sequence[_Slot]) -> b
     if services.is_replicated(service) and not converged:
         return True
     return bool(converged) and all(
-        slot.state is SlotState.COMPLETE and _is_current(service, slot.last) for slot in converged
+        slot.is_proven or (slot.state is SlotState.COMPLETE and _is_current(service, slot.last))
+        for slot in converged
     )
 
 
@@ -213,6 +216,9 @@ def _evaluate_slot(
     last = active[-1]
     if _is_unsupported(last):
         return _Slot(SlotState.FAILED, last)
+    is_only_task = len(active) == 1 and goal == _State.RUNNING
+    if is_only_task and _restarts_normally(service, history):
+        return _Slot(SlotState.RUNNING, last, is_proven=True)
     exited = [
         task for task in history if task.status.state in _OUTCOMES and task.desired_state > goal
     ]
@@ -223,9 +229,17 @@ def _evaluate_slot(
             return _Slot(SlotState.FAILED, exited[-1], is_crash_loop=True)
         if exited and _has_long_delay(service, last) and _is_current(service, exited[-1]):
             return _outcome(service, exited[-1])
-    if is_running and len(active) == 1 and goal == _State.RUNNING:
-        return _Slot(SlotState.RUNNING, last)
-    return _Slot(SlotState.PENDING, last)
+    return _Slot(SlotState.RUNNING if is_running and is_only_task else SlotState.PENDING, last)
+
+
+def _restarts_normally(service: api.Service, history: Sequence[api.Task]) -> bool:
+    """Return whether the slot's last task is the restart of one that had started successfully."""
+    *earlier, last = history
+    if not earlier or not TaskLabel.RESTART_ATTEMPT.read(last) or last.status.err:
+        return False
+    previous, monitor = earlier[-1], defaults.monitor(service.spec.update)
+    is_current = _is_current(service, previous) and not tasks.is_unreachable(last)
+    return is_current and restarts.exited_after_start(previous, monitor)
 
 
 def _is_unsupported(task: api.Task) -> bool:
@@ -254,10 +268,7 @@ def _is_crash_loop(service: api.Service, exited: Sequence[api.Task], successor: 
     current = [task for task in exited if _is_current(service, task)]
     if current and current[-1].status.state == _State.REJECTED:
         return True
-    min_lifetime = 2 * defaults.monitor(service.spec.update) + _START_SECONDS
-    short_lived = list(
-        takewhile(lambda task: _exited_within(min_lifetime, task), reversed(current))
-    )
+    short_lived = list(takewhile(lambda task: _is_short_lived(service, task), reversed(current)))
     count = len(short_lived)
     if current and count == len(current):
         count = max(count, TaskLabel.RESTART_ATTEMPT.read(successor))
@@ -265,8 +276,11 @@ def _is_crash_loop(service: api.Service, exited: Sequence[api.Task], successor: 
     return count >= max(CRASH_LOOP_THRESHOLD, allowed + 1)
 
 
-def _exited_within(seconds: float, task: api.Task) -> bool:
-    return tasks.uptime_seconds(task) < seconds and not tasks.lost_engine(task)
+def _is_short_lived(service: api.Service, task: api.Task) -> bool:
+    monitor = defaults.monitor(service.spec.update)
+    if tasks.lost_engine(task) or restarts.exited_after_start(task, monitor):
+        return False
+    return tasks.uptime_seconds(task) < 2 * monitor + _START_SECONDS
 
 
 def _has_long_delay(service: api.Service, successor: api.Task) -> bool:
@@ -293,7 +307,8 @@ def _reason(slot: _Slot) -> str:
     if slot.is_crash_loop and slot.last.status.state == _State.COMPLETE:
         return (
             "the program exits with 0 shortly after each start: it either daemonizes or has"
-            " nothing to do (use --restart-condition on-failure to let it exit)"
+            " nothing to do (use --restart-condition on-failure to let it exit;"
+            f" {MIN_UPTIME_HINT})"
         )
     if slot.state is SlotState.FAILED and slot.last.status.state not in _OUTCOMES:
         return slot.last.status.err or "its node was lost, and it will not be restarted"

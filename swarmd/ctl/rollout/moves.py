@@ -16,6 +16,7 @@ from swarmd.api.lifecycle import moves
 from swarmd.api.lifecycle.moves import Outcome, State
 from swarmd.api.protos.maintenance_pb2 import TaskChange
 from swarmd.api.scheduling import pairs
+from swarmd.api.settings import options
 from swarmd.clock import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
@@ -23,7 +24,8 @@ from swarmd.ctl.output.table import printable
 from swarmd.errors import SwarmError
 from swarmd.rpc.lists import get_status_name
 
-_POLL_SECONDS: Final = 0.5
+_MIN_POLL_SECONDS: Final = 0.05
+_MAX_POLL_SECONDS: Final = 0.5
 _CONFIRM_SECONDS: Final = 3.0  # the scheduler may still use the room that the old task left
 _TRANSIENT_STATUSES: Final = ("UNAVAILABLE", "DEADLINE_EXCEEDED")
 
@@ -89,6 +91,8 @@ class _Move:
     def has_ended(self, now: float) -> bool:
         if self.state is State.BLOCKED or (self.state is State.STOPPED and self.is_replica):
             return now - self.changed_at >= _CONFIRM_SECONDS
+        if self.state is State.DONE:
+            return now - self.changed_at >= (options.of_task(self.old).min_uptime or 0)
         return self.state not in (State.WAITING, State.MOVING)
 
 
@@ -101,6 +105,7 @@ class _Follower:
     _nodes: Mapping[str, api.Node] = field(default_factory=dict)
 
     async def run(self) -> None:
+        interval = _MIN_POLL_SECONDS
         while self.moves:
             try:
                 await self._poll()
@@ -110,7 +115,8 @@ class _Follower:
             else:
                 if all(move.has_ended(time.monotonic()) for move in self.moves):
                     return
-            await asyncio.sleep(_POLL_SECONDS)
+            await asyncio.sleep(interval)
+            interval = min(1.1 * interval, _MAX_POLL_SECONDS)
 
     async def _poll(self) -> None:
         service_ids = sorted({move.old.service_id for move in self.moves})
@@ -150,6 +156,7 @@ class _Follower:
             State.DONE: f"running{place}",
             State.STOPPED: "stopped" if move.succeeded else "stopped; restart condition is none",
             State.BLOCKED: "stopped, and cannot move",
+            State.CRASHED: "failed to start",
             State.FAILED: f"still running on {source}",
         }[outcome.state]
         return f"{text}: {outcome.error}" if outcome.error else text

@@ -90,6 +90,7 @@ LABELS = [
     (TaskLabel.RESTART_ATTEMPT, "swarmd.restart.attempt", "3", 3),
     (TaskLabel.RESTART_FAILURES, "swarmd.restart.failures", "2", 2),
     (TaskLabel.RESTART_DELAY, "swarmd.restart.delay", "1.500", 1.5),
+    (TaskLabel.UPTIME, "swarmd.uptime", "1.250", 1.25),
     (TaskLabel.RESTART_HELD, "swarmd.restart.held", "60.000", 60),
     (TaskLabel.START_REASON, "swarmd.start-reason", "restart", StartReason.RESTART),
     (TaskLabel.START_REASON, "swarmd.start-reason", "resume", StartReason.RESUME),

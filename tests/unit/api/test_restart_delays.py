@@ -77,3 +77,29 @@ def test_count_of_local_restarts_is_shown_only_if_there_are_any():
     assert "started (local restarts: 2)" == status.message
     conditions.set_local_restarts(status, 0)
     assert "started" == status.message
+
+
+def with_min_uptime(task, text):
+    task.service_annotations.labels["swarmd.min-uptime"] = text
+    return task
+
+
+@pytest.mark.parametrize(("min_uptime", "seconds"), [("0s", 1), ("2s", 2), ("90s", 90)])
+@pytest.mark.parametrize("image", ["host", "nginx"])
+def test_failure_after_min_uptime_is_not_a_crash_loop(image, min_uptime, seconds):
+    task = with_min_uptime(exited(image=image), min_uptime)
+    assert 4 == restarts.count_failures(task, 3, seconds - 0.1)
+    assert 0 == restarts.count_failures(task, 3, seconds)
+
+
+def test_worker_with_min_uptime_recycles_once_a_second():
+    task = with_min_uptime(exited(State.COMPLETE), "0s")
+    assert 0.75 == restarts.delay(task, 0, 0.25, Random(0))
+
+
+@pytest.mark.parametrize(("last_state", "uptime"), [(State.RUNNING, 3), (State.PREPARING, 0)])
+def test_min_uptime_excludes_the_time_before_the_start(last_state, uptime):
+    task = with_min_uptime(exited(last_state), "1s")
+    task.meta.created_at.seconds, task.status.timestamp.seconds = 10, 100
+    restarts.record_uptime(task, api.TaskStatus(state=State.FAILED, timestamp={"seconds": 103}))
+    assert uptime == tasks.uptime_seconds(task)

@@ -9,6 +9,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import tasks, times
 from swarmd.api.conditions import TaskLabel
+from swarmd.api.lifecycle import restarts
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError, TooLargeError
@@ -178,6 +179,7 @@ def apply_status(task: api.Task, status: api.TaskStatus, manager_id: str, now: f
         return False
     after.applied_by = manager_id
     after.applied_at.CopyFrom(times.timestamp(now))
+    restarts.record_uptime(task, after)
     task.status.CopyFrom(after)
     return True
 

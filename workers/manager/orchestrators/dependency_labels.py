@@ -18,6 +18,7 @@ from workers.manager.orchestrators.loop import Loop
 
 _LABELS: Final = (
     labels.DEPENDS_ON,
+    options.OPTIONS["min_uptime"].label,
     options.OPTIONS["restart_max_delay"].label,
     options.OPTIONS["log_retention"].label,
     options.OPTIONS["log_retention_size"].label,
