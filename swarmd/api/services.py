@@ -87,3 +87,9 @@ def needs_allocation(service: api.Service) -> bool:
     """Return whether the service's tasks stay NEW until ports or networks are allocated."""
     ports = service.spec.endpoint.ports or service.endpoint.ports
     return bool(ports or service.spec.task.networks or service.spec.networks)
+
+
+def updates_all_at_once(service: api.Service) -> bool:
+    """Return whether the current update ignores the spec's parallelism and delay."""
+    is_current = 0 < service.all_at_once_version == service.spec_version.index
+    return is_current and not rolling_back(service)

@@ -2263,8 +2263,11 @@ class UpdateServiceRequest(_message.Message):
     SERVICE_VERSION_FIELD_NUMBER: _builtins.int
     SPEC_FIELD_NUMBER: _builtins.int
     ROLLBACK_FIELD_NUMBER: _builtins.int
+    ALL_AT_ONCE_FIELD_NUMBER: _builtins.int
     service_id: _builtins.str
     rollback: Global___UpdateServiceRequest.Rollback.ValueType
+    all_at_once: _builtins.bool
+    """Ignore the spec's parallelism and delay in this update. Managers before 0.5.0 ignore the field."""
     @_builtins.property
     def service_version(self) -> _types_pb2.Version: ...
     @_builtins.property
@@ -2276,10 +2279,11 @@ class UpdateServiceRequest(_message.Message):
         service_version: _types_pb2.Version | None = ...,
         spec: _specs_pb2.ServiceSpec | None = ...,
         rollback: Global___UpdateServiceRequest.Rollback.ValueType = ...,
+        all_at_once: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["service_version", b"service_version", "spec", b"spec"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["rollback", b"rollback", "service_id", b"service_id", "service_version", b"service_version", "spec", b"spec"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_at_once", b"all_at_once", "rollback", b"rollback", "service_id", b"service_id", "service_version", b"service_version", "spec", b"spec"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

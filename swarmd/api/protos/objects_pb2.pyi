@@ -573,12 +573,15 @@ class Service(_message.Message):
     ORIGIN_FIELD_NUMBER: _builtins.int
     CANARY_FIELD_NUMBER: _builtins.int
     AMENDED_VERSION_FIELD_NUMBER: _builtins.int
+    ALL_AT_ONCE_VERSION_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     pending_delete: _builtins.bool
     amended_version: _builtins.int
     """The version before the last change of the spec that did not advance spec_version, such as
     scaling during an update, or a rollback. Older managers keep it unchanged.
     """
+    all_at_once_version: _builtins.int
+    """The last spec version whose update was requested with `all_at_once`."""
     @_builtins.property
     def meta(self) -> Global___Meta: ...
     @_builtins.property
@@ -617,10 +620,11 @@ class Service(_message.Message):
         origin: Global___Service.Origin | None = ...,
         canary: Global___Service.Canary | None = ...,
         amended_version: _builtins.int = ...,
+        all_at_once_version: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["canary", b"canary", "endpoint", b"endpoint", "job_status", b"job_status", "meta", b"meta", "origin", b"origin", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amended_version", b"amended_version", "canary", b"canary", "endpoint", b"endpoint", "id", b"id", "job_status", b"job_status", "meta", b"meta", "origin", b"origin", "pending_delete", b"pending_delete", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_at_once_version", b"all_at_once_version", "amended_version", b"amended_version", "canary", b"canary", "endpoint", b"endpoint", "id", b"id", "job_status", b"job_status", "meta", b"meta", "origin", b"origin", "pending_delete", b"pending_delete", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

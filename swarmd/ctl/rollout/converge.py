@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import click
@@ -49,6 +49,7 @@ async def converge(
     *,
     quiet: bool = False,
     is_rollback: bool = False,
+    is_restart: bool = False,
     unchanged: Collection[str] = (),
     stop_on_failure: bool = False,
     failed_slots: Mapping[str, scaling.Slots | None] | None = None,
@@ -58,6 +59,7 @@ async def converge(
     If `is_rollback` is set, the user requested a rollback, so a completed rollback is a success.
     The same applies to the `unchanged` services, whose rollbacks precede this command.
     `failed_slots` has the replicas to ignore, by service, if an update was already paused.
+    If `is_restart` is set, the old tasks do not count while the update has yet to begin.
     """
     display = ProgressDisplay(quiet=quiet)
     waiters = [
@@ -67,6 +69,7 @@ async def converge(
             display,
             is_rollback or service_id in unchanged,
             (failed_slots or {}).get(service_id),
+            is_restart,
         )
         for service_id in service_ids
     ]
@@ -167,6 +170,7 @@ class _ServiceWaiter:
     display: ProgressDisplay
     is_rollback: bool
     failed_slots: scaling.Slots | None
+    is_restart: bool = False
     warning: str = ""
     _already_running: frozenset[str] | None = None  # task IDs at the first poll
     _verdict_task_ids: frozenset[str] = frozenset()
@@ -232,7 +236,14 @@ class _ServiceWaiter:
             breaker_reasons=breaker_reasons,
             already_running=self._already_running,
         )
+        if self.is_restart and progress.desired and _awaits_restart(service, tasks):
+            progress = replace(progress, verdict=Verdict.WAITING, is_final=False)
         return service, progress
+
+
+def _awaits_restart(service: api.Service, tasks: Iterable[api.Task]) -> bool:
+    has_begun = any(task.spec.force_update == service.spec.task.force_update for task in tasks)
+    return not (has_begun or service.HasField("update_status"))
 
 
 @contextlib.asynccontextmanager

@@ -139,6 +139,8 @@ def update(tx: WriteTx, request: api.UpdateServiceRequest, note: RevisionNote) -
         _force_update_for_options(service, old)
     else:
         _amend_spec(service, request.spec)
+    if request.all_at_once:
+        service.all_at_once_version = service.spec_version.index
     _check_automatic_rollback(tx, service, old, note)
     return _finish_update(tx, service, old, note)
 

@@ -20,7 +20,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import defaults, services, tasks, times
 from swarmd.api.conditions import TaskLabel, UpdateCondition
-from swarmd.api.lifecycle import moves, node_loss, reloads
+from swarmd.api.lifecycle import moves, node_loss, reloads, restarts
 from swarmd.api.runtime import data_locks
 from swarmd.api.settings import options
 from workers.manager.orchestrators import restart_policy
@@ -105,7 +105,9 @@ class Rollout:
         self.service = service
         self._observing_since = observing_since
         self._config = active_config(service)
-        self._delay = times.seconds(self._config.delay)
+        is_all_at_once = services.updates_all_at_once(service)
+        self._parallelism = 0 if is_all_at_once else self._config.parallelism
+        self._delay = 0.0 if is_all_at_once else times.seconds(self._config.delay)
         self._monitor = defaults.monitor(self._config)
         # A failure before the next batch counts, even if the monitor period is shorter.
         self._failure_window = max(self._monitor, self._delay)
@@ -190,11 +192,12 @@ class Rollout:
     def _has_failed(self, key: Key, task: api.Task, slot: Sequence[api.Task]) -> bool:
         """Return whether the task exited unexpectedly.
 
-        Exiting with 0 is expected if the policy does not restart the task, or if restarts are
-        limited and the slot's task also exited with 0 before the update.
+        Exiting with 0 is expected after `min_uptime`, if the policy does not restart the task, or
+        if restarts are limited and the slot's task also exited with 0 before the update.
         """
         if task.status.state == api.TaskState.COMPLETE:
-            is_expected = task.spec.restart.max_attempts and key in self.completed_slots
+            is_repeated = task.spec.restart.max_attempts and key in self.completed_slots
+            is_expected = is_repeated or restarts.exited_after_start(task)
             return not is_expected and restart_policy.should_restart(task, slot)
         return task.status.state in _FAILURES and not tasks.is_excused(task)
 
@@ -265,7 +268,7 @@ class Rollout:
             return
         if UpdateCondition.MONITORING.holds(self.service.update_status):
             step.verdict = step.verdict or self._progress_verdict(_MESSAGES[UpdateState.UPDATING])
-        allowed = self._config.parallelism or len(self._dirty) + len(self._settled)
+        allowed = self._parallelism or len(self._dirty) + len(self._settled)
         capacity = allowed - len(self._in_progress) - len(delayed)
         step.replace = list(self._dirty.values())[: max(0, capacity)]
         if delayed and len(step.replace) < len(self._dirty):
@@ -275,7 +278,9 @@ class Rollout:
         """Return when monitoring of the first batch ends, or 0 if it does not apply."""
         is_configured = self.service.spec.HasField("update") or services.rolling_back(self.service)
         settled_times = [since for since in self._settled.values() if since]
-        return 0.0 if is_configured or not settled_times else min(settled_times) + self._monitor
+        if is_configured or not self._parallelism or not settled_times:
+            return 0.0
+        return min(settled_times) + self._monitor
 
     def _monitoring_message(self) -> str:
         _, first = min((since, key) for key, since in self._settled.items() if since)

@@ -1,5 +1,7 @@
 """The `swarmctl service restart` command."""
 
+from typing import Final
+
 import click
 
 from swarmd import api
@@ -15,21 +17,30 @@ from swarmd.ctl.rollout import moves
 from swarmd.ctl.rollout.converge import converge
 from swarmd.errors import FailedPreconditionError
 
+all_at_once_option: Final = click.option(
+    "--all-at-once",
+    is_flag=True,
+    help="Restart all replicas of a service together, ignoring its update parallelism and delay",
+)
+
 
 @click.command(
     cls=SwarmCommand,
     examples="""
     swarmctl service restart web worker
     swarmctl service restart web.2
+    swarmctl service restart --all-at-once worker
     """,
 )
 @click.argument("names", metavar="SERVICE[.SLOT]...", **name_arguments("service"))
+@all_at_once_option
 @wait_options
 @with_control
 async def restart(
     control: Control,
     names: tuple[str, ...],
     *,
+    all_at_once: bool,
     detach: bool,
     quiet: bool,
     timeout_seconds: float | None,
@@ -42,23 +53,37 @@ async def restart(
     selections = [await replicas.select(control, name) for name in names]
     whole = {entry.service.id: entry.service for entry in selections if entry.slot is None}
     partial = [entry for entry in selections if entry.service.id not in whole]
+    if all_at_once and partial:
+        raise click.UsageError(f"--all-at-once needs a service, but {partial[0].name} is a replica")
     current = [await _current_task(control, entry) for entry in partial]
     old_tasks = list({task.id: task for task in current}.values())
     if old_tasks:
         request = ReplaceTasksRequest(task_ids=[task.id for task in old_tasks])
         await maintenance.call(control, "ReplaceTasks", request)
     for service in whole.values():
-        spec = api.ServiceSpec()
-        spec.CopyFrom(service.spec)
-        spec.task.force_update += 1
-        await update_service(control, service, api.UpdateServiceRequest(spec=spec))
+        await force_update(control, service, all_at_once=all_at_once)
     for identifier in (*whole, *(entry.name for entry in partial)):
         click.echo(identifier)
     if detach:
         return 0
     if old_tasks:
         await moves.follow(control, old_tasks, timeout_seconds, quiet=quiet)
-    return await converge(control, whole, timeout_seconds, quiet=quiet) if whole else 0
+    if not whole:
+        return 0
+    return await converge(control, whole, timeout_seconds, quiet=quiet, is_restart=True)
+
+
+async def force_update(control: Control, service: api.Service, *, all_at_once: bool) -> None:
+    """Request the replacement of all of a service's tasks."""
+    request = api.UpdateServiceRequest(spec=service.spec, all_at_once=all_at_once)
+    request.spec.task.force_update += 1
+    response = await update_service(control, service, request)
+    if all_at_once and not services.updates_all_at_once(response.service):
+        click.echo(
+            f"Warning: {service.spec.annotations.name} restarts by its update settings:"
+            " --all-at-once needs swarmd 0.5.0 on the leader",
+            err=True,
+        )
 
 
 async def _current_task(control: Control, replica: replicas.Selection) -> api.Task:

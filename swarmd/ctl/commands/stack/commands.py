@@ -48,6 +48,7 @@ _LAZY_COMMANDS: Final = {
     "rollback": LazyCommand(_RELEASES, "Roll back all services of a stack"),
     "stop": LazyCommand(_STOPPING, "Stop the services of a stack without removing them"),
     "start": LazyCommand(_STOPPING, "Start the stopped services of a stack"),
+    "restart": LazyCommand("swarmd.ctl.commands.stack.restart", "Restart the services of a stack"),
     "from-supervisor": LazyCommand(
         "swarmd.ctl.importers.commands",
         "Convert a supervisord.conf to a Compose file",
