@@ -74,6 +74,7 @@ def _definition(program: Program, config: Config, owner: Owner) -> dict[str, Any
         "working_dir": _directory(program, config),
         "user": _user(program, owner),
         "environment": _environment(program, config),
+        "stdin_open": True,  # Some programs exit at the end of their input.
         "labels": {
             labels.STOP_AS_GROUP: "true" if program.take("stopasgroup") else None,
             labels.UMASK: _umask(program, config),

@@ -31,6 +31,7 @@ services:
       LANG: C.UTF-8
       KEY: ${KEY?}
       PORT: 90{{printf "%02d" (add .Task.Slot -1)}}
+    stdin_open: true
     stop_grace_period: 3600s
     logging:
       options:
