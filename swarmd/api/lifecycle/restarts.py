@@ -67,7 +67,7 @@ def exited_after_start(task: api.Task, monitor: float = 0.0) -> bool:
 def was_stable(task: api.Task, uptime: float, last_delay: float = 0.0) -> bool:
     """Return whether the task ran long enough to end a crash loop."""
     if (min_uptime := options.of_task(task).min_uptime) is not None:
-        return uptime >= max(min_uptime, _MIN_UPTIME_SECONDS)
+        return uptime >= min_uptime and task.status.state != api.TaskState.REJECTED
     if _restarts_immediately(task):
         return uptime >= HOST_STABLE_SECONDS
     return uptime >= max(STABLE_SECONDS, last_delay)
@@ -108,7 +108,8 @@ def max_delay(owner: api.Task | api.Service) -> float:
 def _base_delay(task: api.Task, failures: int, uptime: float) -> float:
     # Neither case backs off. Without a delay, the first would restart in a tight loop and the
     # second would use up all its attempts within a second.
-    exits_at_once = task.status.state == api.TaskState.COMPLETE and uptime < _MIN_UPTIME_SECONDS
+    is_normal = task.status.state == api.TaskState.COMPLETE or was_stable(task, uptime)
+    exits_at_once = is_normal and uptime < _MIN_UPTIME_SECONDS
     uses_up_attempts = task.spec.restart.max_attempts > 0 and failures > 1
     if _restarts_immediately(task) and not uses_up_attempts:
         if not exits_at_once:

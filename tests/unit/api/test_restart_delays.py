@@ -84,7 +84,7 @@ def with_min_uptime(task, text):
     return task
 
 
-@pytest.mark.parametrize(("min_uptime", "seconds"), [("0s", 1), ("2s", 2), ("90s", 90)])
+@pytest.mark.parametrize(("min_uptime", "seconds"), [("500ms", 0.5), ("2s", 2), ("90s", 90)])
 @pytest.mark.parametrize("image", ["host", "nginx"])
 def test_failure_after_min_uptime_is_not_a_crash_loop(image, min_uptime, seconds):
     task = with_min_uptime(exited(image=image), min_uptime)
@@ -92,8 +92,13 @@ def test_failure_after_min_uptime_is_not_a_crash_loop(image, min_uptime, seconds
     assert 0 == restarts.count_failures(task, 3, seconds)
 
 
-def test_worker_with_min_uptime_recycles_once_a_second():
-    task = with_min_uptime(exited(State.COMPLETE), "0s")
+def test_rejection_backs_off_despite_min_uptime():
+    assert 4 == restarts.count_failures(with_min_uptime(exited(State.REJECTED), "0s"), 3, 0)
+
+
+@pytest.mark.parametrize("state", [State.COMPLETE, State.FAILED])
+def test_worker_with_min_uptime_restarts_at_most_once_a_second(state):
+    task = with_min_uptime(exited(state), "0s")
     assert 0.75 == restarts.delay(task, 0, 0.25, Random(0))
 
 
