@@ -77,7 +77,7 @@ def test_documented_commands_work(shell: Shell):
         original: shell.follow(command) if "--follow" in command else shell.run(command)
         for original, command in EQUIVALENTS.items()
     }
-    assert 22 == len(output)
+    assert 24 == len(output)
     assert {"shop_web.1", "shop_queue.1", "shop_queue.2"} <= set(output["status"].split())
     assert "job done by worker" in output["tail -f queue:*"]
     assert "Serving HTTP" in output["fg web"]
