@@ -8,7 +8,7 @@ from typing import Any, Final, Self
 
 from swarmd.state import mirror
 from swarmd.state.state_dir import StateDir
-from swarmd.supervision.exits import has_exited
+from swarmd.supervision.exits import has_exited, process_identity
 
 _KILLED: Final = "its parent was killed, and its subprocesses are stopping"
 
@@ -32,6 +32,9 @@ class NodeReport:
         alive = is_locked(state_dir)
         if alive and facts and has_exited(int(facts["pid"])):
             facts |= {"pid": 0, "ready": False, "phase": "stopping", "reason": _KILLED}
+        elif alive and _is_pid_reused(facts):  # The new parent has yet to write its report.
+            facts |= {"pid": 0, "ready": False, "phase": "starting", "processes": []}
+            facts |= {"reason": "", "obstacle": ""}
         return cls(alive=alive, facts=facts)
 
     @property
@@ -99,6 +102,11 @@ class NodeReport:
     def pid(self) -> int:
         """The parent's PID, or 0 if it is not running."""
         return int(self.facts.get("pid", 0)) if self.alive else 0
+
+
+def _is_pid_reused(facts: dict[str, Any]) -> bool:
+    saved = facts.get("process")  # since 0.5.0
+    return bool(saved) and process_identity(facts["pid"]) not in ("", saved)
 
 
 def is_locked(state_dir: StateDir) -> bool:

@@ -146,6 +146,7 @@ def _state(report: NodeReport, state_dir: StateDir) -> tuple[str, str]:
         problem = (
             _check_supervisord(state_dir)
             or "; ".join(report.errors)
+            or _check_control_socket(report)
             or _check_descriptors(report)
             or _check_disk(state_dir)
         )
@@ -163,6 +164,16 @@ def _check_supervisord(state_dir: StateDir) -> str:
     """Return an error if supervisord's socket was removed, so that tasks cannot be controlled."""
     pid, socket = sv.supervisord_pid(state_dir), supervisord_socket(state_dir.root)
     return sv.unreachable_message(pid, socket) if pid and not socket.exists() else ""
+
+
+def _check_control_socket(report: NodeReport) -> str:
+    path = report.facts.get("control_api")
+    if report.facts.get("role") != "manager" or not path or Path(path).is_socket():
+        return ""
+    return (
+        f"the control socket {path} is missing: swarmd creates it again once its directory is"
+        " writable and no other file has its name"
+    )
 
 
 def _check_descriptors(report: NodeReport) -> str:

@@ -105,6 +105,13 @@ class DnsProblem:
 
 
 @dataclass(frozen=True, slots=True)
+class ListenerProblem:
+    """Why an address cannot be bound, or "". The agent reports it as the node's problem."""
+
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
 class NoManager:
     """This node's manager cannot start, so the agent should not wait for it."""
 
@@ -181,6 +188,7 @@ Down = (
     | StopTasks
     | StoreProblem
     | DnsProblem
+    | ListenerProblem
     | NoManager
 )
 
@@ -215,6 +223,7 @@ _DOWN: Final[Mapping[str, type[Down]]] = {
         StopTasks,
         StoreProblem,
         DnsProblem,
+        ListenerProblem,
         NoManager,
     )
 }

@@ -59,6 +59,7 @@ from swarmd.state.state_dir import StateDir
 from swarmd.state.supervisord_files import link_socket
 from swarmd.supervision.child import Spawn, spawner
 from swarmd.supervision.command import Command, worker_command
+from swarmd.supervision.exits import process_identity
 from swarmd.supervision.phases import Phase
 from swarmd.supervision.restarts import Limits
 from swarmd.supervision.supervisor import Observers, Supervisor, WorkerRefusedError, WorkerState
@@ -104,6 +105,7 @@ class Node:
         self._report_change: Callable[[], None] = lambda: None
         self._started_monotonic = 0.0
         self._started_at = 0.0
+        self._process_identity = process_identity(os.getpid())
         self._stopping_tasks = False
         self._warnings: list[str] = []
         self._task: asyncio.Task[None] | None = None
@@ -217,8 +219,15 @@ class Node:
                     watch = group.create_task(self._watch_state_dir(lock), name="state directory")
                     link = group.create_task(self._link_supervisord(), name="supervisord socket")
                     try:
-                        async with Listeners(self._config) as listeners:
-                            await self._run_workers(lock, listeners)
+                        may_wait = self._facts.has_tasks is not False
+                        async with Listeners(self._config, may_wait=may_wait) as listeners:
+                            upkeep = group.create_task(
+                                listeners.maintain(clock, self._on_listeners)
+                            )
+                            try:
+                                await self._run_workers(lock, listeners)
+                            finally:
+                                upkeep.cancel()
                     except SwarmError as error:
                         self._error = self._error or error
                         self._finish()
@@ -226,6 +235,11 @@ class Node:
                         watch.cancel()
                         link.cancel()
             self._state_dir.prune_volatile()
+
+    def _on_listeners(self, has_new_socket: bool) -> None:
+        if has_new_socket and self._worker_group is not None:
+            self._worker_group.retire(plan.WEB_WORKER)  # It inherits the sockets when it starts.
+        self._changed.set()
 
     async def _watch_state_dir(self, lock: int) -> None:
         await wait_lost(lock, self._state_dir.lock, self._dependencies.clock)
@@ -247,7 +261,6 @@ class Node:
             longest = plan.longest_option(self._config)
             msg = f"the options are too long to pass to a subprocess; the longest is {longest}"
             raise CannotBootError(msg)
-        self._facts = replace(self._facts, web=bool(listeners.descriptors))
 
         def supervisor(name: str) -> Supervisor:
             return self._create_supervisor(
@@ -258,6 +271,11 @@ class Node:
             self._worker_group = workers
             while not (self.stopped.is_set() or self._error or workers.error):
                 self._changed.clear()
+                self._facts = plan.with_listeners(
+                    replace(self._facts, web=bool(listeners.descriptors)),
+                    listeners.problem,
+                    self._workers.get(plan.MANAGER_WORKER),
+                )
                 workers.apply(
                     plan.config_messages(self._facts, configure, LogLevel(self._log_level))
                 )
@@ -394,6 +412,7 @@ class Node:
         return {
             "version": swarmd.__version__,
             "pid": os.getpid(),
+            "process": self._process_identity,
             "started": self._started_at,
             **_supervisord_info(os.environ),
             "control_api": str(self._config.listen_control_api),

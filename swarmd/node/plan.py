@@ -15,6 +15,7 @@ from swarmd.ipc.messages import (
     DnsProblem,
     Down,
     Failed,
+    ListenerProblem,
     Locked,
     LogLevel,
     Managers,
@@ -70,6 +71,7 @@ class NodeFacts:
     has_tasks: bool | None = None  # None until the agent has reported them
     store_problem: str | None = None  # None until the manager has reported
     dns_problem: str | None = None  # None until the DNS server has had one
+    listener_problem: str | None = None  # None until an address has been unavailable
     failures: Mapping[str, str] = field(default_factory=dict)  # transient ones, by subprocess
 
 
@@ -119,6 +121,15 @@ def with_dns_state(facts: NodeFacts, state: WorkerState) -> NodeFacts:
     if state.reason and state.restarts > 1:
         problem = f"failed to run the DNS server: {state.reason}"
     return replace(facts, dns_problem=problem) if problem or facts.dns_problem else facts
+
+
+def with_listeners(facts: NodeFacts, own_problem: str, manager: WorkerState | None) -> NodeFacts:
+    """Apply the reasons why the parent and the manager cannot bind their addresses."""
+    of_manager = manager.facts.get("listeners", "") if manager and manager.pid else ""
+    problem = "; ".join(filter(None, (of_manager, own_problem)))
+    if problem or facts.listener_problem:
+        return replace(facts, listener_problem=problem and f"{problem}; swarmd keeps trying")
+    return facts
 
 
 def missing(facts: NodeFacts, running: Collection[str]) -> str:
@@ -201,6 +212,8 @@ def _health_messages(facts: NodeFacts) -> tuple[Down, ...]:
         messages += (StoreProblem(facts.store_problem if has_manager else ""),)
     if facts.dns_problem is not None:
         messages += (DnsProblem(facts.dns_problem if facts.networked else ""),)
+    if facts.listener_problem is not None:
+        messages += (ListenerProblem(facts.listener_problem),)
     if has_manager and MANAGER_WORKER in facts.failures:
         messages += (NoManager(),)
     return messages

@@ -1,6 +1,7 @@
 """Write the node's status to run/node.json, for `swarmd status`.
 
     version, pid, started   the parent's version, PID and start time
+    process                 distinguishes the parent from later processes with its PID
     node_id, cluster_id, role, remote_addr
     phase                   starting, locked, ready, degraded, stopping, stopped
     ready, reason           whether the node is ready, and otherwise the reason

@@ -57,6 +57,12 @@ class WorkerGroup:
             supervisor, _ = self._members[name]
             supervisor.send(message)
 
+    def retire(self, name: str) -> None:
+        """Stop a subprocess, so that `apply` starts it again with a new supervisor."""
+        if name in self._members:
+            supervisor, _ = self._members[name]
+            supervisor.stop()
+
     def broadcast(self, sender: str, message: Down) -> None:
         """Forward a message to all subprocesses except its sender."""
         for name, (supervisor, _) in self._members.items():

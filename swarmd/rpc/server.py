@@ -7,13 +7,16 @@ await server.run()  # until cancelled
 """
 
 import asyncio
+import contextlib
 import socket
 from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 from random import Random
 
 from swarmd.clock import Clock
-from swarmd.errors import SwarmError
+from swarmd.errors import CannotBootError, SwarmError
+from swarmd.logs import fields, get_logger
 from swarmd.rpc.acceptor import Acceptor, ListenerKind
 from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.budgets import Accounts
@@ -21,8 +24,11 @@ from swarmd.rpc.calls import Calls
 from swarmd.rpc.forward import Leader
 from swarmd.rpc.handlers import Handlers, Policy
 from swarmd.rpc.open_calls import OpenCalls
+from swarmd.rpc.socket_files import restore_mode, wait_deleted
 from swarmd.rpc.sockets import bind_control, bind_remote_api, bind_users, get_port, remove_control
 from swarmd.security.certificates import NodeCertificates
+
+log = get_logger(__name__)
 
 
 class Server:
@@ -32,14 +38,35 @@ class Server:
         self.open_calls = open_calls
         self._acceptor = acceptor
         self._listeners: list[tuple[socket.socket, ListenerKind, Path | None]] = []
+        self._added: asyncio.Queue[tuple[socket.socket, ListenerKind]] = asyncio.Queue()
+        self._binders: dict[Path, Callable[[], None]] = {}
+        self._users_path: Path | None = None
 
     def listen_control(self, path: Path, group: str = "") -> None:
         """Bind the control socket and give `group` access to it. Raises CannotBootError."""
-        self._listeners.append((bind_control(path, group), ListenerKind.CONTROL, path))
+        self._add(bind_control(path, group), ListenerKind.CONTROL, path)
+        self._binders[path] = partial(self.listen_control, path, group)
 
     def listen_users(self, path: Path) -> None:
         """Bind the user socket, where roles limit the clients. Raises CannotBootError."""
-        self._listeners.append((bind_users(path), ListenerKind.USERS, path))
+        self._add(bind_users(path), ListenerKind.USERS, path)
+        self._binders[path] = partial(self.listen_users, path)
+        self._users_path = path
+
+    async def restore_sockets(self, clock: Clock) -> None:
+        """Bind each Unix socket again whenever its file is deleted, until cancelled."""
+        modes: dict[Path, int | None] = {}
+        while True:
+            for path, mode in (await wait_deleted(self._binders, clock)).items():
+                modes.setdefault(path, mode if path == self._users_path else None)
+                with contextlib.suppress(CannotBootError):  # `swarmd status` reports it
+                    self._binders[path]()
+                    restore_mode(path, modes.pop(path))
+                    log.warning("created a deleted socket again", extra=fields(path=path))
+
+    def _add(self, listener: socket.socket, kind: ListenerKind, path: Path | None) -> None:
+        self._listeners.append((listener, kind, path))
+        self._added.put_nowait((listener, kind))
 
     def listen_remote(self, address: str) -> int:
         """Bind the remote port and return its number. Raises CannotBootError."""
@@ -49,7 +76,7 @@ class Server:
 
     def accept_from(self, listener: socket.socket) -> None:
         """Serve a remote port that `bind_remote_api` opened."""
-        self._listeners.append((listener, ListenerKind.REMOTE, None))
+        self._add(listener, ListenerKind.REMOTE, None)
 
     def set_certificates(self, certificates: NodeCertificates) -> None:
         """Use these certificates and their root CA for new connections."""
@@ -60,8 +87,8 @@ class Server:
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._acceptor.sweep())
-                for listener, kind, _ in self._listeners:
-                    group.create_task(self._acceptor.run(listener, kind))
+                while True:
+                    group.create_task(self._acceptor.run(*await self._added.get()))
         finally:
             await self.close(grace_seconds)
 

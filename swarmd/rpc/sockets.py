@@ -55,6 +55,11 @@ def bind_remote_api(address: str) -> socket.socket:
     return bind_remote(address, dual_stack=split_host_port(address)[0] in WILDCARD_HOSTS)
 
 
+def is_unavailable(error: CannotBootError) -> bool:
+    """Return whether binding failed because of the host's state, and not an invalid address."""
+    return isinstance(error.__cause__, OSError)
+
+
 def get_port(listener: socket.socket) -> int:
     """Return a listener's port number, which the kernel may have chosen."""
     port: int = listener.getsockname()[1]

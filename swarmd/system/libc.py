@@ -5,6 +5,7 @@ Builds that target an old glibc, such as conda's, omit `os.pidfd_open`, `os.memf
 """
 
 import ctypes
+import errno
 import os
 from typing import Final
 
@@ -27,7 +28,12 @@ def check(result: int) -> int:
 
 def pidfd_open(pid: int) -> int:
     """Return a file descriptor that becomes readable when the process exits."""
-    return check(LIBC.syscall(_SYS_PIDFD_OPEN, pid, 0))
+    try:
+        return check(LIBC.syscall(_SYS_PIDFD_OPEN, pid, 0))
+    except OSError as error:
+        if error.errno in (errno.ENOENT, errno.EINVAL):  # The number is invalid, or a thread's.
+            raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH)) from error
+        raise
 
 
 def pidfd_send_signal(pidfd: int, signal: int) -> None:

@@ -13,8 +13,10 @@ from swarmd.system.libc import LIBC, check
 
 # See inotify(7). Removing an open file only changes its link count, which is an attribute.
 _IN_ATTRIB: Final = 0x4
+_IN_MOVED_FROM: Final = 0x40
 _IN_MOVED_TO: Final = 0x80
 _IN_CREATE: Final = 0x100
+_IN_DELETE: Final = 0x200
 _IN_DELETE_SELF: Final = 0x400
 _IN_MOVE_SELF: Final = 0x800
 _IN_DONT_FOLLOW: Final = 0x2000000
@@ -22,12 +24,16 @@ _BUFFER_BYTES: Final = 4096
 
 
 @contextlib.contextmanager
-def watch_files(paths: Collection[Path], on_change: Callable[[], None]) -> Iterator[None]:
+def watch_files(
+    paths: Collection[Path], on_change: Callable[[], None], *, removals: bool = False
+) -> Iterator[None]:
     """Call `on_change` from the event loop whenever one of the files is created or replaced.
 
-    A file whose directory does not exist is not watched. Raises OSError.
+    With `removals`, call it when one is deleted or moved away instead. A file whose directory does
+    not exist is not watched. Raises OSError.
     """
     inotify = check(LIBC.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
+    mask = _IN_MOVED_FROM | _IN_DELETE if removals else _IN_MOVED_TO | _IN_CREATE
     loop = asyncio.get_running_loop()
 
     def read_events() -> None:
@@ -38,7 +44,7 @@ def watch_files(paths: Collection[Path], on_change: Callable[[], None]) -> Itera
     try:
         for directory in {os.fsencode(path.parent) for path in paths}:
             with contextlib.suppress(FileNotFoundError):
-                check(LIBC.inotify_add_watch(inotify, directory, _IN_MOVED_TO | _IN_CREATE))
+                check(LIBC.inotify_add_watch(inotify, directory, mask))
         loop.add_reader(inotify, read_events)
         yield
     finally:

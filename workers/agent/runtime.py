@@ -18,6 +18,7 @@ from swarmd.csi.driver import Drivers
 from swarmd.ipc.messages import (
     DnsProblem,
     Down,
+    ListenerProblem,
     Networked,
     NoManager,
     StopTasks,
@@ -139,6 +140,8 @@ class Runtime:
             self._problems.set(ProblemKind.STORAGE, message.reason, source="store")
         elif isinstance(message, DnsProblem):
             self._problems.set(ProblemKind.NETWORK, message.reason, source="DNS server")
+        elif isinstance(message, ListenerProblem):
+            self._problems.set(ProblemKind.AGENT, message.reason, source="listeners")
 
     @contextlib.asynccontextmanager
     async def running(

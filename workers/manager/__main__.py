@@ -2,7 +2,6 @@
 
 import asyncio
 import gc
-import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -10,11 +9,9 @@ from random import Random, SystemRandom
 from typing import Final
 
 from swarmd.clock import Clock, SystemClock
-from swarmd.config import NodeConfig
 from swarmd.ipc.messages import MANAGER, CertificateRenewed, NodeChanged, Ready, StoreProblem
 from swarmd.ipc.parent_link import ParentLink
 from swarmd.logs import fields, get_logger
-from swarmd.rpc.sockets import bind_remote_api, get_port
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import Identity
 from swarmd.state.state_dir import StateDir
@@ -31,14 +28,15 @@ from workers.manager.startup.bootstrap import bootstrap
 from workers.manager.startup.encrypted_store import open_backend
 from workers.manager.startup.locked import wait_unlocked
 from workers.manager.startup.option_warnings import option_status
+from workers.manager.startup.ports import Ports
 from workers.program import run_worker
 
 log = get_logger(__name__)
 
 # The default of Python 3.13. With 700, as in 3.11, a large deployment spends 8% on collections.
 _GC_THRESHOLD: Final = 2_000
-_Resources = tuple[ManagerMode, Identity, socket.socket]
-"""The manager's mode, its identity and the listener on its remote port."""
+_Resources = tuple[ManagerMode, Identity, Ports]
+"""The manager's mode, its identity and its ports."""
 
 
 async def main(link: ParentLink) -> None:
@@ -54,7 +52,7 @@ async def main(link: ParentLink) -> None:
         resources = _open_standalone(link, book, clock, rng)
     else:
         resources = _open_replicated(link, client, book, clock, rng)
-    async with resources as (mode, identity, listener):
+    async with resources as (mode, identity, ports):
 
         def on_serving(address: str) -> None:
             link.report(NodeChanged(identity.node_id, identity.cluster_id, MANAGER, address))
@@ -66,7 +64,7 @@ async def main(link: ParentLink) -> None:
             config=link.config,
             mode=mode,
             identity=identity,
-            listener=listener,
+            ports=ports,
             report=link.report,
             clock=clock,
             rng=rng,
@@ -86,7 +84,7 @@ async def _open_standalone(
     link.report(StoreProblem(""))  # The previous process may have reported one.
     async with Store(backend, clock, buffer) as store:
         identity = await _bootstrap(link, store, clock, rng)
-        listener, address = _listen(link.config, identity.node_id, book, clock)
+        ports, address = _listen(link, store, identity.node_id, book, clock)
         mode = StandaloneMode(
             store,
             state_dir,
@@ -99,7 +97,7 @@ async def _open_standalone(
             clock=clock,
             rng=rng,
         )
-        yield mode, identity, listener
+        yield mode, identity, ports
 
 
 def _report_store_problem(link: ParentLink, problem: str) -> None:
@@ -119,7 +117,7 @@ async def _open_replicated(
     backend = shared_backend(link.config, client, own_id, clock, rng)
     async with Store(backend, clock) as store:
         identity = await _bootstrap(link, store, clock, rng)
-        listener, address = _listen(link.config, identity.node_id, book, clock)
+        ports, address = _listen(link, store, identity.node_id, book, clock)
         mode = QuorumMode(
             store,
             state_dir,
@@ -133,7 +131,7 @@ async def _open_replicated(
             clock=clock,
             rng=rng,
         )
-        yield mode, identity, listener
+        yield mode, identity, ports
 
 
 async def _bootstrap(link: ParentLink, store: Store, clock: Clock, rng: Random) -> Identity:
@@ -147,12 +145,12 @@ async def _bootstrap(link: ParentLink, store: Store, clock: Clock, rng: Random) 
 
 
 def _listen(
-    config: NodeConfig, node_id: str, book: AddressBook, clock: Clock
-) -> tuple[socket.socket, AdvertiseAddress]:
+    link: ParentLink, store: Store, node_id: str, book: AddressBook, clock: Clock
+) -> tuple[Ports, AdvertiseAddress]:
     """Bind the remote port once the store is open, and return it with its advertised address."""
-    listener = bind_remote_api(config.listen_remote_api)
-    return listener, AdvertiseAddress(
-        config, get_port(listener), node_id, lambda: book.members, clock
+    ports = Ports(link.config, store, link.report)
+    return ports, AdvertiseAddress(
+        link.config, ports.remote_port, node_id, lambda: book.members, clock
     )
 
 

@@ -1,8 +1,8 @@
 """The manager, which connects the store, the API server and the components."""
 
 import asyncio
-import socket
 from collections.abc import Callable, Sequence
+from contextlib import AsyncExitStack
 from functools import partial
 from random import Random
 
@@ -12,7 +12,6 @@ from swarmd.ipc.messages import CertificateRenewed, UnlockKey, Up
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.server import make_server
-from swarmd.rpc.sockets import get_port, join_host_port
 from swarmd.security import unlock_key
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import Identity
@@ -34,6 +33,7 @@ from workers.manager.monitoring.wall_clock import ClockJumpMonitor
 from workers.manager.quorum.modes import ManagerMode
 from workers.manager.servicers import Servicers
 from workers.manager.startup.autolock import Autolock
+from workers.manager.startup.ports import Ports
 
 log = get_logger(__name__)
 
@@ -47,7 +47,7 @@ class Manager:
         config: NodeConfig,
         mode: ManagerMode,
         identity: Identity,
-        listener: socket.socket,
+        ports: Ports,
         report: Callable[[Up], None],
         clock: Clock,
         rng: Random,
@@ -56,7 +56,7 @@ class Manager:
         self._store = mode.store
         self._mode = mode
         self._identity = identity
-        self._listener = listener
+        self._ports = ports
         self._report = report
         self._clock = clock
         self._rng = rng
@@ -68,7 +68,7 @@ class Manager:
         connect to. Raises CannotBootError if the control socket cannot be bound.
         """
         state_dir = StateDir(self._config.state_dir)
-        address, port = self._mode.address, get_port(self._listener)
+        address, port = self._mode.address, self._ports.remote_port
         is_wildcard = listens_everywhere(self._config)
         uploads = Uploads(ArtifactDirs(state_dir).uploads, self._store, self._clock)
         await asyncio.to_thread(uploads.delete_partial)
@@ -94,7 +94,9 @@ class Manager:
             policy=Gate(self._store, Audit(self._store, self._mode.leader)).wrap,
             handover_socket=self._mode.handoff_socket,
         )
-        server.accept_from(self._listener)
+        await self._ports.serve_remote(server)
+        pages = AsyncExitStack()
+        page_components = await self._serve_pages(pages)
         server.listen_control(self._config.listen_control_api, self._config.control_group)
         user_sockets = UserSockets(self._config, self._store)
         user_sockets.listen(server)
@@ -132,6 +134,7 @@ class Manager:
         components: Sequence[Component] = (
             self._store,
             server,
+            self._ports,
             address,
             leadership,
             servicers.dispatcher.serving_clock,
@@ -147,10 +150,11 @@ class Manager:
             servicers.discovery,
             uploads,
             servicers.artifacts.copier,
-            *self._http_pages(),
+            *page_components,
         )
-        async with asyncio.TaskGroup() as group:
+        async with pages, asyncio.TaskGroup() as group:
             running = [group.create_task(component.run()) for component in components]
+            running.append(group.create_task(server.restore_sockets(self._clock)))
             running += [
                 group.create_task(supervise(type(reader).__name__, reader.run, self._store))
                 for reader in readers
@@ -159,18 +163,20 @@ class Manager:
                 "manager is serving",
                 extra=fields(control=self._config.listen_control_api, remote=remote),
             )
-            on_serving(join_host_port("127.0.0.1", port) if is_wildcard else remote)
+            on_serving(self._ports.agent_address(remote))
             await self._mode.run()
             for task in running:
                 task.cancel()
 
-    def _http_pages(self) -> Sequence[Component]:
+    async def _serve_pages(self, stack: AsyncExitStack) -> Sequence[Component]:
         if not (self._config.listen_metrics or self._config.listen_debug):
             return ()
         # Imported lazily to save startup time and memory, since most managers serve no HTTP.
-        from workers.manager.monitoring.http_pages import HttpPages  # noqa: PLC0415
+        from workers.manager.monitoring.http_pages import serve_pages  # noqa: PLC0415
 
-        return (HttpPages(self._config, self._store, self._identity.node_id),)
+        return await serve_pages(
+            stack, self._config, self._store, self._identity.node_id, self._ports.open
+        )
 
     def _is_leader(self) -> bool:
         leader = self._mode.leader

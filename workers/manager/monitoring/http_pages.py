@@ -5,60 +5,43 @@ secrets.
 """
 
 import asyncio
-import contextlib
 import gc
 import sys
 import threading
 import traceback
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import Any, Final
 
 from swarmd.config import NodeConfig
-from swarmd.errors import CannotBootError
 from swarmd.store import Store
+from workers.manager.leadership import Component
 from workers.wsgi import App, serve
 
 _PLAIN: Final = [("Content-Type", "text/plain; charset=utf-8")]
-_BIND_ATTEMPTS: Final = 20
-_BIND_RETRY_SECONDS: Final = 0.25
 
 
-class HttpPages:
-    """The two HTTP listeners of a manager."""
+async def serve_pages(
+    stack: AsyncExitStack,
+    config: NodeConfig,
+    store: Store,
+    node_id: str,
+    open_port: Callable[[Callable[[], Awaitable[None]]], Awaitable[None]],
+) -> Sequence[Component]:
+    """Serve the pages until `stack` exits, and return the components that they need."""
+    loop = asyncio.get_running_loop()
+    if address := config.listen_debug:
+        await open_port(partial(serve, stack, "--listen-debug", address, _debug_app(loop)))
+    if not config.listen_metrics:
+        return ()
+    # Imported lazily to save startup time if metrics are disabled.
+    from workers.manager.monitoring.metrics import ServiceCounters, metrics_app  # noqa: PLC0415
 
-    def __init__(self, config: NodeConfig, store: Store, node_id: str = "") -> None:
-        self._node_id = node_id
-        self._config = config
-        self._store = store
-
-    async def run(self) -> None:
-        """Serve until cancelled. Raises CannotBootError if an address cannot be bound."""
-        loop = asyncio.get_running_loop()
-        async with AsyncExitStack() as stack:
-            if self._config.listen_debug:
-                await serve(stack, "--listen-debug", self._config.listen_debug, _debug_app(loop))
-            if self._config.listen_metrics:
-                # Imported lazily to save startup time if metrics are disabled.
-                from workers.manager.monitoring.metrics import (  # noqa: PLC0415
-                    ServiceCounters,
-                    metrics_app,
-                )
-
-                counters = ServiceCounters(self._store)
-                app = metrics_app(self._store, loop, counters, self._node_id)
-                await _serve_metrics(stack, self._config.listen_metrics, app)
-                await counters.run()
-            await asyncio.Event().wait()
-
-
-async def _serve_metrics(stack: AsyncExitStack, address: str, app: App) -> None:
-    """Serve the metrics. Just after a promotion, the agent may still hold the address."""
-    for _ in range(_BIND_ATTEMPTS - 1):
-        with contextlib.suppress(CannotBootError):
-            return await serve(stack, "--listen-metrics", address, app)
-        await asyncio.sleep(_BIND_RETRY_SECONDS)
-    return await serve(stack, "--listen-metrics", address, app)
+    counters = ServiceCounters(store)
+    app = metrics_app(store, loop, counters, node_id)
+    await open_port(partial(serve, stack, "--listen-metrics", config.listen_metrics, app))
+    return (counters,)
 
 
 def _debug_app(loop: asyncio.AbstractEventLoop) -> App:

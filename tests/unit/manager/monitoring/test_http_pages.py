@@ -10,7 +10,7 @@ from swarmd.config import NodeConfig
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.ports import free_port
-from workers.manager.monitoring.http_pages import HttpPages
+from workers.manager.monitoring.http_pages import serve_pages
 from workers.wsgi import serve
 
 IDLE_CONNECTIONS = 100
@@ -24,16 +24,13 @@ def read(port: int) -> str:
 
 async def test_idle_connections_are_evicted_for_new_client() -> None:
     port = free_port()
-    async with Store(MemoryBackend(), FakeClock()) as store:
-        pages = HttpPages(NodeConfig(listen_debug=f"127.0.0.1:{port}"), store)
-        serving = asyncio.create_task(pages.run())
-        await asyncio.sleep(0)
+    async with Store(MemoryBackend(), FakeClock()) as store, AsyncExitStack() as pages:
+        config = NodeConfig(listen_debug=f"127.0.0.1:{port}")
+        await serve_pages(pages, config, store, "", lambda listen: listen())
         with ExitStack() as stack:
             for _ in range(IDLE_CONNECTIONS):
                 stack.enter_context(socket.create_connection(("127.0.0.1", port)))
             assert "MainThread" in await asyncio.to_thread(read, port)
-        serving.cancel()
-        await asyncio.wait([serving])
 
 
 async def test_concurrent_requests_are_limited_per_client() -> None:
