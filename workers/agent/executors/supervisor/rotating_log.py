@@ -21,6 +21,9 @@ def rotate(path: str, backups: int) -> None:
     count = 0  # A spec can set a huge number of backups, so visit only those that exist.
     while count + 1 < backups and Path(f"{path}.{count + 1}").exists():
         count += 1
+    # Renaming over a file would make ext4 write the renamed one to disk first.
+    Path(f"{path}.{count + 1}").unlink(missing_ok=True)
+    Path(line_times.path(f"{path}.{count + 1}")).unlink(missing_ok=True)
     for number in range(count, -1, -1):
         source, destination = f"{path}.{number}" if number else path, f"{path}.{number + 1}"
         with contextlib.suppress(FileNotFoundError):

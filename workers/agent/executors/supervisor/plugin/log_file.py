@@ -77,10 +77,9 @@ def _rotate(directory: int, name: str, backups: int) -> None:
     count = 0  # A spec can set a huge number of backups, so visit only those that exist.
     while count + 1 < backups and os.access(f"{name}.{count + 1}", os.F_OK, dir_fd=directory):
         count += 1
+    with contextlib.suppress(FileNotFoundError):  # Renaming over it would make ext4 flush data.
+        os.unlink(f"{name}.{count + 1}" if backups else name, dir_fd=directory)
     for number in reversed(range(min(backups, count + 1))):
         source = f"{name}.{number}" if number else name
         with contextlib.suppress(FileNotFoundError):
             os.rename(source, f"{name}.{number + 1}", src_dir_fd=directory, dst_dir_fd=directory)
-    if not backups:
-        with contextlib.suppress(FileNotFoundError):
-            os.unlink(name, dir_fd=directory)

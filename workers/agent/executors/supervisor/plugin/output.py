@@ -4,13 +4,19 @@ Files are opened on first write. Many tasks stay silent for a long time and woul
 hold two descriptors.
 """
 
-from typing import Any
+import contextlib
+import fcntl
+import os
+from typing import Any, Final
 
 from supervisor.dispatchers import POutputDispatcher
 
 from workers.agent.executors.supervisor.plugin.log_forwarder import Forward
 from workers.agent.executors.supervisor.plugin.log_queue import QueuedLog
 from workers.agent.executors.supervisor.rotating_log import RotatingLog
+
+_LARGE_PIPE_BYTES: Final = 256 << 10
+_MIN_FILE_BYTES: Final = 16 * _LARGE_PIPE_BYTES  # A file exceeds its limit by up to one read.
 
 
 class TaskOutput(POutputDispatcher):  # type: ignore[misc]
@@ -37,6 +43,29 @@ class TaskOutput(POutputDispatcher):  # type: ignore[misc]
 
     def readable(self) -> bool:
         return not self.closed and not any(map(QueuedLog.should_pause, self._backlogs))
+
+    def handle_read_event(self) -> None:
+        """Empty the pipe with one read, because supervisord reads only once after an exit."""
+        capacity = fcntl.fcntl(self.fd, fcntl.F_GETPIPE_SZ)
+        try:
+            data = os.read(self.fd, capacity)
+        except BlockingIOError:
+            return
+        self._log(data)
+        if not data:
+            self.close()
+        elif capacity // 2 < len(data) and capacity < _LARGE_PIPE_BYTES:
+            self._enlarge_pipe()
+
+    def _enlarge_pipe(self) -> None:
+        """Read a busy stream in fewer iterations. The kernel limits a user's total pipe size."""
+        settings = self.process.config.settings
+        if any(target.protocol != "file" for target in settings.log_targets):
+            return  # Their lines are formatted in the loop, which a larger read would hold up.
+        limits = (settings.log_bytes, *(target.max_bytes for target in settings.log_targets))
+        if not any(0 < limit < _MIN_FILE_BYTES for limit in limits):
+            with contextlib.suppress(OSError):
+                fcntl.fcntl(self.fd, fcntl.F_SETPIPE_SZ, _LARGE_PIPE_BYTES)
 
     def reopenlogs(self) -> None:
         if self._file and self._has_output:
