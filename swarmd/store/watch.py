@@ -12,6 +12,7 @@ from itertools import groupby
 from types import TracebackType
 from typing import Any, Final, Generic, Self
 
+from swarmd.clock import Clock, wait_event
 from swarmd.errors import Status, SwarmError, UnavailableError
 from swarmd.store.events import CHANGES, AnyChange, Change, Committed, Event
 from swarmd.store.tables import M
@@ -118,6 +119,18 @@ class Watcher:
             raise self._error
         events, self._events, self._bytes = self._events, [], 0
         return events
+
+    async def next_within(self, seconds: float | None, clock: Clock) -> list[Event]:
+        """Return the result of `next`, or no events after a timeout. None means no timeout."""
+        if self.has_pending or seconds is None:
+            return await self.next()
+        events, arrived = asyncio.create_task(self.next()), asyncio.Event()
+        events.add_done_callback(lambda _: arrived.set())
+        try:
+            await wait_event(arrived, clock, seconds)
+            return events.result() if events.done() else []
+        finally:
+            events.cancel()
 
     def offer(self, transaction: Transaction, runs: _Runs) -> None:
         """Queue the transaction's matching events and `Committed`, and wake the reader."""

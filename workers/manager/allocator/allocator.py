@@ -46,6 +46,8 @@ _PENDING_MESSAGE: Final = "pending task scheduling"
 _STRANDED: Final = "its network was never allocated"
 _NO_INGRESS: Final = "the ingress network is missing"
 _TASKS_PER_COMMIT: Final = 200
+_DETACH_DELAY_SECONDS: Final = 1.0
+_TIMER_SLACK: Final = 0.001  # a timer can fire this many seconds early
 Change = Callable[[WriteTx], None]
 
 
@@ -66,6 +68,11 @@ class Allocator:
         """The reason why each service has no endpoint yet, by service ID."""
         self._needs_repair: set[str] = set()
         """The IDs of services that may lack a virtual IP because of an older manager."""
+        self._detach_at: dict[str, float] = {}
+        """When to reconcile each node on which a task has crashed.
+
+        Until then, the node keeps its addresses, so that a replacement finds its networks ready.
+        """
 
     async def run(self) -> None:
         """Allocate for existing objects, then follow store changes until cancelled."""
@@ -82,7 +89,9 @@ class Allocator:
         while True:
             while await self._retry.back_off():
                 await self.allocate_existing()
-            events = await watcher.next()
+            due = min(self._detach_at.values(), default=None)
+            seconds = None if due is None else max(0.0, due - self._clock.monotonic())
+            events = await watcher.next_within(seconds, self._clock)
             await self._observe([event for event in events if not isinstance(event, Committed)])
 
     async def allocate_existing(self) -> None:
@@ -178,7 +187,15 @@ class Allocator:
                 for node in self._store.view().nodes.find()
                 if api_networks.overlay_drivers(node)
             }
-        ids = {event.object.node_id for event in changes if event_filters.is_task_detached(event)}
+        now = self._clock.monotonic()
+        ids = {node_id for node_id, due in self._detach_at.items() if due <= now + _TIMER_SLACK}
+        for node_id in ids:
+            del self._detach_at[node_id]
+        for event in filter(event_filters.is_task_detached, changes):
+            if event_filters.is_task_crash(event):
+                self._detach_at.setdefault(event.object.node_id, now + _DETACH_DELAY_SECONDS)
+            else:
+                ids.add(event.object.node_id)
         return (
             ids
             | {event.object.id for event in changes if event_filters.adds_network_support(event)}

@@ -41,6 +41,12 @@ def is_task_detached(event: Any) -> bool:
     return tasks.is_terminal(event.object) and _has_address(event.old)
 
 
+def is_task_crash(event: Any) -> bool:
+    """Return whether a detached task has exited although it should be running."""
+    is_exit = event.object.status.state in (api.TaskState.COMPLETE, api.TaskState.FAILED)
+    return is_exit and event.object.desired_state == api.TaskState.RUNNING
+
+
 def _has_address(task: api.Task) -> bool:
     """Return whether the task holds an address. Terminal tasks never do."""
     return any(attachment.addresses for attachment in task.networks) and not tasks.is_terminal(task)

@@ -1,6 +1,5 @@
 """The scheduler's event loop."""
 
-import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -10,7 +9,7 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import nodes, tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.clock import Clock, iter_cooperatively, wait_event
+from swarmd.clock import Clock, iter_cooperatively
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, Watcher, by
@@ -84,15 +83,8 @@ class Scheduler:
 
     async def _next_events(self, watcher: Watcher) -> list[Event]:
         """Return the next events, or none if a task's wait for its data ends first."""
-        if watcher.has_pending or (seconds := self._waits.seconds_left()) is None:
-            return await watcher.next()
-        events, arrived = asyncio.create_task(watcher.next()), asyncio.Event()
-        events.add_done_callback(lambda _: arrived.set())
-        try:
-            await wait_event(arrived, self._clock, seconds)
-            return events.result() if events.done() else []
-        finally:
-            events.cancel()
+        seconds = None if watcher.has_pending else self._waits.seconds_left()
+        return await watcher.next_within(seconds, self._clock)
 
     async def _schedule(self) -> None:
         """Place and commit the due tasks, then sleep for as long as placement took.

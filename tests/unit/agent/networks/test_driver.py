@@ -25,6 +25,10 @@ from workers.agent.networks.overlay.observed import HostState
 
 WEB = task("busybox", "10.0.1.7/24")
 
+STOPPING = api.Task(
+    id=WEB.id, spec=WEB.spec, networks=WEB.networks, desired_state=api.TaskState.SHUTDOWN
+)
+
 
 class FakeKernel(Kernel):
     """A host without devices that records commands, or fails them with `error`."""
@@ -144,7 +148,7 @@ async def test_task_waits_for_the_new_address_of_a_reattached_node(make_driver):
 
 @pytest.mark.parametrize(("step", "can_join"), [("inspect", True), ("change_links", False)])
 async def test_task_never_joins_a_network_that_is_being_removed(make_driver, step, can_join):
-    host, active, joined = FakeKernel(), [WEB], []
+    host, active, joined = FakeKernel(), [STOPPING], []
     overlay = make_driver(host)
     await overlay.configure(NODE)
     overlay._active_tasks = lambda: active
@@ -161,6 +165,20 @@ async def test_task_never_joins_a_network_that_is_being_removed(make_driver, ste
     setattr(host, step, start_task)
     await overlay._loop._run_pass()
     assert can_join == bool(joined) == bool(overlay._installed)
+
+
+async def test_network_of_a_crashed_task_is_kept_for_its_replacement(make_driver):
+    host, active = FakeKernel(), [WEB]
+    overlay = make_driver(host)
+    await overlay.configure(NODE)
+    overlay._active_tasks = lambda: active
+    await overlay._loop._run_pass()
+    active.clear()
+    assert 1 == await overlay._loop._run_pass() == host.inspections
+    assert overlay.task_networks(WEB)
+    overlay._clock.advance(seconds=1)
+    await overlay._loop._run_pass()
+    assert not overlay._installed
 
 
 async def test_container_waits_for_its_isolation_rules(make_driver):
@@ -209,6 +227,7 @@ async def test_encryption_failure_blocks_only_encrypted_networks(make_driver, er
     task_attachment.CopyFrom(private)
     task_attachment.addresses[:] = ["10.0.2.7/24"]
     web.CopyFrom(WEB)
+    web.id = "other"
     web.networks[0].CopyFrom(task_attachment)
     host = FakeKernel()
     overlay = make_driver(host, encryption=FakeEncryption(error))
@@ -303,7 +322,7 @@ async def test_host_is_not_inspected_if_desired_state_is_unchanged(make_driver):
 
 async def test_network_is_removed_when_last_task_exits(make_driver, monkeypatch):
     monkeypatch.setattr(driver, "watch_links", lambda _: contextlib.nullcontext())
-    overlay, active, changed = make_driver(FakeKernel()), [WEB], asyncio.Event()
+    overlay, active, changed = make_driver(FakeKernel()), [STOPPING], asyncio.Event()
     await overlay.configure(NODE)
     running = asyncio.create_task(overlay.run(lambda: active, changed.set))
     async with asyncio.timeout(60):

@@ -31,9 +31,9 @@ def docker_node(**fields) -> api.Node:
 
 
 @asynccontextmanager
-async def running(*objects) -> AsyncIterator[Store]:
+async def running(*objects, clock: FakeClock | None = None) -> AsyncIterator[Store]:
     """Run an allocator and a scheduler that share an address pool."""
-    clock = FakeClock()
+    clock = clock or FakeClock()
     async with Store(MemoryBackend(), clock) as store:
         await store_helpers.add(store, *objects)
         pool = AddressPool()
@@ -153,6 +153,26 @@ async def test_update_keeps_existing_virtual_ips():
         )
         await settle()
         assert not store.view().services.get(web.id).endpoint.virtual_ips
+
+
+async def test_node_keeps_its_address_for_a_second_after_a_crash():
+    front, node, clock = network("front"), docker_node(), FakeClock()
+    web = service_on(front)
+    (task,) = build_tasks(web)
+
+    def crash(tx):
+        failed = tx.tasks.copy(task.id)
+        failed.status.state = State.FAILED
+        tx.tasks.update(failed)
+
+    async with running(front, node, web, task, clock=clock) as store:
+        (attachment,) = store.view().nodes.get(node.id).attachments
+        await store.update(crash)
+        await settle()
+        assert [attachment] == list(store.view().nodes.get(node.id).attachments)
+        clock.advance(seconds=1)
+        await settle()
+        assert not store.view().nodes.get(node.id).attachments
 
 
 async def test_tasks_wait_for_addresses_in_full_subnet():

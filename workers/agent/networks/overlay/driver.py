@@ -35,13 +35,14 @@ from workers.agent.networks.overlay.kernel import Kernel
 from workers.agent.networks.overlay.link_monitor import watch_links
 from workers.agent.networks.overlay.observed import HostState
 from workers.agent.networks.overlay.peer_addresses import resolve_peers
+from workers.agent.networks.overlay.recent_tasks import LINGER_SECONDS, RecentTasks
 from workers.agent.networks.overlay.saved_node import SavedNode
 from workers.agent.networks.overlay.wireguard import Tunnel
 from workers.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
 _RESYNC_INTERVAL: Final = 15.0
-_DEBOUNCE_SECONDS: Final = 0.1  # combines a burst of changes into one pass
+_DEBOUNCE_SECONDS: Final = 0.02  # combines a burst of changes into one pass
 _LOCK: Final = "\0swarmd-networks"
 """An abstract socket name, which only one process per network namespace can bind."""
 _DISABLED_REASON: Final = "--networks off"
@@ -104,6 +105,7 @@ class OverlayDriver:
         self._dns_cache: dict[str, str] = {}
         self._mtus: dict[str, int] = {}
         self._active_tasks: Callable[[], Iterable[api.Task]] = tuple
+        self._recent = RecentTasks()
         self._on_change: Callable[[], None] = lambda: None
 
     @property
@@ -315,10 +317,12 @@ class OverlayDriver:
                 await self._restrict_ports()
             finally:  # a failure of those rules must not hold up the networks
                 await self._update_networks(is_resync=is_resync and self._has_state)
+        if self._recent.has_exited:
+            return LINGER_SECONDS
         return _RESYNC_INTERVAL if self._installed else None
 
     async def _update_networks(self, *, is_resync: bool) -> None:
-        active_tasks = list(self._active_tasks())
+        active_tasks = self._recent.update(self._active_tasks(), self._clock.monotonic())
         services = self._discovery.services.values()
         peers = await resolve_peers(self._discovery.nodes, self._dns_cache)
         required = desired.desired_networks(self.node, active_tasks, peers, services)
@@ -403,7 +407,8 @@ class OverlayDriver:
             hint = f"; move the other program or VXLAN device off UDP port {network.port}"
             self._record_failure(network, f"{error}{hint if is_taken else ''}")
             return
-        if network.id not in self._installed:
+        previous = self._installed.get(network.id)
+        if previous is None or previous.node_address != network.node_address:
             log.info(
                 "joined overlay network", extra=fields(network=network.name, device=network.bridge)
             )
@@ -412,7 +417,6 @@ class OverlayDriver:
                 "restored overlay network after an external change",
                 extra=fields(network=network.name, reason=f"missing: {', '.join(changes.missing)}"),
             )
-        previous = self._installed.get(network.id)
         for peer in plan.unreachable_peers(network, state):
             if previous is None or peer not in previous.peers:
                 log.warning(
