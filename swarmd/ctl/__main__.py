@@ -11,7 +11,7 @@ import sys
 
 from swarmd import __version__
 
-_GC_THRESHOLD = 50_000  # imports create many long-lived objects that are not worth scanning
+_GC_THRESHOLD = 200_000  # imports create many long-lived objects that are not worth scanning
 
 # Keep the disposition if it was inherited from the parent process.
 if signal.getsignal(signal.SIGINT) is signal.default_int_handler:

@@ -14,13 +14,13 @@ from typing import Final, NamedTuple
 from swarmd.errors import ResourceExhaustedError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.http2.connection import Limits
+from swarmd.rpc.limits import MAX_MESSAGE_BYTES
 from swarmd.rpc.throttling import TokenBucket, WorkQueue
 from swarmd.security.identity import MANAGER, WORKER, Caller, Identity, Peer, UnixAccount
 
 log = get_logger(__name__)
 
 _KIB, _MIB = 1 << 10, 1 << 20
-MAX_MESSAGE_BYTES: Final = 4 * _MIB  # the same as SwarmKit
 SMALL_CALL_BYTES: Final = 4 * _KIB
 ANONYMOUS, LOCAL, USER = "anonymous", "local", "user"
 # Counted separately, so that long-lived streams cannot crowd out heartbeats.

@@ -15,8 +15,8 @@ from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherStub
 from swarmd.api.protos.watch_pb2_grpc import WatchStub
 from swarmd.clock import SystemClock
 from swarmd.errors import FailedPreconditionError
-from swarmd.rpc.budgets import MAX_MESSAGE_BYTES
 from swarmd.rpc.channel import dial_control
+from swarmd.rpc.limits import MAX_MESSAGE_BYTES
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
 from tests.fakes.in_process_manager import InProcessManager, in_process_manager

@@ -23,7 +23,7 @@ from swarmd.errors import (
     NotFoundError,
     UnimplementedError,
 )
-from swarmd.rpc.budgets import MAX_MESSAGE_BYTES
+from swarmd.rpc.limits import MAX_MESSAGE_BYTES
 from swarmd.rpc.lists import get_status_name
 
 _POLL_SECONDS: Final = 0.5

@@ -39,7 +39,8 @@ _BLOCKED_ADVICE_SECONDS: Final = 5.0
 _SLOW_ADVICE_SECONDS: Final = 30.0
 """Time to wait before explaining a delay, if there are no errors."""
 _TRANSIENT_SECONDS: Final = 3.0
-_DEBOUNCE_SECONDS: Final = 0.05
+_PAUSE_SECONDS_PER_TASK: Final = 0.001  # between polls, which cost more for a large service
+_MAX_PAUSE_SECONDS: Final = 0.5
 
 
 async def converge(
@@ -188,10 +189,11 @@ class _ServiceWaiter:
                     return progress.verdict
                 if progress.verdict is Verdict.WAITING:
                     remaining = await advisor.advise(service, progress)
+                pause = min(progress.desired * _PAUSE_SECONDS_PER_TASK, _MAX_PAUSE_SECONDS)
                 with contextlib.suppress(TimeoutError):
                     async with time_limit(remaining):
+                        await asyncio.sleep(pause)
                         await changed.wait()
-                    await asyncio.sleep(_DEBOUNCE_SECONDS)  # poll once per burst of changes
 
     def _seconds_until_stable(self, service: api.Service, progress: Progress) -> float:
         """Return the rest of the monitor period, which restarts if the set of tasks changes."""

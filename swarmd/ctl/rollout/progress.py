@@ -5,17 +5,13 @@ long delay.
 """
 
 import contextlib
+import sys
 from collections.abc import Iterator
 
 import click
-from rich.console import Console, Group
-from rich.live import Live
-from rich.text import Text
 
 from swarmd import api
-from swarmd.api.releases.reports import summarize
-from swarmd.api.releases.verdicts import Progress, Verdict
-from swarmd.ctl.output.render import color_state
+from swarmd.api.releases.verdicts import Progress
 from swarmd.ctl.output.table import printable
 
 _INTERRUPT_HINT = "Ctrl+C stops waiting, not the service"
@@ -30,11 +26,11 @@ class ProgressDisplay:
         self._printed: set[str] = set()
         self._shown: set[str] = set()
         self._quiet = quiet
-        console = Console(stderr=True, highlight=False)
-        self._live: Live | None = None
-        if console.is_terminal and not quiet:
-            self._live = Live(console=console, transient=True)
-            self._live.start()
+        self._live = None
+        if sys.stderr.isatty() and not quiet:
+            from swarmd.ctl.rollout import live_progress  # noqa: PLC0415 - slow to import
+
+            self._live, self._render = live_progress.start(), live_progress.render
 
     def show(self, service: api.Service, progress: Progress) -> None:
         """Record a service's progress and refresh the display."""
@@ -60,7 +56,7 @@ class ProgressDisplay:
     def replacing(self) -> Iterator[None]:
         """Clear the display so that lines can be printed, and keep only the services shown next."""
         if self._live:
-            self._live.update(Group(), refresh=True)
+            self._live.update(self._render(()), refresh=True)
         self._shown.clear()
         yield
         self.last = {key: entry for key, entry in self.last.items() if key in self._shown}
@@ -73,20 +69,5 @@ class ProgressDisplay:
     def _refresh(self) -> None:
         if self._live is None:
             return
-        lines = [
-            line
-            for service, progress in self.last.values()
-            for line in _render(service, progress, self._advice.get(service.id, ""))
-        ]
-        self._live.update(Group(*lines))
-
-
-def _render(service: api.Service, progress: Progress, advice: str) -> list[Text]:
-    line = Text(f"{service.spec.annotations.name}: {summarize(service, progress)}")
-    if progress.verdict is Verdict.CONVERGED:
-        line.append(", checking that they stay up", style="dim")
-    for state_name, count in progress.states.items():
-        if state_name.lower() != progress.goal:
-            line.append(f"  {count} ").append(state_name, style=color_state(state_name).color)
-    details = (advice,) if advice else progress.reasons
-    return [line, *(Text(f"  {printable(detail)}") for detail in details)]
+        entries = ((*entry, self._advice.get(key, "")) for key, entry in self.last.items())
+        self._live.update(self._render(entries))

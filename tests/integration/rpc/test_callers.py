@@ -17,11 +17,10 @@ from swarmd.errors import (
     UnavailableError,
 )
 from swarmd.rpc.authorize import get_rule
-from swarmd.rpc.budgets import MAX_MESSAGE_BYTES
 from swarmd.rpc.channel import dial_control, dial_manager, fetch_root
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.handlers import method_path
-from swarmd.rpc.limits import NO_RECEIVE_LIMIT
+from swarmd.rpc.limits import MAX_MESSAGE_BYTES, NO_RECEIVE_LIMIT
 from swarmd.security.identity import MANAGER, WORKER, Caller
 from swarmd.security.root_ca import MIN_EXPIRY_SECONDS, RootCA, digest
 from tests.integration.rpc.probe import (

@@ -11,8 +11,8 @@ from h2.connection import H2Connection
 
 from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
-from swarmd.rpc.budgets import MAX_MESSAGE_BYTES
 from swarmd.rpc.channel import dial_manager
+from swarmd.rpc.limits import MAX_MESSAGE_BYTES
 from tests.integration.rpc.probe import CALLERS
 
 

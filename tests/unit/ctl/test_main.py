@@ -36,9 +36,10 @@ def test_offline_commands_avoid_heavy_imports(args: list[str]):
     assert "[]" == result.stdout.splitlines()[-1]
 
 
-def test_service_ls_avoids_heavy_imports():
+@pytest.mark.parametrize("module", ["service.listing", "service.restart", "stack.commands"])
+def test_daily_commands_avoid_heavy_imports(module: str):
     code = (
-        "import sys; import swarmd.ctl.main, swarmd.ctl.commands.service.listing\n"
+        f"import sys; import swarmd.ctl.main, swarmd.ctl.commands.{module}\n"
         "heavy = ('rich', 'yaml', 'cryptography', 'swarmd.api.protos.dispatcher_pb2')\n"
         "print([name for name in heavy if name in sys.modules])"
     )

@@ -21,7 +21,7 @@ from workers.manager.write_retry import is_store_failure
 
 log = get_logger(__name__)
 SubscribeLogs = Callable[[api.SubscribeLogsRequest, Any], AsyncIterator[api.SubscribeLogsMessage]]
-_MIN_INTERVAL_SECONDS: Final = 0.1
+_MIN_INTERVAL_SECONDS: Final = 0.005
 _MAX_INTERVAL_SECONDS: Final = 1.0
 _AGE_PER_INTERVAL: Final = 100  # a long deployment is checked less often
 _SECONDS_PER_TASK: Final = 0.001  # keeps the checks of a large one from occupying the leader
@@ -31,7 +31,11 @@ _LOG_TIMEOUT_SECONDS: Final = 3.0  # logs are optional and must not delay a roll
 
 
 class DeploymentRunner(MonotonicLoop):
-    """Checks each active deployment periodically, and commits its next step."""
+    """Checks each active deployment, and commits its next step.
+
+    A check follows each change of its services and tasks, and the end of each monitor period.
+    Periodic checks cover everything else, such as nodes.
+    """
 
     def __init__(
         self, store: Store, clock: Clock, rng: Random, subscribe_logs: SubscribeLogs | None = None
@@ -39,16 +43,33 @@ class DeploymentRunner(MonotonicLoop):
         super().__init__(store, clock, rng)
         self._subscribe_logs = subscribe_logs
         self._trackers: dict[str, tuple[Deployment.State.ValueType, tracking.Tracker]] = {}
+        self._watched: dict[str, tuple[set[str], float]] = {}
+        """The service IDs of each deployment, and the earliest time of its next check."""
 
     def selects(self) -> Sequence[Select[Any]]:
-        return (Select(Deployment),)
+        def is_watching(_: object) -> bool:
+            return bool(self._watched)
+
+        return (
+            Select(Deployment),
+            Select(api.Service, where=is_watching),
+            Select(api.Task, where=is_watching),
+        )
 
     async def resync(self) -> None:
         stored = self.store.view().deployments.find()
         self.queue(*(item.id for item in stored if deployments.is_active(item)))
 
     def handle_event(self, event: AnyChange) -> None:
-        self.queue(event.object.id)
+        changed = event.object
+        if isinstance(changed, Deployment):
+            self.queue(changed.id)
+            return
+        service_id = changed.service_id if isinstance(changed, api.Task) else changed.id
+        for deployment_id, (service_ids, earliest) in list(self._watched.items()):
+            if service_id in service_ids:
+                del self._watched[deployment_id]  # until that check
+                self.deadlines.set(deployment_id, earliest)
 
     async def reconcile(self) -> None:
         due = self.deadlines.take(self.clock.monotonic())
@@ -56,6 +77,7 @@ class DeploymentRunner(MonotonicLoop):
             deployment = self.store.view().deployments.get(deployment_id)
             if deployment is None or not deployments.is_active(deployment):
                 self._trackers.pop(deployment_id, None)
+                self._watched.pop(deployment_id, None)
                 self.deadlines.set(deployment_id, None)
                 continue
             with self.guard:
@@ -71,9 +93,11 @@ class DeploymentRunner(MonotonicLoop):
             self._trackers[deployment.id] = deployment.state, tracker
         decision = tracker.decide(self.store.view(), deployment, now, monotonic)
         interval = min(max(_MIN_INTERVAL_SECONDS, age / _AGE_PER_INTERVAL), _MAX_INTERVAL_SECONDS)
-        self.deadlines.set(
-            deployment.id, monotonic + interval + tracker.task_count * _SECONDS_PER_TASK
-        )
+        members = deployments.current_members(deployment)
+        earliest = monotonic + interval + (tracker.task_count + len(members)) * _SECONDS_PER_TASK
+        self._watched[deployment.id] = {member.service_id for member in members}, earliest
+        due = min(tracker.monitor_ends_at, monotonic + _MAX_INTERVAL_SECONDS)
+        self.deadlines.set(deployment.id, max(earliest, min(due, tracker.deadline or due)))
         if decision is None:
             return
         if isinstance(decision, tracking.Fail):

@@ -1,6 +1,7 @@
 """The Deployments gRPC service."""
 
 import asyncio
+import contextlib
 import math
 import re
 from functools import partial
@@ -17,7 +18,7 @@ from swarmd.api.releases.verdicts import Verdict
 from swarmd.api.settings import kinds
 from swarmd.clock import Clock
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError, SwarmError
-from swarmd.store import ReadTx, Store, WriteTx, by
+from swarmd.store import ReadTx, Select, Store, WatchOverflowError, WriteTx, by
 from workers.manager.control import service_writes
 from workers.manager.control.handlers import Context
 from workers.manager.deployments import changes, outcomes, plans, tracking
@@ -25,7 +26,6 @@ from workers.manager.deployments.statuses import get_status
 
 _ID: Final = re.compile(r"[0-9a-z]{25}")
 _WAIT_SECONDS: Final = 0.5
-_POLL_SECONDS: Final = 0.02
 _MAX_PROGRESS: Final = 20
 
 
@@ -94,19 +94,23 @@ class DeploymentsApi(DeploymentsServicer):
     async def GetDeployment(
         self, request: messages.GetDeploymentRequest, context: Context
     ) -> messages.GetDeploymentResponse:
-        deadline = self._clock.monotonic() + _WAIT_SECONDS
-        while True:
-            tx = self._store.view()
-            deployment = tx.deployments.get(request.id)
-            if deployment is None:
-                raise NotFoundError("deployment", request.id)
-            is_known = deployment.meta.version.index == request.known_version
-            if not (is_known and deployments.is_active(deployment)):
-                return messages.GetDeploymentResponse(deployment=deployment)
-            if self._clock.monotonic() >= deadline:
-                progress = _describe_progress(tx, deployment)
-                return messages.GetDeploymentResponse(deployment=deployment, progress=progress)
-            await self._clock.sleep(_POLL_SECONDS)
+        def is_known(deployment: Deployment | None) -> bool:
+            return (
+                deployment is not None
+                and deployment.meta.version.index == request.known_version
+                and deployments.is_active(deployment)
+            )
+
+        if is_known(self._store.view().deployments.get(request.id)):
+            select = Select(Deployment, where=lambda event: event.object.id == request.id)
+            with contextlib.suppress(WatchOverflowError):
+                async with self._store.watch(select) as watcher:
+                    await watcher.next_within(_WAIT_SECONDS, self._clock)
+        tx = self._store.view()
+        if (deployment := tx.deployments.get(request.id)) is None:
+            raise NotFoundError("deployment", request.id)
+        progress = _describe_progress(tx, deployment) if is_known(deployment) else []
+        return messages.GetDeploymentResponse(deployment=deployment, progress=progress)
 
     async def ListDeployments(
         self, request: messages.ListDeploymentsRequest, context: Context

@@ -4,6 +4,7 @@ Only the start of each waiting period is kept in memory. A new leader starts the
 because agents may not have reported their latest failures to it yet.
 """
 
+import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -107,6 +108,8 @@ class Tracker:
     deadline: float | None
     task_count: int = 0
     """The number of tasks in the last decision, as a measure of its cost."""
+    monitor_ends_at: float = math.inf
+    """The monotonic time at which the first of the current monitor periods ends."""
     _converged: set[str] = field(default_factory=set)
     _periods: dict[tuple[str, str], tuple[object, float]] = field(default_factory=dict)
     _monotonic: float = 0.0
@@ -115,7 +118,7 @@ class Tracker:
         self, tx: ReadTx, deployment: Deployment, now: float, monotonic: float
     ) -> Decision | None:
         """Return the next action, or None to wait."""
-        self._monotonic = monotonic
+        self._monotonic, self.monitor_ends_at = monotonic, math.inf
         if failure := find_interference(tx, deployment):
             return failure
         pending = [member for member in deployments.current_members(deployment) if member.pending]
@@ -196,7 +199,10 @@ class Tracker:
         period = defaults.monitor(service.spec.update)
         if not progress.task_ids:
             period = max(period, _ORCHESTRATOR_SECONDS)
-        return progress.verdict if age >= period else Verdict.WAITING
+        if age >= period:
+            return progress.verdict
+        self.monitor_ends_at = min(self.monitor_ends_at, self._monotonic + period - age)
+        return Verdict.WAITING
 
     def _age(self, name: str, aspect: str, value: object) -> float:
         """Return for how long an aspect of a service has had this value."""

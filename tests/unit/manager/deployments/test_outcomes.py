@@ -24,6 +24,15 @@ async def test_deployment_succeeds_only_after_its_dependents_are_updated(plane):
     assert {1: "succeeded", 2: "succeeded"} == await plane.outcomes()
 
 
+async def test_deployment_ends_with_its_monitor_period(plane):
+    deployment = await plane.begin(member("web", 1, update={"monitor": {"nanos": 250_000_000}}))
+    states = []
+    for seconds in (0.01, 0.01, 0.22, 0.04):
+        await plane.advance(seconds)
+        states.append(plane.get(deployment).state)
+    assert [*[Deployment.RUNNING] * 3, Deployment.SUCCEEDED] == states
+
+
 async def test_unchanged_stack_succeeds_without_a_monitor_period(plane):
     specs = (*release(1), member("agent", 1, replicas=None))
     await plane.run(*specs)
