@@ -149,7 +149,7 @@ async def test_exclusive_task_ends_only_with_its_last_process(engine: HostEngine
 
 @pytest.mark.parametrize("label", ["data-directory", "state-directory"])
 def test_runs_with_data_do_not_overlap(label: str) -> None:
-    assert not survivors.may_overlap(host_task("db", labels={f"swarmd.{label}": "true"}))
+    assert survivors.must_finish(host_task("db", labels={f"swarmd.{label}": "true"}))
 
 
 async def test_busy_worker_of_a_killed_master_releases_the_port(engine: HostEngine) -> None:

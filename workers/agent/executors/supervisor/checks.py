@@ -7,7 +7,6 @@ from dataclasses import replace
 from typing import Any
 
 from swarmd.launcher import python_command
-from swarmd.supervision.exits import describe_exit
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.supervisor import command, lookup, private_supervisord
 from workers.agent.executors.supervisor.health import HealthCheck, Result
@@ -74,13 +73,15 @@ class Checks:
         if exec_error := response["why_not"]:
             return f"failed: {exec_error}", ""
         code = response["code"]
-        return f"failed ({describe_exit(code)})" if code else "", response["said"]
+        failure = f"exited with {code}" if code > 0 else f"was killed by signal {-code}"
+        return failure if code else "", response["said"]
 
     async def _request(self, child: Child, seconds: float) -> dict[str, Any]:
         requests = await self._ensure_runner()
         self._number += 1
         number = self._number
-        response = self._pending[number] = asyncio.get_running_loop().create_future()
+        response: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
+        self._pending[number] = response
         _send(requests, number=number, timeout=seconds, child=child.to_dict())
         try:
             return await response

@@ -498,7 +498,7 @@ class SupervisorController:
     async def _wait_replaceable(self) -> ProgramStatus:
         """Wait until the main process has exited and another task can take its place."""
         status = await self._wait_main_exited()
-        if not (status.ended or tasks.belongs_to_job(self._task)):
+        if not (status.ended or survivors.must_finish(self._task)):
             status = await self._wait_briefly(lambda s: s.ended)
             if killed := await asyncio.to_thread(survivors.kill_listeners, status.survivors):
                 status = await self._wait_briefly(lambda s: killed.isdisjoint(s.survivors))

@@ -23,23 +23,24 @@ WAIT_SECONDS: Final = 1.0
 _FIRST_EPHEMERAL_PORT: Final = 32768
 
 
-def may_overlap(task: api.Task) -> bool:
-    """Return whether the task can be reported as exited while some of its processes remain."""
+def must_finish(task: api.Task) -> bool:
+    """Return whether the task waits for all of them, and kills none before its grace period."""
     values = options.of_task(task)
     has_data = (
         data_locks.has_data(values)
-        or values.writable_path
+        or bool(values.writable_path)
         or any(
             mount.type != api.Mount.TMPFS and not mount.readonly
             for mount in task.spec.container.mounts
         )
     )
-    return not (
-        (has_data and not values.shared_data)
-        or values.node_loss is not NodeLoss.REPLACE
-        or tasks.belongs_to_job(task)
-        or is_isolated(task)  # the packet filter covers only tasks that have not exited
-    )
+    return tasks.belongs_to_job(task) or (has_data and not values.shared_data)
+
+
+def may_overlap(task: api.Task) -> bool:
+    """Return whether any other task can be reported as exited while some of them remain."""
+    # The packet filter covers only tasks that have not exited.
+    return options.of_task(task).node_loss is NodeLoss.REPLACE and not is_isolated(task)
 
 
 def kill_listeners(pids: Iterable[int]) -> set[int]:
