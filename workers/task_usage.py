@@ -10,7 +10,7 @@ import os
 import time
 from collections import defaultdict
 from collections.abc import Iterable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from functools import cached_property
 from pathlib import Path
 from typing import Final
@@ -18,6 +18,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import conditions, tasks
 from swarmd.api.conditions import TaskLabel
+from swarmd.system import oom_kills
 
 _V2: Final = ""  # the name of the unified hierarchy in /proc/PID/cgroup
 _TICKS: Final = os.sysconf("SC_CLK_TCK")
@@ -37,6 +38,7 @@ class Usage:
     started_at: float
     measured_at: float
     """The time of the measurement on the monotonic clock."""
+    oom_kills: int = field(default=0, kw_only=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +108,14 @@ class UsageReader:
             if memory is None:
                 memory = (self._resident_bytes(processes),) * 2
         age = time.clock_gettime(time.CLOCK_BOOTTIME) - main.start_ticks / _TICKS
-        return Usage(cpu, *memory, len(pids), time.time() - age, time.monotonic())
+        return Usage(
+            cpu,
+            *memory,
+            len(pids),
+            time.time() - age,
+            time.monotonic(),
+            oom_kills=oom_kills.count(cgroups.values()),
+        )
 
     def list_pids(self, task: api.Task) -> list[int]:
         """Return the visible processes of a task. Raise OSError if it has exited."""

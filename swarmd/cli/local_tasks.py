@@ -1,9 +1,12 @@
 """Summarize this node's tasks from supervisord's process list."""
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final, Self
+
+from swarmd.supervision.exits import describe_exit
+from swarmd.system import oom_kills
 
 _ACTIVE_STATES: Final = frozenset({"RUNNING", "STARTING", "STOPPING", "BACKOFF"})
 _EXITED: Final = "EXITED"  # a process that was stopped on request is STOPPED instead
@@ -23,6 +26,8 @@ class LocalTask:
     ended_at: float
     exit_code: int | None
     description: str
+    cause: str = ""  # why it was killed
+    oom_kills: int = 0
 
     @classmethod
     def from_process_info(cls, info: Mapping[str, Any]) -> Self:
@@ -40,6 +45,17 @@ class LocalTask:
             exit_code=info["exitstatus"] if ended else None,
             description="" if info["pid"] else info["description"],
         )
+
+    def with_details(self, details: Mapping[str, Any]) -> Self:
+        """Add the plugin's status. supervisord itself reports every signal as exit code -1."""
+        if self.pid:
+            cgroups = (Path(file).parent for file in details.get("cgroups", ()))
+            return replace(self, oom_kills=oom_kills.count(cgroups))
+        if not (self.failed and details):
+            return self
+        cause = describe_exit(-details["signal"]) if details["signal"] else ""
+        cause = "out of memory" if details["out_of_memory"] else cause
+        return replace(self, exit_code=details["exit_code"], cause=cause)
 
     @property
     def ended(self) -> bool:
@@ -87,10 +103,12 @@ def _summarize(
         "running": len({task.slot for task in tasks if task.state == "RUNNING"}),
         "wanted": max(replicas, len({task.slot for task in tasks if not task.ended})),
         "restarts": len(replaced),
+        "oom_kills": sum(task.oom_kills for task in tasks),
         "cpu_percent": round(sum(cpu for cpu, _ in samples), 1) if samples else None,
         "memory_bytes": sum(memory for _, memory in samples) if samples else None,
         "last_failure": failed
-        and {"task": failed.id, "exit_code": failed.exit_code, "at": failed.ended_at},
+        and {"task": failed.id, "exit_code": failed.exit_code, "at": failed.ended_at}
+        | ({"cause": failed.cause} if failed.cause else {}),
     }
 
 

@@ -10,6 +10,7 @@ import json
 import subprocess
 import sys
 import time
+from collections import Counter
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any, Final
@@ -21,6 +22,7 @@ import psutil
 from swarmd import api
 from swarmd.api.enums import enum_name
 from swarmd.api.lifecycle import breakers
+from swarmd.api.lifecycle.absences import State
 from swarmd.api.protos.condition_pb2 import GetConditionRequest
 from swarmd.api.protos.condition_pb2_grpc import ConditionStub
 from swarmd.api.protos.control_pb2_grpc import ControlStub
@@ -30,6 +32,7 @@ from swarmd.cli import status_page
 from swarmd.cli import supervisord as sv
 from swarmd.cli.local_tasks import LocalTask, last_line, summarize_services
 from swarmd.cli.node_report import NodeReport, describe_stale_node
+from swarmd.cli.not_running import list_not_running
 from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.cli.systemd import UNIT, find_unit
 from swarmd.clock import time_limit
@@ -91,11 +94,7 @@ def gather(state_dir: StateDir) -> dict[str, Any]:
     processes = [_parent_process(report), *facts.get("processes", [])] if report.alive else []
     stall = sv.stall_error(state_dir)
     supervisords = [] if stall else list(sv.supervisords(state_dir))
-    tasks = [
-        LocalTask.from_process_info(info)
-        for supervisord in supervisords
-        for info in supervisord.tasks()
-    ]
+    tasks = [task for supervisord in supervisords for task in _local_tasks(supervisord)]
     usage = _measure([process["pid"] for process in processes], [task.pid for task in tasks])
     state, reason = ("degraded", stall) if stall else _state(report, state_dir)
     quorum: dict[str, str] = next(
@@ -110,6 +109,8 @@ def gather(state_dir: StateDir) -> dict[str, Any]:
     if manager_error and facts.get("role") == "worker" and state in ("ready", "starting"):
         state, reason = "degraded" if state == "ready" else state, manager_error
     unit = find_unit(state_dir)
+    leadership = _leadership(facts if report.alive else {})
+    not_running = list_not_running(report, has_manager="hostname" in leadership)
     return {
         "state": state,
         "reason": reason,
@@ -123,7 +124,7 @@ def gather(state_dir: StateDir) -> dict[str, Any]:
             "id": facts.get("node_id", ""),
             "cluster_id": facts.get("cluster_id", ""),
             "role": facts.get("role", ""),
-            **_leadership(facts if report.alive else {}),
+            **leadership,
         },
         "quorum": quorum,
         "networks": _agent_fact("networks", processes),
@@ -132,10 +133,17 @@ def gather(state_dir: StateDir) -> dict[str, Any]:
         "control_api": facts.get("control_api", ""),
         "state_dir": str(state_dir.root),
         "versions": _versions(facts, processes, supervisords) if report.alive else {},
-        "services": _services(state_dir, tasks, usage, _agent_fact("replicas", processes)),
+        "services": _services(state_dir, tasks, usage, processes, not_running),
+        "not_running": not_running,
         "processes": [_process_row(process, usage) for process in processes],
         "tasks": [_task_row(task, usage) for task in tasks],
     }
+
+
+def _local_tasks(supervisord: sv.Supervisord) -> list[LocalTask]:
+    tasks = [LocalTask.from_process_info(info) for info in supervisord.tasks()]
+    details = supervisord.task_details()
+    return [task.with_details(details.get(task.id, {})) for task in tasks]
 
 
 def _state(report: NodeReport, state_dir: StateDir) -> tuple[str, str]:
@@ -232,12 +240,26 @@ def _versions(
 
 
 def _services(
-    state_dir: StateDir, tasks: list[LocalTask], usage: dict[int, tuple[float, int]], replicas: str
+    state_dir: StateDir,
+    tasks: list[LocalTask],
+    usage: dict[int, tuple[float, int]],
+    processes: list[dict[str, Any]],
+    not_running: list[dict[str, Any]],
 ) -> list[dict[str, Any]]:
     rows = summarize_services(
-        [task for task in tasks if task.id], usage, json.loads(replicas or "{}")
+        [task for task in tasks if task.id],
+        usage,
+        json.loads(_agent_fact("replicas", processes) or "{}"),
+    )
+    # supervisord has only the last few tasks of a replica. Agents before 0.5.0 report no count.
+    restarts = json.loads(_agent_fact("restarts", processes) or "null")
+    missing = Counter(
+        entry["service"] for entry in not_running if entry["state"] in (State.FAILED, State.PENDING)
     )
     for row in rows:
+        row["wanted"] = max(row["wanted"], row["running"] + missing[row["name"]])
+        if restarts is not None:
+            row["restarts"] = restarts.get(row["name"], 0)
         if failure := row["last_failure"]:
             failure["said"] = last_line(state_dir.tasks / failure["task"])
     return rows

@@ -10,6 +10,8 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
+from swarmd.system import oom_kills
+
 # Display text for values and keys of `swarmd status --json`.
 _QUORUM_STATES: Final = {
     "leads": "etcd leader",
@@ -28,6 +30,10 @@ _STYLES: Final = {
     "BACKOFF": "red",
     "FATAL": "red",
     "degraded": "red",
+    "failed": "red",
+    "pending": "red",
+    "backoff": "red",
+    "waiting": "yellow",
     "starting": "yellow",
     "locked": "yellow",
 }
@@ -62,6 +68,13 @@ def _render(facts: dict[str, Any], *, ended: bool) -> Group:
     parts: list[Any] = [_summary(facts)]
     if facts["services"]:
         parts += ["", _services(facts["services"]), *_failures(facts["services"])]
+        parts += [
+            Text(f"  {row['name']}: {oom_kills.describe(row['oom_kills'])}")
+            for row in facts["services"]
+            if row["oom_kills"]
+        ]
+    if not_running := facts.get("not_running"):
+        parts += ["", _not_running(not_running)]
     if facts["processes"]:
         parts += ["", _processes(facts["processes"])]
     visible = [task for task in facts["tasks"] if ended or not task["ended"]]
@@ -153,7 +166,8 @@ def _services(services: list[dict[str, Any]]) -> Table:
 def _failure(failure: dict[str, Any] | None) -> str:
     if failure is None:
         return ""
-    return f"exit {failure['exit_code']}, {_duration(time.time() - failure['at'])} ago"
+    cause = failure.get("cause", "").removeprefix("killed by ") or f"exit {failure['exit_code']}"
+    return f"{cause}, {_duration(time.time() - failure['at'])} ago"
 
 
 def _failures(services: list[dict[str, Any]]) -> list[Text]:
@@ -163,6 +177,19 @@ def _failures(services: list[dict[str, Any]]) -> list[Text]:
         for row in services
         if row["last_failure"] and row["last_failure"]["said"]
     ]
+
+
+def _not_running(rows: list[dict[str, Any]]) -> Table:
+    """Format one line for the replicas of a service that have the same reason."""
+    groups: dict[tuple[str, str, str], list[int]] = {}
+    for row in rows:
+        groups.setdefault((row["service"], row["state"], row["reason"]), []).append(row["slot"])
+    table = _table("NOT RUNNING", "STATE")
+    table.add_column("REASON", overflow="fold")
+    for (service, state, reason), slots in groups.items():
+        suffix = f" ({len(slots)} replicas)" if slots[1:] else f".{slots[0]}" * bool(slots[0])
+        table.add_row(service + suffix, Text(state, style=_STYLES.get(state, "")), Text(reason))
+    return table
 
 
 def _processes(rows: list[dict[str, Any]]) -> Table:

@@ -196,6 +196,14 @@ class Supervisord:
             infos = self.call("supervisor.getAllProcessInfo")  # an older plugin hides no tasks
         return [info for info in infos if info["name"] != PROGRAM]
 
+    def task_details(self) -> dict[str, dict[str, Any]]:
+        """Return the plugin's status of each task by ID, which has more than the process info."""
+        for method in ("swarmd.getChanges", "swarmd.changes"):  # the latter before 0.4.0
+            with contextlib.suppress(xmlrpc.client.Fault):
+                programs = json.loads(self.call(method, "", 0, ""))["programs"]
+                return {program["id"]: program for program in programs}
+        return {}
+
     def unwritten_log(self, path: Path) -> str:
         """Return the end of the output that could not be written to a log, if that is known."""
         try:

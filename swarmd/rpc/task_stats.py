@@ -27,24 +27,29 @@ class ClusterStats:
     """By node ID."""
 
 
-async def read_node(channel: aio.Channel, node_id: str, request: StatsRequest) -> list[TaskStats]:
+async def read_node(
+    channel: aio.Channel, node_id: str, request: StatsRequest, seconds: float = _TIMEOUT_SECONDS
+) -> list[TaskStats]:
     """Return the usage of the selected tasks on one node, or raise SwarmError."""
     results: list[TaskStats] = []
     try:
         async with (
-            time_limit(_TIMEOUT_SECONDS),
+            time_limit(seconds),
             open_call(channel, node_id, OPERATION, request.SerializeToString()) as stream,
         ):
             async for message in stream:
                 results += decode(StatsResponse, message).tasks
     except TimeoutError as error:
-        reason = f"node {node_id} did not respond within {_TIMEOUT_SECONDS:g} s"
+        reason = f"node {node_id} did not respond within {seconds:g} s"
         raise UnavailableError(reason) from error
     return results
 
 
 async def read_nodes(
-    channel: aio.Channel, node_ids: Iterable[str], request: StatsRequest
+    channel: aio.Channel,
+    node_ids: Iterable[str],
+    request: StatsRequest,
+    seconds: float = _TIMEOUT_SECONDS,
 ) -> ClusterStats:
     """Query nodes in parallel. A node that fails does not affect the results of the others."""
     stats, limit = ClusterStats(), asyncio.Semaphore(_CONCURRENT_NODES)
@@ -52,7 +57,7 @@ async def read_nodes(
     async def read(node_id: str) -> None:
         async with limit:
             try:
-                results = await read_node(channel, node_id, request)
+                results = await read_node(channel, node_id, request, seconds)
             except SwarmError as error:
                 stats.errors[node_id] = error
             else:

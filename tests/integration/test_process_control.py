@@ -1,6 +1,7 @@
 """Stop, start, restart, signal and reload host processes on a real node."""
 
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -292,6 +293,46 @@ def test_reload_uses_the_signal_or_the_command(node: RealNode):
     paused = api.UpdateStatus.UpdateState.PAUSED
     wait(lambda: update_state(node, service_id) == paused, "the pause", SECONDS)
     result = node.ctl("service", "reload", "again")
-    assert "the reload command failed (exit status 1); output: bad" in result.stderr
+    assert "the reload command exited with 1; output: bad" in result.stderr
     assert (1, before) == (result.returncode, node.running(service_id))
     ctl(node, "service rm again")
+
+
+def test_status_explains_programs_that_are_not_running(node: RealNode):
+    commands = {
+        "crashed": ("--restart-max-attempts 6 --restart-max-delay 1s --no-breaker", "kill -9 $$"),
+        "delayed": ("--restart-delay 1h", "exit 3"),
+        "nowhere": ("--constraint node.labels.a==b", "true"),
+        "patient": ("--depends-on nowhere", "true"),
+        "resting": ("--replicas 0 --label swarmd.stopped=replicas=1", "true"),
+    }
+    for name, (flags, script) in commands.items():
+        ctl(node, f"service create -d --name {name} {flags} host sh -c", script)
+
+    def summary() -> list[object]:
+        status = json.loads(node.swarmd("status", "--json").stdout)
+        return [row["state"] for row in status["not_running"] if row["service"] in commands] + [
+            (row["wanted"], row["restarts"], row["last_failure"]["exit_code"])
+            for row in status["services"]
+            if row["name"] == "crashed" and row["last_failure"]
+        ]
+
+    expected = ["failed", "backoff", "pending", "waiting", "stopped", (1, 6, 137)]
+    wait(lambda: summary() == expected, "the reasons", SECONDS)
+    assert "non-zero exit (137): SIGKILL; not restarted" in node.swarmd("status").stdout
+    ctl(node, "service rm", *reversed(commands))
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="needs cgroups")
+def test_kills_are_reported(node: RealNode):
+    flags = "--name hungry --limit-memory 16M --stop-grace-period 1s"
+    create(node, flags, "sh", "-c", "trap '' TERM; tail /dev/zero; sleep 1000")
+    message = "out of memory: 1 child process was killed"
+    wait(lambda: message in node.swarmd("status").stdout, "the OOM kill", SECONDS)
+    assert message in node.ctl("stats", "hungry").stderr
+    assert message in ctl(node, "explain hungry")
+    message = "killed after the stop grace period (1s)"
+    assert f"hungry.1: {message}" in node.ctl("service", "restart", "hungry").stderr
+    assert message in ctl(node, "service ps --no-trunc hungry")
+    wait(lambda: message in ctl(node, "explain hungry"), "the journal entry", SECONDS)
+    ctl(node, "service rm hungry")

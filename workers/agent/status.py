@@ -4,11 +4,13 @@ import asyncio
 import json
 from collections import Counter
 from collections.abc import AsyncIterator
+from dataclasses import asdict
 from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions
 from swarmd.api import tasks as task_helpers
+from swarmd.api.lifecycle import absences, restarts
 from swarmd.clock import Clock
 from swarmd.ipc.messages import Status
 from swarmd.ipc.parent_link import ParentLink
@@ -21,6 +23,7 @@ from workers.agent.tasks.task_set import TaskSet
 
 _INTERVAL_SECONDS: Final = 1.0
 _MAX_LISTED_TASKS: Final = 10
+_MAX_ABSENCES: Final = 200  # The status must fit in one message.
 
 
 class StatusReporter:
@@ -69,6 +72,7 @@ class StatusReporter:
             "tasks": str(states.total()),
             "task_states": ", ".join(sorted(by_state)),
             "replicas": json.dumps(_host_replicas(self._tasks), sort_keys=True),
+            **_replica_status(self._tasks),
             "engines": ", ".join(self._engines.names),
             "networks": networks.unavailable_reason or "carried",
             "ports": mesh.unavailable_reason or mesh.port_conflicts or networks.ingress_error,
@@ -112,6 +116,18 @@ def _host_replicas(tasks: TaskSet) -> Counter[str]:
         and manager.status.state != api.TaskState.COMPLETE
     }
     return Counter(service for service, _ in slots)
+
+
+def _replica_status(tasks: TaskSet) -> dict[str, str]:
+    current = absences.current_tasks(manager.snapshot() for manager in tasks.managers())
+    counts: Counter[str] = Counter()
+    for task in current:
+        counts[task.service_annotations.name] += restarts.attempts_used(task)
+    missing = sorted(absences.of_agent(current))[:_MAX_ABSENCES]
+    return {
+        "restarts": json.dumps(+counts, sort_keys=True),
+        "not_running": json.dumps([asdict(absence) for absence in missing]),
+    }
 
 
 def _outage_status(agent: Agent, tasks: TaskSet) -> dict[str, str]:

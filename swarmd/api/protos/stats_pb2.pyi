@@ -84,6 +84,7 @@ class TaskStats(_message.Message):
     UPTIME_SECONDS_FIELD_NUMBER: _builtins.int
     RESTARTS_FIELD_NUMBER: _builtins.int
     SERVICE_ID_FIELD_NUMBER: _builtins.int
+    OOM_KILLS_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     cpu_seconds: _builtins.float
     cpu_percent: _builtins.float
@@ -95,6 +96,8 @@ class TaskStats(_message.Message):
     uptime_seconds: _builtins.float
     restarts: _builtins.int
     service_id: _builtins.str
+    oom_kills: _builtins.int
+    """The processes of the task that the kernel killed for lack of memory."""
     @_builtins.property
     def started_at(self) -> _timestamp_pb2.Timestamp: ...
     def __init__(
@@ -110,10 +113,11 @@ class TaskStats(_message.Message):
         uptime_seconds: _builtins.float = ...,
         restarts: _builtins.int = ...,
         service_id: _builtins.str = ...,
+        oom_kills: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["started_at", b"started_at"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cpu_percent", b"cpu_percent", "cpu_seconds", b"cpu_seconds", "memory_bytes", b"memory_bytes", "memory_limit_bytes", b"memory_limit_bytes", "processes", b"processes", "restarts", b"restarts", "service_id", b"service_id", "started_at", b"started_at", "task_id", b"task_id", "uptime_seconds", b"uptime_seconds"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cpu_percent", b"cpu_percent", "cpu_seconds", b"cpu_seconds", "memory_bytes", b"memory_bytes", "memory_limit_bytes", b"memory_limit_bytes", "oom_kills", b"oom_kills", "processes", b"processes", "restarts", b"restarts", "service_id", b"service_id", "started_at", b"started_at", "task_id", b"task_id", "uptime_seconds", b"uptime_seconds"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -16,6 +16,7 @@ from swarmd.api.protos.explain_pb2 import (
     Placement,
 )
 from swarmd.api.protos.journal_pb2 import ListJournalRequest, ListJournalResponse
+from swarmd.api.protos.stats_pb2 import StatsRequest
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.condition import get_condition, usage_section
 from swarmd.ctl.client.connection import Control, with_control
@@ -29,6 +30,7 @@ from swarmd.ctl.rollout.waiting import get_dependency_waits
 from swarmd.errors import InvalidArgumentError, NotFoundError
 
 _KINDS: Final = ("service", "node", "task")
+_STATS_SECONDS: Final = 2.0
 
 
 @click.command(
@@ -95,12 +97,26 @@ async def explain(
         tasks = [subject] if kind == "task" else await list_tasks(control, service_ids=[subject.id])
         if kind == "service":
             _show_lines("Task errors", explanations.step_errors(tasks))
+        _show_lines("Memory", await _list_oom_kills(control, tasks))
         _show_lines(
             "Node problems", explanations.problem_lines(await list_all(control, "node"), tasks)
         )
         if lines := await describe_last_failure(control, tasks):
             click.echo("\n" + "\n".join(lines))
     _show_journal(journal, nodes)
+
+
+async def _list_oom_kills(control: Control, tasks: list[api.Task]) -> list[str]:
+    running = [task for task in tasks if task.status.state == api.TaskState.RUNNING]
+    limited = [task for task in running if task.spec.resources.limits.memory_bytes]
+    if not limited:
+        return []
+    from swarmd.rpc.task_stats import read_nodes  # noqa: PLC0415 - deferred for startup time
+
+    request = StatsRequest(service_ids=[limited[0].service_id])
+    node_ids = {task.node_id for task in limited}
+    usage = await read_nodes(control.channel, node_ids, request, _STATS_SECONDS)
+    return explanations.oom_lines(limited, usage.tasks)
 
 
 async def _resolve_subject(control: Control, name: str, kind: str | None) -> tuple[str, Any]:

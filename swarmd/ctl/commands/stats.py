@@ -12,6 +12,7 @@ from swarmd.api.protos.stats_pb2 import StatsRequest, TaskStats
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks, resolve
+from swarmd.ctl.output.explanations import oom_lines
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import format_duration, format_size, is_terminal
 from swarmd.ctl.output.table import printable_text
@@ -30,6 +31,7 @@ _COLUMNS: Final = {
     "CPUSeconds": "CPU SECONDS",
     "MemBytes": "MEM BYTES",
     "UptimeSeconds": "UPTIME SECONDS",
+    "OOMKills": "OOM KILLS",
 }
 _DEFAULT_COLUMNS: Final = tuple(_COLUMNS)[1:9]
 _SORT_KEYS: Final[Mapping[str, Callable[[TaskStats], float]]] = {
@@ -80,7 +82,8 @@ async def stats(control: Control, names: tuple[str, ...], **flags: Any) -> int:
         if flags["watch"] and is_terminal():
             click.clear()
         _show(tasks, result.tasks, {} if control.settings.no_resolve else hostnames, flags)
-        for error in sorted(set(map(str, result.errors.values())))[:_MAX_WARNINGS]:
+        errors = sorted(set(map(str, result.errors.values())))
+        for error in [*errors, *oom_lines(tasks, result.tasks)][:_MAX_WARNINGS]:
             click.echo(f"Warning: {printable_text(error)}", err=True)
         if not flags["watch"]:
             engines = (node.id for node in members if is_foreign(node) and not is_down(node))
@@ -155,4 +158,5 @@ def _row(task: api.Task, usage: TaskStats | None, hostnames: Mapping[str, str]) 
         "CPUSeconds": f"{usage.cpu_seconds:.2f}",
         "MemBytes": str(usage.memory_bytes),
         "UptimeSeconds": f"{usage.uptime_seconds:.0f}",
+        "OOMKills": str(usage.oom_kills),
     }

@@ -15,6 +15,7 @@ from swarmd.api.protos.explain_pb2 import (
     Placement,
 )
 from swarmd.api.protos.journal_pb2 import JournalEntry
+from swarmd.api.protos.stats_pb2 import TaskStats
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.engines import EngineKind
 from swarmd.api.scheduling.node_problems import ProblemKind
@@ -26,6 +27,7 @@ from swarmd.ctl.output.render import (
     is_terminal,
 )
 from swarmd.ctl.output.table import Colored
+from swarmd.system import oom_kills
 
 _State = api.TaskState
 _NANO: Final = 10**9
@@ -143,6 +145,15 @@ def step_errors(subjects: Iterable[api.Task]) -> list[str]:
     return sorted(
         f"{min(group)}{f' and {len(group) - 1} more' if group[1:] else ''}: {error}"
         for error, group in names.items()
+    )
+
+
+def oom_lines(subjects: Iterable[api.Task], usage: Mapping[str, TaskStats]) -> list[str]:
+    """Describe the running tasks that have lost a process to the OOM killer."""
+    return sorted(
+        f"{tasks.name(task)}: {oom_kills.describe(usage[task.id].oom_kills)}"
+        for task in subjects
+        if task.id in usage and usage[task.id].oom_kills
     )
 
 

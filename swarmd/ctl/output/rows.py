@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import networks, services
+from swarmd.api import labels, networks, services
 from swarmd.api.enums import enum_name
 from swarmd.api.lifecycle import stopping
 from swarmd.api.scheduling import node_problems
@@ -79,7 +79,8 @@ def service_fields(service: api.Service, status: Any | None) -> Fields:
         "Replicas": format_replicas(service, status),
         "Image": short_image(service.spec.task.container.image),
         "Ports": ", ".join(
-            map(_format_port, sorted(_ingress_ports(service.endpoint.ports), key=_port_sort_key))
+            _format_port(port, service.spec.annotations)
+            for port in sorted(_ingress_ports(service.endpoint.ports), key=_port_sort_key)
         ),
     }
 
@@ -180,8 +181,13 @@ def _port_sort_key(port: api.PortConfig) -> tuple[int, int]:
     return port.protocol, port.published_port
 
 
-def _format_port(port: api.PortConfig) -> str:
-    return f"*:{port.published_port}->{port.target_port}/{protocol_name(port)}"
+def _format_port(port: api.PortConfig, service: api.Annotations) -> str:
+    address = ""
+    if text := service.labels.get(labels.LISTEN):
+        from swarmd.api.networking import listening  # noqa: PLC0415 - deferred for startup time
+
+        address = listening.bind_address(text, port)
+    return f"{address or '*'}:{port.published_port}->{port.target_port}/{protocol_name(port)}"
 
 
 def protocol_name(port: api.PortConfig) -> str:
@@ -191,7 +197,9 @@ def protocol_name(port: api.PortConfig) -> str:
 
 def format_task_ports(task: api.Task) -> str:
     """Format the ports that a task publishes on its node."""
-    return ",".join(map(_format_port, task.status.port_status.ports))
+    return ",".join(
+        _format_port(port, task.service_annotations) for port in task.status.port_status.ports
+    )
 
 
 def natural_sort_key(text: str) -> list[tuple[int, int | str]]:

@@ -32,6 +32,7 @@ from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout import scaling
 from swarmd.ctl.rollout.advice import explain_failure, explain_wait, list_node_problems
 from swarmd.ctl.rollout.progress import ProgressDisplay
+from swarmd.ctl.rollout.unclean_stops import UncleanStops
 from swarmd.errors import ExitStatus
 
 _BLOCKED_ADVICE_SECONDS: Final = 5.0
@@ -74,8 +75,9 @@ async def converge(
         )
         for service_id in service_ids
     ]
+    stops = UncleanStops(control, service_ids)
     try:
-        async with time_limit(timeout_seconds):
+        async with time_limit(timeout_seconds), stops.watching():
             await _run_waiters(waiters, stop_on_failure=stop_on_failure)
     except TimeoutError:
         display.close()
@@ -96,6 +98,7 @@ async def converge(
             click.echo(f"{name} has no tasks yet: no available node is suitable", err=True)
         elif warning := describe_unreachable_port(service, progress):
             click.echo(f"Warning: {printable(warning)}", err=True)
+    stops.warn()
     for warning in filter(None, (waiter.warning for waiter in waiters)):
         click.echo(f"Warning: {warning}", err=True)
     await warn_of_node_problems(control, service_ids)

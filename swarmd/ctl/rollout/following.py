@@ -26,6 +26,7 @@ from swarmd.ctl.output.next_run import format_next_run
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.converge import Advisor, warn_of_node_problems
 from swarmd.ctl.rollout.progress import ProgressDisplay
+from swarmd.ctl.rollout.unclean_stops import UncleanStops
 from swarmd.errors import ExitStatus
 from swarmd.timeouts import Timeout
 
@@ -130,6 +131,14 @@ async def run_deployment(
 
 async def follow(control: Control, deployment: Deployment, options: Options) -> int:
     """Report a deployment's progress and outcome, and return the command's exit status."""
+    stops = UncleanStops(control, (member.service_id for member in deployment.members))
+    async with stops.watching():
+        status = await _follow(control, deployment, options)
+    stops.warn()
+    return status
+
+
+async def _follow(control: Control, deployment: Deployment, options: Options) -> int:
     log, display = output.Log(options.report), ProgressDisplay(quiet=options.quiet)
     advisors: dict[str, Advisor] = {}
     if deployment.created_id and not options.is_json:

@@ -21,6 +21,7 @@ from swarmd.clock import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
 from swarmd.ctl.output.table import printable
+from swarmd.ctl.rollout.unclean_stops import UncleanStops
 from swarmd.errors import SwarmError
 from swarmd.rpc.lists import get_status_name
 
@@ -45,11 +46,13 @@ async def follow(
     """
     follower = _Follower(control, [_Move(task) for task in old_tasks], drained, quiet)
     problem = "could not be replaced"
+    stops = UncleanStops(control, (task.service_id for task in old_tasks))
     try:
-        async with time_limit(timeout_seconds):
+        async with time_limit(timeout_seconds), stops.watching():
             await follower.run()
     except TimeoutError:
         problem = f"not replaced after {timeout_seconds:g} s; this continues in the background"
+    stops.warn()
     lines = [f"  {move.line}" for move in follower.moves if not move.succeeded]
     if lines:
         raise SwarmError("\n".join([f"{counted(len(lines), 'task')} {problem}:", *lines]))

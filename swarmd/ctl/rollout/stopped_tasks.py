@@ -11,6 +11,7 @@ from swarmd.clock import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
 from swarmd.ctl.rollout.converge import watch_changes
+from swarmd.ctl.rollout.unclean_stops import UncleanStops
 
 _POLL_SECONDS: Final = 5.0
 
@@ -21,8 +22,13 @@ async def wait_for_tasks_to_stop(
     """Wait until the services have no running tasks on any reachable node."""
     remaining: list[api.Task] = []
     announced = False
+    stops = UncleanStops(control, service_ids)
     try:
-        async with time_limit(timeout_seconds), watch_changes(control, service_ids) as changed:
+        async with (
+            time_limit(timeout_seconds),
+            stops.watching(),
+            watch_changes(control, service_ids) as changed,
+        ):
             while True:
                 changed.clear()
                 tasks = await list_tasks(control, service_ids=service_ids)
@@ -32,6 +38,7 @@ async def wait_for_tasks_to_stop(
                 }
                 if all(task.node_id in down for task in remaining):
                     _warn_unreachable(remaining, sorted(set(down.values())))
+                    stops.warn()
                     return 0
                 try:
                     async with time_limit(_POLL_SECONDS):

@@ -57,4 +57,5 @@ def _describe(
         started_at=times.timestamp(last.started_at),
         uptime_seconds=max(0.0, now - last.started_at),
         restarts=last.restarts,
+        oom_kills=last.oom_kills,
     )

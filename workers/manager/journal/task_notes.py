@@ -36,7 +36,7 @@ def is_relevant(event: Any) -> bool:
         return True
     status = new.status
     state = status.state
-    if state >= _RUNNING and _new_local_restarts(new, old):
+    if state >= _RUNNING and (_new_local_restarts(new, old) or _unclean_stop(new, old)):
         return True
     if state in _RECORDED_STATES:
         return bool(state != old.status.state)
@@ -65,6 +65,8 @@ def _describe_update(
     new, old = change.object, change.old
     if count := _new_local_restarts(new, old):
         yield _note(new, "restarted", f"{counted(count, 'time')} by its node, without a manager")
+    if reason := _unclean_stop(new, old):
+        yield _note(new, "stopped", reason)
     if new.desired_state > _COMPLETE >= old.desired_state:
         # A replacement that was prepared in advance is named in the event.
         successor = created.pop(_replica(tx, new), None) or tx.tasks.get(change.reason)
@@ -79,6 +81,11 @@ def _describe_update(
         yield _note(new, "orphaned", "its node was removed or was down for too long")
     elif new.status.state == _PENDING and new.status.err not in ("", old.status.err):
         yield _note(new, "waits", new.status.err)
+
+
+def _unclean_stop(new: api.Task, old: api.Task) -> str:
+    is_new = new.status.err and new.status.state != old.status.state
+    return conditions.TaskCondition.UNCLEAN_STOP.detail(new.status) if is_new else ""
 
 
 def _new_local_restarts(new: api.Task, old: api.Task) -> int:
