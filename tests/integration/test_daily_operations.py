@@ -141,6 +141,8 @@ def test_documented_commands_work(nodes: tuple[NetNode, NetNode]):
         "swarmctl stack start shop": everything,
         "swarmctl service restart shop_web": {"shop_web.1", "shop_web.2"},
         "swarmctl service restart shop_web.2": {"shop_web.2"},
+        "swarmctl service restart --all-at-once shop_worker": workers,
+        "swarmctl stack restart shop": everything,
         "swarmctl service update --restart-memory 512m shop_worker": workers,
     }
     assert effects.keys() <= set(COMMANDS)

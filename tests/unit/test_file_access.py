@@ -42,6 +42,7 @@ REVIEWED = {
     "supervisor/cgroup.py": "mkdir open read_text walk write_text",
     "supervisor/plugin/child.py": "open",
     "supervisor/resolver.py": "read_text",
+    "supervisor/system_locale.py": "read_bytes",
     # One name in an open directory, with flags that follow no link.
     "supervisor/log_paths.py": "open",
     "supervisor/plugin/mounts.py": "open",
