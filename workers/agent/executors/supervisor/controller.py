@@ -491,6 +491,8 @@ class SupervisorController:
 
     async def _require_running(self) -> ProgramStatus:
         status = await self._link.status(self._task.id)
+        if status and status.pid and not status.cgroups:  # A forked daemon is found by a scan.
+            status = await self._wait_briefly(lambda s: not s.pid or main_process.exists(s.pid))
         if status is None or not status.pid or status.survivors:
             raise GoneError("the task is not running")
         return status
