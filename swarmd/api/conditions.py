@@ -92,6 +92,8 @@ class TaskCondition(_Condition):
     STOPPING = "message", "stopping for node shutdown"
     """The task still runs, but must no longer receive requests."""
     STOPPED_BY_SHUTDOWN = "message", "stopped by node shutdown"
+    BEFORE_BOOT = "message", "{} (before the last boot)"
+    """The task has `swarmd.run-at-boot`, and its node has booted since it exited."""
 
     def write(self, status: api.TaskStatus, *details: object) -> None:
         """Replace the condition in the same field, but keep the count of local restarts."""
@@ -241,6 +243,12 @@ class TaskLabel:
         {reason.value: reason for reason in StartReason}.get,
         lambda reason: reason.value if reason else "",
     )
+    AWAITS_BOOT: Final = _flag("swarmd.awaits-boot")
+    """Marks the exited task of a replica that runs again after its node boots."""
+    SUPERSEDED: Final = _flag("swarmd.superseded")
+    """Marks the history of a replica that has started over, after a boot or on request."""
+    NODE_LOST: Final = _flag("swarmd.node-lost")
+    """Marks a task that was shut down without a replacement because its node was down."""
     FAILURE_HOOK: Final = _flag("swarmd.aftermath")
     """Marks the task that runs a scheduled job's on-failure command."""
     PREVIOUS_NODE: Final = _text("swarmd.previous-node")

@@ -12,6 +12,8 @@ from swarmd.api.enums import enum_name
 
 QUORUM_PLUGIN: Final = "Quorum"
 """The plugin type that advertises a node's etcd version."""
+FORMER_HOSTNAMES: Final = "swarmd.former-hostnames"
+"""The node label that lists the other names that `node.hostname` constraints match."""
 
 
 def is_ready(node: api.Node | None) -> bool:
@@ -57,6 +59,11 @@ def is_manager(node: api.Node | None) -> bool:
 def is_described(node: api.Node) -> bool:
     """Return whether the agent has reported the node's description."""
     return node.HasField("description") and node.description.HasField("engine")
+
+
+def former_hostnames(node: api.Node) -> list[str]:
+    """Return the node's earlier hostnames in lowercase, oldest first."""
+    return node.spec.annotations.labels.get(FORMER_HOSTNAMES, "").lower().replace(",", " ").split()
 
 
 def forms_quorum(node: api.Node) -> bool:

@@ -108,6 +108,16 @@ def was_interrupted(task: api.Task) -> bool:
     return lease_expired or lost_engine(task) or was_stopped_by_shutdown(task)
 
 
+def has_outcome(task: api.Task) -> bool:
+    """Return whether the task completed, failed or was rejected, instead of being stopped."""
+    return task.status.state in (_COMPLETE, _FAILED, _REJECTED) and not was_interrupted(task)
+
+
+def exited_before_boot(task: api.Task) -> bool:
+    """Return whether a task that runs at boot exited before its node last booted."""
+    return TaskCondition.BEFORE_BOOT.holds(task.status)
+
+
 def is_host_process(task: api.Task) -> bool:
     """Return whether the task runs directly on the host instead of in a container."""
     return images.is_host(task.spec.container.image)
@@ -162,6 +172,13 @@ def node_constraint(spec: api.TaskSpec) -> str:
         if operator and key.strip() in ("node.id", "node.hostname"):
             return expression
     return ""
+
+
+def payload_ids(task: api.Task) -> set[str]:
+    """Return the IDs of the secrets and configs that the task's container references."""
+    container = task.spec.container
+    secrets = {reference.secret_id for reference in container.secrets}
+    return secrets | {reference.config_id for reference in container.configs}
 
 
 def is_removable(task: api.Task) -> bool:

@@ -58,6 +58,7 @@ _SERVED_PROTOS: Final = (
     "node_calls",
     "node_loss",
     "pages",
+    "local_store",
     "quorum",
     "raft",
     "resource",

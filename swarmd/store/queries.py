@@ -68,7 +68,7 @@ def slot(service_id: str, number: int) -> Query:
     return Equals("slot", (service_id, number))
 
 
-def desired_state(state: int) -> Query:
+def desired_state(state: int) -> Equals:
     return Equals("desired_state", state)
 
 

@@ -65,10 +65,13 @@ def crash_and_wait_restarted(node: RealNode) -> tuple[int, str]:
 
 
 @pytest.mark.skipif(bool(skip_reason()), reason=skip_reason() or "")
-def test_tasks_restart_without_quorum_after_crash_or_reboot():
+def test_tasks_restart_without_quorum_after_crash_or_reboot(tmp_path):
     with manager_cluster(2) as managers:
         survivor, other = managers.nodes
-        service = create(survivor, "--mode=global", "host", "sleep", "1000")
+        secret = tmp_path / "secret"
+        secret.write_bytes(os.urandom(20_000))  # more than a page of etcd's file
+        assert survivor.ctl("secret", "create", "key", str(secret)).returncode == 0
+        service = create(survivor, "--mode=global", "--secret=key", "host", "sleep", "1000")
         survivor.wait_running(service, 2)
         other.kill_all()
         _, task_id = crash_and_wait_restarted(survivor)

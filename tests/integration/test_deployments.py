@@ -143,7 +143,7 @@ def test_cancelled_deployment_keeps_its_migration_until_it_is_stopped(node, tmp_
     deploy = f"{write_release(tmp_path, 2)} --lock-timeout 0 hung"
     assert "interrupt it with `swarmctl service stop hung_migrate`" in ctl(node, deploy, 1).stderr
     ctl(node, "service stop hung_migrate")
-    ctl(node, deploy)
+    assert "undoes the manual stop of hung_migrate" in ctl(node, deploy).stderr
 
 
 def test_secret_update_fails_if_a_service_fails_with_the_new_version(node, tmp_path):

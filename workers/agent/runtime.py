@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager
 from random import Random
 
-import psutil
 from grpc import aio
 
 from swarmd import api
@@ -43,11 +42,12 @@ from workers.agent.networks.ingress.mesh import RoutingMesh
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.overlay.encryption import Encryption
 from workers.agent.problems import Problems
-from workers.agent.session import description
+from workers.agent.session import description, own_manager
 from workers.agent.session.remotes import Remotes
 from workers.agent.session.reporter import Reporter
 from workers.agent.status import StatusReporter
 from workers.agent.task_logs.archive import LogArchive
+from workers.agent.tasks.boots import Boot
 from workers.agent.tasks.config_cache import ConfigCache
 from workers.agent.tasks.node_shutdown import shut_down
 from workers.agent.tasks.task_db import TaskDb
@@ -78,6 +78,8 @@ class Runtime:
         self._db = db
         self._problems = problems
         self._clock = clock
+        self._rng = rng
+        self._shares_store = os.path.exists(state_dir.quorum)  # noqa: PTH110 - never raises
         self._stop_requested = asyncio.Event()
         self._volumes = VolumeSet(Drivers(config.csi_plugin), state_dir.volumes, clock, rng)
         self._artifacts = ArtifactCache(
@@ -110,7 +112,7 @@ class Runtime:
             router=self._mesh,
             artifacts=self._artifacts,
             config_cache=ConfigCache(state_dir.tasks_db.with_name("configs"), clock),
-            boot_time=psutil.boot_time(),
+            boot=Boot.current(),
             is_alone=os.path.exists(state_dir.alone),  # noqa: PTH110 - never raises
             guard=GuardClient(state_dir, engines.url_of),
         )
@@ -182,6 +184,9 @@ class Runtime:
                 group.create_task(status.run(clock))
                 group.create_task(self._disk_monitor.run())
                 group.create_task(self._report_dns_demand())
+                if self._shares_store:
+                    control = self._link.config.listen_control_api
+                    group.create_task(own_manager.fetch_payloads(control, tasks, clock, self._rng))
                 yield group, status
 
     async def _stop_tasks_on_request(self, agent: Agent) -> None:

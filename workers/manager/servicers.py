@@ -118,7 +118,7 @@ class Servicers:
                 lambda: self.status.lags,
                 lambda: artifacts.survey.at_risk,
             ),
-            GovernorApi(store, clock),
+            GovernorApi(store, clock, rng),
             MaintenanceApi(store, clock, rng),
             JournalApi(store),
             ExplainApi(store),

@@ -8,13 +8,14 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import defaults, times
-from swarmd.api.conditions import TaskCondition
+from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.store import Committed, Created, Deleted, Event, Select, Store, Updated
+from workers.agent.tasks import boots
 from workers.simulation import coverage, deployment_checks, invariants, maintenance, release_checks
 from workers.simulation.disk import Disk
 from workers.simulation.engine import Process
@@ -253,7 +254,7 @@ class Checker:
             return
         if not task.HasField("job_iteration") or service.spec.HasField("global_job"):
             return
-        if runs.is_idle(service) or runs.is_failure_hook(task):
+        if runs.is_idle(service) or runs.is_failure_hook(task) or TaskLabel.SUPERSEDED.read(task):
             return
         if task.job_iteration.index == service.job_status.job_iteration.index:
             self.report_violation(
@@ -312,6 +313,8 @@ class Checker:
             self.report_violation(
                 "local-restart", f"task {task.id} is restarted while it is running"
             )
+        if process.lost and boots.runs_at_boot(task):
+            self._local_attempts[task.id] = 0
         if process.lost or process.stopped_at is not None:
             return
         coverage.evaluate("local-restart")

@@ -16,6 +16,7 @@ from workers.agent.agent import Agent
 from workers.agent.executors.choose import Engines
 from workers.agent.session.remotes import Remotes
 from workers.agent.session.reporter import Reporter
+from workers.agent.tasks.boots import Boot
 from workers.agent.tasks.node_shutdown import shut_down
 from workers.agent.tasks.task_set import TaskSet
 from workers.simulation import coverage
@@ -57,7 +58,7 @@ class Host:
         self._client: Agent | None = None
         self._observer = observer
         self._tasks: TaskSet | None = None
-        self._boot_time = 0.0
+        self._boot = Boot("0")
         self._shutdown_requested = asyncio.Event()
 
     @property
@@ -91,7 +92,7 @@ class Host:
         self.kill_agent()
         self.engine.lose_power()
         self._guard.lose_power()
-        self._boot_time = self.clock.now()
+        self._boot = Boot(str(int(self._boot.id) + 1), self.clock.now())
 
     async def shut_down(self) -> None:
         """Stop the tasks cleanly and power off; return early if the agent is killed."""
@@ -175,7 +176,7 @@ class Host:
                 db=db,
                 reporter=reporter,
                 dirs=TaskDirs(StateDir(_NO_DIRECTORY)),
-                boot_time=self._boot_time,
+                boot=self._boot,
                 guard=self._guard,
                 clock=clock,
                 rng=rng,

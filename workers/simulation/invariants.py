@@ -102,7 +102,10 @@ Violations = Iterator[tuple[str, str]]
 def check_task_change(cluster: ClusterModel, new: api.Task, old: api.Task) -> Violations:
     """Check an update to a task."""
     coverage.evaluate("forward", "same-task")
-    if new.status.state < old.status.state or new.desired_state < old.desired_state:
+    is_boot_result = TaskLabel.AWAITS_BOOT.read(old) and tasks.is_terminal(new)
+    if (
+        new.status.state < old.status.state and not is_boot_result
+    ) or new.desired_state < old.desired_state:
         yield "forward", f"{describe_task(new)} was {describe_task(old)}"
     if old.node_id and new.node_id != old.node_id:
         yield "same-task", f"{describe_task(new)} moved from node {old.node_id}"

@@ -14,6 +14,7 @@ from swarmd.api import defaults
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs.runs import is_failure_hook
 from swarmd.api.networking import network_addresses
+from swarmd.api.nodes import former_hostnames
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.settings import options
@@ -243,13 +244,14 @@ def keeps_tasks(node: api.Node) -> bool:
 
 
 def meets_constraints(node: api.Node, expressions: Iterable[str]) -> bool:
-    """Evaluate label constraints, the only kind that the simulation generates."""
+    """Evaluate label and hostname constraints, the only kinds that simulations use."""
     node_labels = node.spec.annotations.labels
     for expression in expressions:
         differs = "!=" in expression
-        key, _, expected = expression.partition("!=" if differs else "==")
+        key, _, expected = expression.replace(" ", "").partition("!=" if differs else "==")
         value = node_labels.get(key.removeprefix("node.labels."), "")
-        if (value == expected) == differs:
+        hostnames = (node.description.hostname, *former_hostnames(node))
+        if (expected in hostnames if key == "node.hostname" else value == expected) == differs:
             return False
     return True
 

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from swarmd import api, ids
 from swarmd.api import defaults, times
+from swarmd.api.labels import CRON
 from swarmd.api.scheduling import resources
 from swarmd.api.settings import options
 from workers.simulation import node_loss, timing
@@ -116,6 +117,8 @@ def change(rng: Random, spec: api.ServiceSpec, inventory: Inventory) -> None:
     spec.task.CopyFrom(_task_spec(rng, list(inventory.networks.values()), job=mode.endswith("job")))
     if mode == "replicated" and _flip(rng, 0.3):
         spec.annotations.labels[options.OPTIONS["auto_rebalance"].label] = "true"
+    if int(spec.task.container.command[1]) % 4 == 0 and CRON not in spec.annotations.labels:
+        spec.annotations.labels[options.OPTIONS["run_at_boot"].label] = "true"
     _add_references(rng, spec.task.container, inventory)
     spec.ClearField("endpoint")
     if _flip(rng, 0.25):

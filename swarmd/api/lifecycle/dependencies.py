@@ -10,7 +10,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import stopping
 from swarmd.api.settings import options
 from swarmd.api.settings.option_types import Condition as Condition  # noqa: PLC0414 - re-exported
 
@@ -31,25 +33,42 @@ def to_label(wanted: Mapping[str, Condition]) -> str:
 def is_met(condition: Condition, one: api.Service | None, found: Iterable[api.Task]) -> bool:
     """Return whether a service and its tasks meet the condition.
 
-    A service that is missing, scaled to zero or scheduled never blocks its dependents.
+    A service that is missing, scaled to zero or scheduled never blocks its dependents. One that
+    is stopped only blocks those that wait for its completion. One that is rejected has started.
     """
-    service, service_tasks = one, found  # the parameter names are public
+    service = one  # the parameter names are public
     if service is None or runs.has_schedule(service):
         return True
     if services.is_replicated(service) and not service.spec.replicated.replicas:
         return True
+    if condition is not Condition.COMPLETED and stopping.is_stopped(service.spec):
+        return True
+    runs_at_boot = options.of_service(service.spec).run_at_boot
+    service_tasks = (
+        task
+        for task in found
+        if not (
+            TaskLabel.SUPERSEDED.read(task) or (runs_at_boot and tasks.exited_before_boot(task))
+        )
+    )
     if condition is Condition.COMPLETED:
         return _has_completed(
             service, [task for task in service_tasks if _is_current(task, service)]
         )
     states = _STARTED if condition is Condition.STARTED else (_RUNNING, _COMPLETE)
     return any(
-        task.status.state in states
+        (task.status.state in states or (condition is Condition.STARTED and _cannot_run(task)))
         and not tasks.was_interrupted(task)
         and not tasks.is_unreachable(task)
         and (tasks.is_running(task) or _is_current(task, service))
         for task in service_tasks
     )
+
+
+def _cannot_run(task: api.Task) -> bool:
+    """Return whether the task was rejected, and no longer waits for dependencies of its own."""
+    is_rejected = task.status.state == api.TaskState.REJECTED and not tasks.is_excused(task)
+    return is_rejected and task.desired_state > api.TaskState.READY
 
 
 def _is_current(task: api.Task, service: api.Service) -> bool:
@@ -67,6 +86,24 @@ def _has_completed(service: api.Service, current_tasks: Collection[api.Task]) ->
         }
     return len({task.slot for task in completed}) >= (
         service.spec.replicated_job.total_completions or service.spec.replicated.replicas
+    )
+
+
+def awaited(members: Iterable[api.Service]) -> set[str]:
+    """Return the names of the services that have to complete before one of these starts."""
+    return {
+        name
+        for service in members
+        for name, condition in read(service.spec).items()
+        if condition is Condition.COMPLETED
+    }
+
+
+def needs_success(spec: api.ServiceSpec, names: Collection[str]) -> bool:
+    """Return whether a failure of one of the named services keeps this one from starting."""
+    return any(
+        name in names and condition is not Condition.STARTED
+        for name, condition in read(spec).items()
     )
 
 

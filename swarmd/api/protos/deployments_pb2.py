@@ -28,7 +28,7 @@ from swarmd.api.protos import plugin_pb2 as swarmd_dot_api_dot_protos_dot_plugin
 from swarmd.api.protos import specs_pb2 as swarmd_dot_api_dot_protos_dot_specs__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#swarmd/api/protos/deployments.proto\x12\tswarmd.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\x1a\x1dswarmd/api/protos/specs.proto\"\xb7\x0b\n\nDeployment\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x10\n\x08sequence\x18\x03 \x01(\x04\x12,\n\x06\x61\x63tion\x18\x04 \x01(\x0e\x32\x1c.swarmd.v1.Deployment.Action\x12\x0f\n\x07subject\x18\x05 \x01(\t\x12\r\n\x05locks\x18\x06 \x03(\t\x12\x32\n\x06origin\x18\x07 \x01(\x0b\x32\".docker.swarmkit.v1.Service.Origin\x12*\n\x05state\x18\x08 \x01(\x0e\x32\x1b.swarmd.v1.Deployment.State\x12)\n\x05since\x18\t \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\r\n\x05\x63\x61use\x18\n \x01(\t\x12/\n\x08\x66\x61ilures\x18\x0b \x03(\x0b\x32\x1d.swarmd.v1.Deployment.Failure\x12\x10\n\x08warnings\x18\x0c \x03(\t\x12\x17\n\x0ftimeout_seconds\x18\r \x01(\x01\x12\x1b\n\x13rollback_on_failure\x18\x0e \x01(\x08\x12-\n\x07members\x18\x0f \x03(\x0b\x32\x1c.swarmd.v1.Deployment.Member\x12\x36\n\x10rollback_members\x18\x10 \x03(\x0b\x32\x1c.swarmd.v1.Deployment.Member\x12\x34\n\ncheckpoint\x18\x11 \x01(\x0b\x32 .swarmd.v1.Deployment.Checkpoint\x12\x10\n\x08revision\x18\x12 \x01(\x04\x12\x10\n\x08restored\x18\x13 \x01(\x04\x12\x12\n\ncreated_id\x18\x14 \x01(\t\x12\x14\n\x0c\x63reated_name\x18\x15 \x01(\t\x12\x13\n\x0binterrupted\x18\x16 \x01(\x08\x12\x10\n\x08\x64\x65tached\x18\x17 \x01(\x08\x1a\xb0\x01\n\x06Member\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\nservice_id\x18\x02 \x01(\t\x12,\n\x06\x63hange\x18\x03 \x01(\x0e\x32\x1c.swarmd.v1.Deployment.Change\x12\x0f\n\x07pending\x18\x04 \x01(\x08\x12\x0c\n\x04step\x18\x05 \x01(\r\x12\x14\n\x0cspec_version\x18\x06 \x01(\x04\x12\x10\n\x08revision\x18\x07 \x01(\x04\x12\x0f\n\x07stopped\x18\x08 \x01(\x08\x1a\x61\n\x07\x46\x61ilure\x12\x0f\n\x07service\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x0f\n\x07task_id\x18\x03 \x01(\t\x12\x0e\n\x06output\x18\x04 \x03(\t\x12\x13\n\x0brolled_back\x18\x05 \x01(\x08\x1a\xa2\x01\n\nCheckpoint\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12@\n\x08replicas\x18\x02 \x03(\x0b\x32..swarmd.v1.Deployment.Checkpoint.ReplicasEntry\x12\x0f\n\x07stopped\x18\x03 \x03(\t\x1a/\n\rReplicasEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"]\n\x06\x41\x63tion\x12\n\n\x06\x44\x45PLOY\x10\x00\x12\x0c\n\x08ROLLBACK\x10\x01\x12\x08\n\x04STOP\x10\x02\x12\t\n\x05START\x10\x03\x12\x11\n\rUPDATE_SECRET\x10\x04\x12\x11\n\rUPDATE_CONFIG\x10\x05\"a\n\x05State\x12\x0b\n\x07RUNNING\x10\x00\x12\x10\n\x0cROLLING_BACK\x10\x01\x12\r\n\tSUCCEEDED\x10\x02\x12\n\n\x06\x46\x41ILED\x10\x03\x12\x0f\n\x0bROLLED_BACK\x10\x04\x12\r\n\tCANCELLED\x10\x05\"s\n\x06\x43hange\x12\x08\n\x04NONE\x10\x00\x12\n\n\x06\x43REATE\x10\x01\x12\n\n\x06UPDATE\x10\x02\x12\n\n\x06REMOVE\x10\x03\x12\x0b\n\x07RESTORE\x10\x04\x12\t\n\x05RETRY\x10\x05\x12\x10\n\x0cSTOP_SERVICE\x10\x06\x12\x11\n\rSTART_SERVICE\x10\x07\"\x99\x02\n\x16StartDeploymentRequest\x12\n\n\x02id\x18\x01 \x01(\t\x12,\n\x06\x61\x63tion\x18\x02 \x01(\x0e\x32\x1c.swarmd.v1.Deployment.Action\x12\x0f\n\x07subject\x18\x03 \x01(\t\x12\x17\n\x0ftimeout_seconds\x18\x04 \x01(\x01\x12\x10\n\x08\x64\x65tached\x18\x0b \x01(\x08\x12.\n\x05specs\x18\x05 \x03(\x0b\x32\x1f.docker.swarmkit.v1.ServiceSpec\x12\r\n\x05prune\x18\x06 \x01(\x08\x12\x1b\n\x13rollback_on_failure\x18\x07 \x01(\x08\x12\r\n\x05\x61\x66ter\x18\x08 \x01(\x04\x12\x10\n\x08revision\x18\t \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\n \x01(\x0c\"\x8d\x01\n\x17StartDeploymentResponse\x12+\n\ndeployment\x18\x01 \x01(\x0b\x32\x15.swarmd.v1.DeploymentH\x00\x12&\n\x05other\x18\x02 \x01(\x0b\x32\x15.swarmd.v1.DeploymentH\x00\x12\x13\n\tmigration\x18\x03 \x01(\tH\x00\x42\x08\n\x06result\"9\n\x14GetDeploymentRequest\x12\n\n\x02id\x18\x01 \x01(\t\x12\x15\n\rknown_version\x18\x02 \x01(\x04\"\x9a\x03\n\x15GetDeploymentResponse\x12)\n\ndeployment\x18\x01 \x01(\x0b\x32\x15.swarmd.v1.Deployment\x12;\n\x08progress\x18\x02 \x03(\x0b\x32).swarmd.v1.GetDeploymentResponse.Progress\x1a\x98\x02\n\x08Progress\x12,\n\x07service\x18\x01 \x01(\x0b\x32\x1b.docker.swarmkit.v1.Service\x12\x14\n\x0cis_converged\x18\x02 \x01(\x08\x12\x11\n\tconverged\x18\x03 \x01(\x04\x12\x0f\n\x07\x64\x65sired\x18\x04 \x01(\x04\x12\x0f\n\x07updated\x18\x05 \x01(\x04\x12\x0c\n\x04goal\x18\x06 \x01(\t\x12\x45\n\x06states\x18\x07 \x03(\x0b\x32\x35.swarmd.v1.GetDeploymentResponse.Progress.StatesEntry\x12\x0f\n\x07reasons\x18\x08 \x03(\t\x1a-\n\x0bStatesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"\'\n\x16ListDeploymentsRequest\x12\r\n\x05stack\x18\x01 \x01(\t\"Z\n\x17ListDeploymentsResponse\x12*\n\x0b\x64\x65ployments\x18\x01 \x03(\x0b\x32\x15.swarmd.v1.Deployment\x12\x13\n\x0bunsupported\x18\x02 \x01(\t\">\n\x17\x43\x61ncelDeploymentRequest\x12\n\n\x02id\x18\x01 \x01(\t\x12\x17\n\x0fonly_if_blocked\x18\x02 \x01(\x08\"E\n\x18\x43\x61ncelDeploymentResponse\x12)\n\ndeployment\x18\x01 \x01(\x0b\x32\x15.swarmd.v1.Deployment2\xc6\x03\n\x0b\x44\x65ployments\x12m\n\x0fStartDeployment\x12!.swarmd.v1.StartDeploymentRequest\x1a\".swarmd.v1.StartDeploymentResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12g\n\rGetDeployment\x12\x1f.swarmd.v1.GetDeploymentRequest\x1a .swarmd.v1.GetDeploymentResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12m\n\x0fListDeployments\x12!.swarmd.v1.ListDeploymentsRequest\x1a\".swarmd.v1.ListDeploymentsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12p\n\x10\x43\x61ncelDeployment\x12\".swarmd.v1.CancelDeploymentRequest\x1a#.swarmd.v1.CancelDeploymentResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#swarmd/api/protos/deployments.proto\x12\tswarmd.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\x1a\x1dswarmd/api/protos/specs.proto\"\xec\x0b\n\nDeployment\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x10\n\x08sequence\x18\x03 \x01(\x04\x12,\n\x06\x61\x63tion\x18\x04 \x01(\x0e\x32\x1c.swarmd.v1.Deployment.Action\x12\x0f\n\x07subject\x18\x05 \x01(\t\x12\r\n\x05locks\x18\x06 \x03(\t\x12\x32\n\x06origin\x18\x07 \x01(\x0b\x32\".docker.swarmkit.v1.Service.Origin\x12*\n\x05state\x18\x08 \x01(\x0e\x32\x1b.swarmd.v1.Deployment.State\x12)\n\x05since\x18\t \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\r\n\x05\x63\x61use\x18\n \x01(\t\x12/\n\x08\x66\x61ilures\x18\x0b \x03(\x0b\x32\x1d.swarmd.v1.Deployment.Failure\x12\x10\n\x08warnings\x18\x0c \x03(\t\x12\x17\n\x0ftimeout_seconds\x18\r \x01(\x01\x12\x1b\n\x13rollback_on_failure\x18\x0e \x01(\x08\x12-\n\x07members\x18\x0f \x03(\x0b\x32\x1c.swarmd.v1.Deployment.Member\x12\x36\n\x10rollback_members\x18\x10 \x03(\x0b\x32\x1c.swarmd.v1.Deployment.Member\x12\x34\n\ncheckpoint\x18\x11 \x01(\x0b\x32 .swarmd.v1.Deployment.Checkpoint\x12\x10\n\x08revision\x18\x12 \x01(\x04\x12\x10\n\x08restored\x18\x13 \x01(\x04\x12\x12\n\ncreated_id\x18\x14 \x01(\t\x12\x14\n\x0c\x63reated_name\x18\x15 \x01(\t\x12\x13\n\x0binterrupted\x18\x16 \x01(\x08\x12\x10\n\x08\x64\x65tached\x18\x17 \x01(\x08\x1a\xe5\x01\n\x06Member\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\nservice_id\x18\x02 \x01(\t\x12,\n\x06\x63hange\x18\x03 \x01(\x0e\x32\x1c.swarmd.v1.Deployment.Change\x12\x0f\n\x07pending\x18\x04 \x01(\x08\x12\x0c\n\x04step\x18\x05 \x01(\r\x12\x14\n\x0cspec_version\x18\x06 \x01(\x04\x12\x10\n\x08revision\x18\x07 \x01(\x04\x12\x0f\n\x07stopped\x18\x08 \x01(\x08\x12\x33\n\x08\x64\x65\x63lared\x18\t \x01(\x0b\x32!.docker.swarmkit.v1.Service.Scale\x1a\x61\n\x07\x46\x61ilure\x12\x0f\n\x07service\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x0f\n\x07task_id\x18\x03 \x01(\t\x12\x0e\n\x06output\x18\x04 \x03(\t\x12\x13\n\x0brolled_back\x18\x05 \x01(\x08\x1a\xa2\x01\n\nCheckpoint\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12@\n\x08replicas\x18\x02 \x03(\x0b\x32..swarmd.v1.Deployment.Checkpoint.ReplicasEntry\x12\x0f\n\x07stopped\x18\x03 \x03(\t\x1a/\n\rReplicasEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"]\n\x06\x41\x63tion\x12\n\n\x06\x44\x45PLOY\x10\x00\x12\x0c\n\x08ROLLBACK\x10\x01\x12\x08\n\x04STOP\x10\x02\x12\t\n\x05START\x10\x03\x12\x11\n\rUPDATE_SECRET\x10\x04\x12\x11\n\rUPDATE_CONFIG\x10\x05\"a\n\x05State\x12\x0b\n\x07RUNNING\x10\x00\x12\x10\n\x0cROLLING_BACK\x10\x01\x12\r\n\tSUCCEEDED\x10\x02\x12\n\n\x06\x46\x41ILED\x10\x03\x12\x0f\n\x0bROLLED_BACK\x10\x04\x12\r\n\tCANCELLED\x10\x05\"s\n\x06\x43hange\x12\x08\n\x04NONE\x10\x00\x12\n\n\x06\x43REATE\x10\x01\x12\n\n\x06UPDATE\x10\x02\x12\n\n\x06REMOVE\x10\x03\x12\x0b\n\x07RESTORE\x10\x04\x12\t\n\x05RETRY\x10\x05\x12\x10\n\x0cSTOP_SERVICE\x10\x06\x12\x11\n\rSTART_SERVICE\x10\x07\"\x99\x02\n\x16StartDeploymentRequest\x12\n\n\x02id\x18\x01 \x01(\t\x12,\n\x06\x61\x63tion\x18\x02 \x01(\x0e\x32\x1c.swarmd.v1.Deployment.Action\x12\x0f\n\x07subject\x18\x03 \x01(\t\x12\x17\n\x0ftimeout_seconds\x18\x04 \x01(\x01\x12\x10\n\x08\x64\x65tached\x18\x0b \x01(\x08\x12.\n\x05specs\x18\x05 \x03(\x0b\x32\x1f.docker.swarmkit.v1.ServiceSpec\x12\r\n\x05prune\x18\x06 \x01(\x08\x12\x1b\n\x13rollback_on_failure\x18\x07 \x01(\x08\x12\r\n\x05\x61\x66ter\x18\x08 \x01(\x04\x12\x10\n\x08revision\x18\t \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\n \x01(\x0c\"\x8d\x01\n\x17StartDeploymentResponse\x12+\n\ndeployment\x18\x01 \x01(\x0b\x32\x15.swarmd.v1.DeploymentH\x00\x12&\n\x05other\x18\x02 \x01(\x0b\x32\x15.swarmd.v1.DeploymentH\x00\x12\x13\n\tmigration\x18\x03 \x01(\tH\x00\x42\x08\n\x06result\"9\n\x14GetDeploymentRequest\x12\n\n\x02id\x18\x01 \x01(\t\x12\x15\n\rknown_version\x18\x02 \x01(\x04\"\x9a\x03\n\x15GetDeploymentResponse\x12)\n\ndeployment\x18\x01 \x01(\x0b\x32\x15.swarmd.v1.Deployment\x12;\n\x08progress\x18\x02 \x03(\x0b\x32).swarmd.v1.GetDeploymentResponse.Progress\x1a\x98\x02\n\x08Progress\x12,\n\x07service\x18\x01 \x01(\x0b\x32\x1b.docker.swarmkit.v1.Service\x12\x14\n\x0cis_converged\x18\x02 \x01(\x08\x12\x11\n\tconverged\x18\x03 \x01(\x04\x12\x0f\n\x07\x64\x65sired\x18\x04 \x01(\x04\x12\x0f\n\x07updated\x18\x05 \x01(\x04\x12\x0c\n\x04goal\x18\x06 \x01(\t\x12\x45\n\x06states\x18\x07 \x03(\x0b\x32\x35.swarmd.v1.GetDeploymentResponse.Progress.StatesEntry\x12\x0f\n\x07reasons\x18\x08 \x03(\t\x1a-\n\x0bStatesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"\'\n\x16ListDeploymentsRequest\x12\r\n\x05stack\x18\x01 \x01(\t\"Z\n\x17ListDeploymentsResponse\x12*\n\x0b\x64\x65ployments\x18\x01 \x03(\x0b\x32\x15.swarmd.v1.Deployment\x12\x13\n\x0bunsupported\x18\x02 \x01(\t\">\n\x17\x43\x61ncelDeploymentRequest\x12\n\n\x02id\x18\x01 \x01(\t\x12\x17\n\x0fonly_if_blocked\x18\x02 \x01(\x08\"E\n\x18\x43\x61ncelDeploymentResponse\x12)\n\ndeployment\x18\x01 \x01(\x0b\x32\x15.swarmd.v1.Deployment2\xc6\x03\n\x0b\x44\x65ployments\x12m\n\x0fStartDeployment\x12!.swarmd.v1.StartDeploymentRequest\x1a\".swarmd.v1.StartDeploymentResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12g\n\rGetDeployment\x12\x1f.swarmd.v1.GetDeploymentRequest\x1a .swarmd.v1.GetDeploymentResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12m\n\x0fListDeployments\x12!.swarmd.v1.ListDeploymentsRequest\x1a\".swarmd.v1.ListDeploymentsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12p\n\x10\x43\x61ncelDeployment\x12\".swarmd.v1.CancelDeploymentRequest\x1a#.swarmd.v1.CancelDeploymentResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -48,41 +48,41 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_DEPLOYMENTS'].methods_by_name['CancelDeployment']._loaded_options = None
   _globals['_DEPLOYMENTS'].methods_by_name['CancelDeployment']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
   _globals['_DEPLOYMENT']._serialized_start=180
-  _globals['_DEPLOYMENT']._serialized_end=1643
+  _globals['_DEPLOYMENT']._serialized_end=1696
   _globals['_DEPLOYMENT_MEMBER']._serialized_start=892
-  _globals['_DEPLOYMENT_MEMBER']._serialized_end=1068
-  _globals['_DEPLOYMENT_FAILURE']._serialized_start=1070
-  _globals['_DEPLOYMENT_FAILURE']._serialized_end=1167
-  _globals['_DEPLOYMENT_CHECKPOINT']._serialized_start=1170
-  _globals['_DEPLOYMENT_CHECKPOINT']._serialized_end=1332
-  _globals['_DEPLOYMENT_CHECKPOINT_REPLICASENTRY']._serialized_start=1285
-  _globals['_DEPLOYMENT_CHECKPOINT_REPLICASENTRY']._serialized_end=1332
-  _globals['_DEPLOYMENT_ACTION']._serialized_start=1334
-  _globals['_DEPLOYMENT_ACTION']._serialized_end=1427
-  _globals['_DEPLOYMENT_STATE']._serialized_start=1429
-  _globals['_DEPLOYMENT_STATE']._serialized_end=1526
-  _globals['_DEPLOYMENT_CHANGE']._serialized_start=1528
-  _globals['_DEPLOYMENT_CHANGE']._serialized_end=1643
-  _globals['_STARTDEPLOYMENTREQUEST']._serialized_start=1646
-  _globals['_STARTDEPLOYMENTREQUEST']._serialized_end=1927
-  _globals['_STARTDEPLOYMENTRESPONSE']._serialized_start=1930
-  _globals['_STARTDEPLOYMENTRESPONSE']._serialized_end=2071
-  _globals['_GETDEPLOYMENTREQUEST']._serialized_start=2073
-  _globals['_GETDEPLOYMENTREQUEST']._serialized_end=2130
-  _globals['_GETDEPLOYMENTRESPONSE']._serialized_start=2133
-  _globals['_GETDEPLOYMENTRESPONSE']._serialized_end=2543
-  _globals['_GETDEPLOYMENTRESPONSE_PROGRESS']._serialized_start=2263
-  _globals['_GETDEPLOYMENTRESPONSE_PROGRESS']._serialized_end=2543
-  _globals['_GETDEPLOYMENTRESPONSE_PROGRESS_STATESENTRY']._serialized_start=2498
-  _globals['_GETDEPLOYMENTRESPONSE_PROGRESS_STATESENTRY']._serialized_end=2543
-  _globals['_LISTDEPLOYMENTSREQUEST']._serialized_start=2545
-  _globals['_LISTDEPLOYMENTSREQUEST']._serialized_end=2584
-  _globals['_LISTDEPLOYMENTSRESPONSE']._serialized_start=2586
-  _globals['_LISTDEPLOYMENTSRESPONSE']._serialized_end=2676
-  _globals['_CANCELDEPLOYMENTREQUEST']._serialized_start=2678
-  _globals['_CANCELDEPLOYMENTREQUEST']._serialized_end=2740
-  _globals['_CANCELDEPLOYMENTRESPONSE']._serialized_start=2742
-  _globals['_CANCELDEPLOYMENTRESPONSE']._serialized_end=2811
-  _globals['_DEPLOYMENTS']._serialized_start=2814
-  _globals['_DEPLOYMENTS']._serialized_end=3268
+  _globals['_DEPLOYMENT_MEMBER']._serialized_end=1121
+  _globals['_DEPLOYMENT_FAILURE']._serialized_start=1123
+  _globals['_DEPLOYMENT_FAILURE']._serialized_end=1220
+  _globals['_DEPLOYMENT_CHECKPOINT']._serialized_start=1223
+  _globals['_DEPLOYMENT_CHECKPOINT']._serialized_end=1385
+  _globals['_DEPLOYMENT_CHECKPOINT_REPLICASENTRY']._serialized_start=1338
+  _globals['_DEPLOYMENT_CHECKPOINT_REPLICASENTRY']._serialized_end=1385
+  _globals['_DEPLOYMENT_ACTION']._serialized_start=1387
+  _globals['_DEPLOYMENT_ACTION']._serialized_end=1480
+  _globals['_DEPLOYMENT_STATE']._serialized_start=1482
+  _globals['_DEPLOYMENT_STATE']._serialized_end=1579
+  _globals['_DEPLOYMENT_CHANGE']._serialized_start=1581
+  _globals['_DEPLOYMENT_CHANGE']._serialized_end=1696
+  _globals['_STARTDEPLOYMENTREQUEST']._serialized_start=1699
+  _globals['_STARTDEPLOYMENTREQUEST']._serialized_end=1980
+  _globals['_STARTDEPLOYMENTRESPONSE']._serialized_start=1983
+  _globals['_STARTDEPLOYMENTRESPONSE']._serialized_end=2124
+  _globals['_GETDEPLOYMENTREQUEST']._serialized_start=2126
+  _globals['_GETDEPLOYMENTREQUEST']._serialized_end=2183
+  _globals['_GETDEPLOYMENTRESPONSE']._serialized_start=2186
+  _globals['_GETDEPLOYMENTRESPONSE']._serialized_end=2596
+  _globals['_GETDEPLOYMENTRESPONSE_PROGRESS']._serialized_start=2316
+  _globals['_GETDEPLOYMENTRESPONSE_PROGRESS']._serialized_end=2596
+  _globals['_GETDEPLOYMENTRESPONSE_PROGRESS_STATESENTRY']._serialized_start=2551
+  _globals['_GETDEPLOYMENTRESPONSE_PROGRESS_STATESENTRY']._serialized_end=2596
+  _globals['_LISTDEPLOYMENTSREQUEST']._serialized_start=2598
+  _globals['_LISTDEPLOYMENTSREQUEST']._serialized_end=2637
+  _globals['_LISTDEPLOYMENTSRESPONSE']._serialized_start=2639
+  _globals['_LISTDEPLOYMENTSRESPONSE']._serialized_end=2729
+  _globals['_CANCELDEPLOYMENTREQUEST']._serialized_start=2731
+  _globals['_CANCELDEPLOYMENTREQUEST']._serialized_end=2793
+  _globals['_CANCELDEPLOYMENTRESPONSE']._serialized_start=2795
+  _globals['_CANCELDEPLOYMENTRESPONSE']._serialized_end=2864
+  _globals['_DEPLOYMENTS']._serialized_start=2867
+  _globals['_DEPLOYMENTS']._serialized_end=3321
 # @@protoc_insertion_point(module_scope)

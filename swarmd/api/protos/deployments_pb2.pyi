@@ -82,7 +82,7 @@ class Deployment(_message.Message):
         REMOVE: Deployment._Change.ValueType  # 3
         RESTORE: Deployment._Change.ValueType  # 4
         RETRY: Deployment._Change.ValueType  # 5
-        """The spec is unchanged, but its job had failed or its update was paused."""
+        """The spec is unchanged, but its job or a replica had failed, or its update was paused."""
         STOP_SERVICE: Deployment._Change.ValueType  # 6
         START_SERVICE: Deployment._Change.ValueType  # 7
 
@@ -93,7 +93,7 @@ class Deployment(_message.Message):
     REMOVE: Deployment.Change.ValueType  # 3
     RESTORE: Deployment.Change.ValueType  # 4
     RETRY: Deployment.Change.ValueType  # 5
-    """The spec is unchanged, but its job had failed or its update was paused."""
+    """The spec is unchanged, but its job or a replica had failed, or its update was paused."""
     STOP_SERVICE: Deployment.Change.ValueType  # 6
     START_SERVICE: Deployment.Change.ValueType  # 7
 
@@ -111,6 +111,7 @@ class Deployment(_message.Message):
         SPEC_VERSION_FIELD_NUMBER: _builtins.int
         REVISION_FIELD_NUMBER: _builtins.int
         STOPPED_FIELD_NUMBER: _builtins.int
+        DECLARED_FIELD_NUMBER: _builtins.int
         name: _builtins.str
         service_id: _builtins.str
         change: Global___Deployment.Change.ValueType
@@ -122,6 +123,10 @@ class Deployment(_message.Message):
         """The service as the deployment left it, for detecting changes by other clients."""
         revision: _builtins.int
         stopped: _builtins.bool
+        @_builtins.property
+        def declared(self) -> _objects_pb2.Service.Scale:
+            """What the stack file declares, which a manual stop or start may override."""
+
         def __init__(
             self,
             *,
@@ -133,10 +138,11 @@ class Deployment(_message.Message):
             spec_version: _builtins.int = ...,
             revision: _builtins.int = ...,
             stopped: _builtins.bool = ...,
+            declared: _objects_pb2.Service.Scale | None = ...,
         ) -> None: ...
-        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        _HasFieldArgType: _TypeAlias = _typing.Literal["declared", b"declared"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "name", b"name", "pending", b"pending", "revision", b"revision", "service_id", b"service_id", "spec_version", b"spec_version", "step", b"step", "stopped", b"stopped"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "declared", b"declared", "name", b"name", "pending", b"pending", "revision", b"revision", "service_id", b"service_id", "spec_version", b"spec_version", "step", b"step", "stopped", b"stopped"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

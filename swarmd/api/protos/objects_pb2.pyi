@@ -560,6 +560,27 @@ class Service(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class Scale(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        REPLICAS_FIELD_NUMBER: _builtins.int
+        STOPPED_FIELD_NUMBER: _builtins.int
+        replicas: _builtins.int
+        """For a stopped service, the count that a start restores. 0 unless the mode is replicated."""
+        stopped: _builtins.bool
+        def __init__(
+            self,
+            *,
+            replicas: _builtins.int = ...,
+            stopped: _builtins.bool = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["replicas", b"replicas", "stopped", b"stopped"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ID_FIELD_NUMBER: _builtins.int
     META_FIELD_NUMBER: _builtins.int
     SPEC_FIELD_NUMBER: _builtins.int
@@ -574,6 +595,7 @@ class Service(_message.Message):
     CANARY_FIELD_NUMBER: _builtins.int
     AMENDED_VERSION_FIELD_NUMBER: _builtins.int
     ALL_AT_ONCE_VERSION_FIELD_NUMBER: _builtins.int
+    DEPLOYED_SCALE_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     pending_delete: _builtins.bool
     amended_version: _builtins.int
@@ -604,6 +626,10 @@ class Service(_message.Message):
 
     @_builtins.property
     def canary(self) -> Global___Service.Canary: ...
+    @_builtins.property
+    def deployed_scale(self) -> Global___Service.Scale:
+        """What the stack file declared in the last deployment. Older managers keep it unchanged."""
+
     def __init__(
         self,
         *,
@@ -621,10 +647,11 @@ class Service(_message.Message):
         canary: Global___Service.Canary | None = ...,
         amended_version: _builtins.int = ...,
         all_at_once_version: _builtins.int = ...,
+        deployed_scale: Global___Service.Scale | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["canary", b"canary", "endpoint", b"endpoint", "job_status", b"job_status", "meta", b"meta", "origin", b"origin", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "job_status", b"job_status", "meta", b"meta", "origin", b"origin", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_at_once_version", b"all_at_once_version", "amended_version", b"amended_version", "canary", b"canary", "endpoint", b"endpoint", "id", b"id", "job_status", b"job_status", "meta", b"meta", "origin", b"origin", "pending_delete", b"pending_delete", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_at_once_version", b"all_at_once_version", "amended_version", b"amended_version", "canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "id", b"id", "job_status", b"job_status", "meta", b"meta", "origin", b"origin", "pending_delete", b"pending_delete", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

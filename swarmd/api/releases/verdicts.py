@@ -148,7 +148,7 @@ def without_slots(
 
     They are returned unchanged if no other replica remains.
     """
-    kept = [task for task in service_tasks if task.desired_state != api.TaskState.REMOVE]
+    kept = [task for task in service_tasks if _counts(task)]
     excluded = {moves.slot_of(task) for task in kept}.intersection(slots)
     others = [task for task in kept if moves.slot_of(task) not in excluded]
     is_replicated = services.is_replicated(service)
@@ -163,6 +163,11 @@ def without_slots(
     if is_replicated:
         view.spec.replicated.replicas -= len(excluded)
     return view, others
+
+
+def _counts(task: api.Task) -> bool:
+    """Return False if the task's replica was removed or has started over."""
+    return task.desired_state != _State.REMOVE and not TaskLabel.SUPERSEDED.read(task)
 
 
 def _desired_count(service: api.Service, slots: Sequence[_Slot]) -> int:
@@ -194,7 +199,7 @@ def _evaluate_slots(
     per_node, iteration = services.is_per_node(service), services.job_iteration(service)
     grouped: defaultdict[int | str, list[api.Task]] = defaultdict(list)
     for task in sorted(service_tasks, key=_creation_order):
-        if task.desired_state == _State.REMOVE:
+        if not _counts(task):
             continue
         if services.is_job(service) and task.job_iteration.index != iteration:
             continue

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from swarmd import api
+from swarmd.api.nodes import former_hostnames
 from swarmd.api.scheduling.constraints import Constraint, parse
 
 NODE_LABELS: Final = "node.labels."
@@ -61,7 +62,11 @@ def _lookup_for(constraint: Constraint) -> tuple[Callable[[api.Node], str], str]
     """Return a function that reads the constraint's key from a node, and a hint for setting it."""
     lower = constraint.key.lower()
     if constraint.key == "node.hostname":
-        return lambda node: node.description.hostname, ""
+        host = constraint.value.lower()
+        return (
+            lambda node: host if host in former_hostnames(node) else node.description.hostname,
+            "",
+        )
     if lower.startswith(NODE_LABELS):
         name = constraint.key[len(NODE_LABELS) :]
         hint = f": swarmctl node update --label-add {name}={constraint.value} NODE"

@@ -40,6 +40,7 @@ MESSAGES = {
     "reloaded (version 12) (local restarts: 1)": TaskCondition.RELOADED,
     "stopping for node shutdown": TaskCondition.STOPPING,
     "stopped by node shutdown: restart held (exit code 1)": TaskCondition.STOPPED_BY_SHUTDOWN,
+    "finished (before the last boot)": TaskCondition.BEFORE_BOOT,
     "started": None,
 }
 FAILURE = "due to failure or early termination of task t1"
@@ -94,6 +95,9 @@ LABELS = [
     (TaskLabel.RESTART_HELD, "swarmd.restart.held", "60.000", 60),
     (TaskLabel.START_REASON, "swarmd.start-reason", "restart", StartReason.RESTART),
     (TaskLabel.START_REASON, "swarmd.start-reason", "resume", StartReason.RESUME),
+    (TaskLabel.AWAITS_BOOT, "swarmd.awaits-boot", "true", True),
+    (TaskLabel.SUPERSEDED, "swarmd.superseded", "true", True),
+    (TaskLabel.NODE_LOST, "swarmd.node-lost", "true", True),
     (TaskLabel.FAILURE_HOOK, "swarmd.aftermath", "true", True),
     (TaskLabel.PREVIOUS_NODE, "swarmd.previous-node", "n1", "n1"),
     (TaskLabel.HOST, "swarmd.host", "n1", "n1"),

@@ -10,7 +10,9 @@ exit status and runs the task again under the same ID. After the outage there ar
 A manager can also fail while a replacement is waiting for its restart delay in desired state READY.
 The agent then starts that replacement.
 
-Neither applies to at-most-one tasks, which only a manager may start.
+After a boot without a manager, the agent also runs the exited tasks that have `swarmd.run-at-boot`.
+
+None of this applies to at-most-one tasks, which only a manager may start.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -22,11 +24,13 @@ from swarmd import api
 from swarmd.api import conditions, defaults, tasks, times
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import node_loss, restarts
+from swarmd.api.lifecycle.dependencies import Condition, describe_unmet
 from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from workers.agent.session.manager_contact import ManagerContact
 from workers.agent.session.reporter import Reporter
+from workers.agent.tasks import boots
 from workers.agent.tasks.task_manager import TaskManager
 
 log = get_logger(__name__)
@@ -40,6 +44,8 @@ _REPLACEMENT_OUTAGE_SECONDS: Final = 5.0  # a manager restart must not cut its b
 _OWN_MANAGER_SECONDS: Final = 25.0  # a manager that is only slow would replace the resumed tasks
 _DEPENDENCY_TIMEOUT_SECONDS: Final = 30.0
 _SAME_COMMIT_SECONDS: Final = 1.0
+_ADOPTION_SECONDS: Final = 1.0  # for the engines to report which dependencies the boot stopped
+_EXEC_SECONDS: Final = 2.0
 _POLL_SECONDS: Final = 0.25
 
 
@@ -59,6 +65,7 @@ class _Exit:
     noticed_at: float
     restart_at: float
     is_interruption: bool
+    is_boot_run: bool = False
     blocked_by: str = ""
 
 
@@ -66,7 +73,7 @@ class LocalRestarts:
     """Decides when to restart each of the assigned tasks in `managers`.
 
     `missing` describes the secrets, configs and volumes that a task lacks, if any. `is_alone` means
-    that the cluster has no other node.
+    that the cluster has no other node. `save` stores a changed assignment.
     """
 
     def __init__(
@@ -76,7 +83,8 @@ class LocalRestarts:
         contact: ManagerContact,
         reporter: Reporter,
         missing: Callable[[api.Task], str],
-        boot_time: float,
+        save: Callable[[api.Task], None],
+        boot: boots.Boot,
         is_alone: bool = False,
         clock: Clock,
         rng: Random,
@@ -85,7 +93,8 @@ class LocalRestarts:
         self._contact = contact
         self._reporter = reporter
         self._missing = missing
-        self._boot_time = boot_time
+        self._save = save
+        self._boot = boot
         self._is_alone = is_alone
         self._clock = clock
         self._rng = rng
@@ -97,8 +106,14 @@ class LocalRestarts:
         """Take over a task from the previous agent process."""
         recorded_at = times.seconds(manager.status.timestamp)
         # For a RUNNING task, the engine's state is more reliable than the timestamp.
-        if recorded_at < self._boot_time and manager.status.state != api.TaskState.RUNNING:
+        if self._boot.follows(manager.status) and manager.status.state != api.TaskState.RUNNING:
             self._from_previous_boot.add(manager.task.id)
+        if _is_due_at_boot(manager):
+            now = self._clock.monotonic()
+            self._exits[manager.task.id] = _Exit(
+                now, now + _ADOPTION_SECONDS, is_interruption=True, is_boot_run=True
+            )
+            return
         if count := conditions.local_restarts(manager.status):
             # Their times are not saved, so assume the latest possible.
             count = min(count, manager.task.spec.restart.max_attempts)
@@ -111,7 +126,8 @@ class LocalRestarts:
         if not manager.should_run or node_loss.lease_seconds(manager.task):
             return
         task = manager.snapshot()
-        if tasks.belongs_to_job(task) and not tasks.cannot_move(task):
+        is_local = tasks.cannot_move(task) or TaskLabel.AWAITS_BOOT.read(task)
+        if tasks.belongs_to_job(task) and not is_local:
             return  # another node may already have completed it
         history = self._histories.setdefault(task.id, _History())
         if not restarts.should_restart(task, _attempts(task, history)):
@@ -134,10 +150,15 @@ class LocalRestarts:
     def may_have_moved(self, task: api.Task) -> bool:
         """Return whether a manager may have replaced the task elsewhere while the node was down."""
         contact = self._contact
-        if self._is_alone and (contact.is_given_up or contact.is_outage(_OWN_MANAGER_SECONDS)):
+        if self._is_alone and not self._expects_own_manager():
             return False
         is_unconfirmed = task.id in self._from_previous_boot and not contact.has_connected
         return is_unconfirmed and not tasks.cannot_move(task)
+
+    def _expects_own_manager(self) -> bool:
+        contact = self._contact
+        is_overdue = contact.is_given_up or contact.is_outage(_OWN_MANAGER_SECONDS)
+        return self._is_alone and not is_overdue
 
     def waiting(self) -> list[str]:
         """Describe each overdue restart and what it is waiting for."""
@@ -157,7 +178,7 @@ class LocalRestarts:
         for task_id, pending in list(self._exits.items()):
             manager = self._managers[task_id]
             remaining = pending.restart_at - self._clock.monotonic()
-            if not manager.should_run:
+            if not (_is_due_at_boot(manager) if pending.is_boot_run else manager.should_run):
                 del self._exits[task_id]
             elif remaining > 0:
                 waits.append(max(remaining, _POLL_SECONDS))
@@ -194,40 +215,68 @@ class LocalRestarts:
             del attempt_times[: -task.spec.restart.max_attempts]
         details = fields(task=tasks.name(task), reason=manager.status.err or "exited")
         log.info("restarting task without a manager", extra=details)
-        manager.restart(is_attempt=not pending.is_interruption)
+        if pending.is_boot_run:
+            manager.start_over(boots.for_local_run(task))
+            self._save(manager.task)
+        else:
+            manager.restart(is_attempt=not pending.is_interruption)
         return True
 
     def _is_manager_overdue(self, task: api.Task, pending: _Exit) -> bool:
         contact = self._contact
         if not contact.is_connected:
             return contact.is_outage()
-        if task.desired_state == api.TaskState.READY:
-            return False  # the manager is holding this replacement back
+        if task.desired_state == api.TaskState.READY or pending.is_boot_run:
+            return False  # the manager is holding this run back
         is_acknowledged = self._reporter.is_acknowledged(task.id)
         timeout = DECISION_TIMEOUT_SECONDS if is_acknowledged else REPORT_TIMEOUT_SECONDS
         return self._clock.monotonic() >= max(pending.noticed_at, contact.connected_at) + timeout
 
     def _obstacle(self, task: api.Task, pending: _Exit) -> str:
-        if self.may_have_moved(task) and self._is_alone:
+        if (pending.is_boot_run or self.may_have_moved(task)) and self._expects_own_manager():
             return "is waiting for this node's manager to start"
+        if reason := self._why_manager_is_needed(task, pending):
+            return reason
+        is_recent = self._clock.monotonic() - pending.noticed_at < _DEPENDENCY_TIMEOUT_SECONDS
+        depends_on = options.of_task(task).depends_on if pending.is_interruption else {}
+        for other in self._managers.values() if depends_on else ():
+            name = other.task.service_annotations.name
+            if (condition := depends_on.get(name)) is None:
+                continue
+            if boots.runs_at_boot(other.task):
+                if self._has_boot_run_ahead(other, condition):
+                    return describe_unmet({name: condition})
+            elif is_recent and self._is_starting(other):
+                return f"is waiting for {name} to start"
+        return ""
+
+    def _why_manager_is_needed(self, task: api.Task, pending: _Exit) -> str:
         if self.may_have_moved(task):
             return "needs a manager because it may have been moved to another node"
         if missing := self._missing(task):
             return f"needs {missing} from a manager"
-        waited = self._clock.monotonic() - pending.noticed_at
-        if pending.is_interruption and waited < _DEPENDENCY_TIMEOUT_SECONDS:
-            depends_on = options.of_task(task).depends_on
-            for other in self._managers.values() if depends_on else ():
-                name = other.task.service_annotations.name
-                if name in depends_on and self._is_starting(other):
-                    return f"is waiting for {name} to start"
+        if pending.is_boot_run and any(item.addresses for item in task.networks):
+            return "needs a network address from a manager"  # its own was released
         return ""
 
     def _is_starting(self, manager: TaskManager) -> bool:
-        task = manager.task
-        if task.id in self._exits:
-            return not (self.may_have_moved(task) or self._missing(task))
+        if pending := self._exits.get(manager.task.id):
+            return not self._why_manager_is_needed(manager.task, pending)
         return manager.is_starting
+
+    def _has_boot_run_ahead(self, manager: TaskManager, condition: Condition) -> bool:
+        """Return whether a dependency has neither met the condition nor failed in this boot."""
+        pending, status = self._exits.get(manager.task.id), manager.status
+        if condition is Condition.COMPLETED:
+            is_active = manager.is_starting or (manager.should_run and not manager.has_exited)
+            return is_active or pending is not None
+        if pending is not None:
+            is_expected = self._expects_own_manager() or self._is_starting(manager)
+            return pending.is_interruption and is_expected
+        if condition is Condition.STARTED and status.state <= api.TaskState.STARTING:
+            # The state is the same just before the program is executed, and until it is healthy.
+            return manager.is_starting and manager.status_age < _EXEC_SECONDS
+        return manager.is_starting and not conditions.local_restarts(status)
 
     def _start_replacements(self) -> bool:
         """Start prepared replacements whose delay has passed; return whether any still wait."""
@@ -250,6 +299,13 @@ class LocalRestarts:
             else:
                 any_waiting = True
         return any_waiting
+
+
+def _is_due_at_boot(manager: TaskManager) -> bool:
+    """Return whether the task is the last of its replica, and exited before this boot."""
+    task = manager.snapshot()
+    is_last = manager.should_run or TaskLabel.AWAITS_BOOT.read(task)
+    return is_last and tasks.exited_before_boot(task) and not node_loss.lease_seconds(task)
 
 
 def same_replica(task: api.Task, other: api.Task) -> bool:

@@ -8,13 +8,15 @@ import asyncio
 
 from swarmd import api
 from workers.agent.session.reporter import Reporter
+from workers.agent.tasks.boots import Boot
 from workers.agent.tasks.task_db import TaskDb
 
 
 class Statuses:
     """The pipeline from the task managers through the database to the reporter."""
 
-    def __init__(self, db: TaskDb, reporter: Reporter) -> None:
+    def __init__(self, db: TaskDb, reporter: Reporter, boot: Boot | None = None) -> None:
+        self._boot = boot or Boot()
         self._db = db
         self._reporter = reporter
         self._unreported: dict[str, api.TaskStatus] = {}
@@ -22,7 +24,7 @@ class Statuses:
 
     def record(self, task_id: str, status: api.TaskStatus) -> None:
         """Queue a status to be saved and reported. The caller must not modify it afterwards."""
-        self._db.put_status(task_id, status)
+        self._db.put_status(task_id, self._boot.stamp(status))
         self._unreported[task_id] = status
         self._wake.set()
 

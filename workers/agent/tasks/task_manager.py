@@ -190,6 +190,11 @@ class TaskManager:
         self._restart_requested, self._restart_is_attempt = True, is_attempt
         self.start_locally()
 
+    def start_over(self, task: api.Task) -> None:
+        """Run an exited task again with this assignment, and forget its earlier restarts."""
+        self._task, self._restart_count = task, 0
+        self.restart(is_attempt=False)
+
     def freeze(self) -> None:
         """Prevent the task from starting. If it has already started, it keeps running."""
         self._is_frozen = True

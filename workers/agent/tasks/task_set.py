@@ -15,7 +15,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions, tasks
-from swarmd.api.conditions import TaskCondition
+from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.lifecycle.dependencies import Condition
+from swarmd.api.settings import options
 from swarmd.clock import Clock, wait_event
 from swarmd.csi.driver import Drivers
 from swarmd.logs import fields, get_logger
@@ -30,6 +32,7 @@ from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.session.assignments import changes
 from workers.agent.session.manager_contact import ManagerContact
 from workers.agent.session.reporter import Reporter
+from workers.agent.tasks import boots
 from workers.agent.tasks.config_cache import ConfigCache
 from workers.agent.tasks.dependencies import DependencySet
 from workers.agent.tasks.local_restarts import LocalRestarts, same_replica
@@ -66,7 +69,7 @@ class TaskSet:
         retain_logs: Callable[[api.Task, Controller, Path], Awaitable[None]] | None = None,
         artifacts: ArtifactCache | None = None,
         config_cache: ConfigCache | None = None,
-        boot_time: float = 0.0,
+        boot: boots.Boot | None = None,
         is_alone: bool = False,
         guard: Guard | None = None,
     ) -> None:
@@ -82,7 +85,8 @@ class TaskSet:
         self._rng = rng
         self._router = router or TrafficRouter()
         self._retain_logs = retain_logs
-        self._statuses = Statuses(db, reporter)
+        self._boot = boot or boots.Boot()
+        self._statuses = Statuses(db, reporter, self._boot)
         self._starts = StartLimit(_MAX_CONCURRENT_STARTS, _START_SLOT_SECONDS, clock)
         self._dependencies = DependencySet()
         no_plugins = VolumeSet(Drivers(()), dirs.disk.volumes, clock, rng)
@@ -104,7 +108,8 @@ class TaskSet:
             contact=self.contact,
             reporter=reporter,
             missing=self._missing,
-            boot_time=boot_time,
+            save=db.put,
+            boot=self._boot,
             is_alone=is_alone,
             clock=clock,
             rng=rng,
@@ -162,6 +167,26 @@ class TaskSet:
             }
         self._cache_configs()
         self.contact.connected()
+
+    def missing_payloads(self) -> set[str]:
+        """Return the IDs of the secrets and configs that pinned and global tasks lack."""
+        needed = {
+            payload_id
+            for task in filter(tasks.cannot_move, self.assigned())
+            if tasks.is_wanted_job(task) or TaskLabel.AWAITS_BOOT.read(task)
+            for payload_id in tasks.payload_ids(task)
+        }
+        return needed.difference(self._dependencies.secrets, self._dependencies.configs)
+
+    def add_payloads(
+        self, secrets: Collection[api.Secret], configs: Collection[api.Config]
+    ) -> None:
+        """Use these secrets and configs until the first assignments arrive."""
+        if not self._dependencies.is_complete:
+            self._dependencies.secrets.update((secret.id, secret) for secret in secrets)
+            self._dependencies.configs.update((config.id, config) for config in configs)
+            for manager in self._managers.values():
+                manager.retry()
 
     def begin_shutdown(self) -> list[TaskManager]:
         """Stop applying assignments and starting tasks; return the tasks that have not exited."""
@@ -234,6 +259,7 @@ class TaskSet:
         for record in records:
             self.leases.adopt(record.task)
             if record.assigned:
+                self._boot.mark_earlier_exit(record.task)
                 self._reporter.update(record.task.id, record.task.status)
                 self._managers[record.task.id] = self._start(record.task)
                 self.restarts.adopt(self._managers[record.task.id])
@@ -259,13 +285,17 @@ class TaskSet:
         if task.id in self._removing:
             self._reassigned[task.id] = task
             return
-        self._db.put(task)
         manager = self._managers.get(task.id)
+        if manager is not None and _is_local_boot_job(manager) and TaskLabel.AWAITS_BOOT.read(task):
+            task = boots.for_local_run(task)  # stopping it would make it run twice
+        self._db.put(task)
         if manager is not None:
             manager.update(task)
         else:
             if conditions.waits_for_node(task.status):
                 task.status.err = ""  # the manager's note that this node was down
+                self._reporter.update(task.id, task.status)
+            elif self._boot.mark_earlier_exit(task):  # The database has lost it.
                 self._reporter.update(task.id, task.status)
             self._db.put_status(task.id, task.status)
             if tasks.is_running(task):  # The database has lost it.
@@ -338,9 +368,13 @@ class TaskSet:
 
     async def _wait_until_startable(self, task: api.Task) -> None:
         """Keep a task from running alongside its predecessor or replacement, or unisolated."""
-        while self.restarts.may_have_moved(task) or any(
-            same_replica(task, other.task) and other.desired_state >= api.TaskState.SHUTDOWN
-            for other in self._unsupervised.values()
+        while (
+            self.restarts.may_have_moved(task)
+            or self._awaits_local_boot_job(task)
+            or any(
+                same_replica(task, other.task) and other.desired_state >= api.TaskState.SHUTDOWN
+                for other in self._unsupervised.values()
+            )
         ):
             await wait_event(self._changed, self._clock, _RECHECK_SECONDS)
         if self._networks is not None:
@@ -348,6 +382,14 @@ class TaskSet:
         if (manager := self._managers.get(task.id)) and self.contact.is_connected:
             self._stop_lock_holder(manager)
         await self.leases.acquire(task)
+
+    def _awaits_local_boot_job(self, task: api.Task) -> bool:
+        """Return whether a dependency still runs, although a manager considers it finished."""
+        depends_on = options.of_task(task).depends_on
+        return Condition.COMPLETED in depends_on.values() and any(
+            depends_on.get(other.task.service_annotations.name) is Condition.COMPLETED
+            for other in filter(_is_local_boot_job, self._managers.values())
+        )
 
     def _stop_lock_holder(self, waiting: TaskManager) -> None:
         """Stop a replica's old task if its manager waits for the new one, which needs its lock.
@@ -431,3 +473,10 @@ class TaskSet:
             dependencies = replace(dependencies, update_filter=update_filter)
         dependencies = replace(dependencies, find_task=self._find_task)
         return self._engines.controller(task, dependencies, self._directory / task.id)
+
+
+def _is_local_boot_job(manager: TaskManager) -> bool:
+    """Return whether the task is a job that this node started at boot, and that still runs."""
+    task = manager.task
+    is_active = manager.is_starting or not manager.has_exited
+    return is_active and tasks.belongs_to_job(task) and TaskLabel.AWAITS_BOOT.read(task)

@@ -114,6 +114,7 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
     "Governor": {"ListBreakers": _FILTERED, "ResumeService": _change(in_stack(_OPERATOR))},
     "Health": {"Check": _FILTERED},
     "Journal": {"ListJournal": Rule(in_stack(_VIEWER)), "WatchJournal": Rule(in_stack(_VIEWER))},
+    "LocalStore": {"GetOwnPayloads": _ADMIN},
     "LogBroker": {"ListenSubscriptions": _ADMIN, "PublishLogs": _ADMIN},
     "Logs": {"SubscribeLogs": Rule(requests.subscribe_logs)},
     "Maintenance": {

@@ -10,8 +10,10 @@ from typing import Final
 from swarmd import api
 from swarmd.api import services
 from swarmd.api.jobs import schedules
+from swarmd.api.labels import CRON
 from swarmd.api.releases import artifacts
 from swarmd.api.runtime import host_tasks
+from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError, ResourceExhaustedError, Status, SwarmError
 from swarmd.store.transaction import MAX_BYTES
 from workers.manager.control import names, port_checks, task_checks
@@ -79,6 +81,10 @@ def check_host_process(
 
 def check_schedule(spec: api.ServiceSpec, now: float, old: api.ServiceSpec | None = None) -> None:
     """Reject an invalid schedule, unless `old` had the same problem."""
+    if options.of_service(spec).run_at_boot and CRON in spec.annotations.labels:
+        raise InvalidArgumentError(
+            "swarmd.run-at-boot cannot be combined with a schedule: use a second job for the boot"
+        )
     problem = _capture_error(lambda: schedules.check(spec, now))
     if problem and (old is None or _capture_error(lambda: schedules.check(old, now)) != problem):
         raise InvalidArgumentError(problem)

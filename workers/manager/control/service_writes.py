@@ -105,12 +105,20 @@ def create(tx: WriteTx, service: api.Service) -> api.Service:
     return _create(tx, service)
 
 
-def recreate(tx: WriteTx, spec: api.ServiceSpec, note: RevisionNote, rng: Random) -> api.Service:
+def recreate(
+    tx: WriteTx,
+    spec: api.ServiceSpec,
+    note: RevisionNote,
+    rng: Random,
+    scale: api.Service.Scale | None = None,
+) -> api.Service:
     """Create a service as part of a larger change to its stack."""
     now = times.seconds(note.time)
     check_new_spec(spec, now)
     service = new_service(spec, now, rng)
     service.origin.CopyFrom(note.origin)
+    if scale is not None:
+        service.deployed_scale.CopyFrom(scale)
     create(tx, service)
     record_creation(tx, service, note)
     return service

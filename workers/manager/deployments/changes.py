@@ -8,7 +8,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import dependencies, stopping
+from swarmd.api.lifecycle import dependencies, manual_changes, stopping, switching
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory
 from swarmd.api.releases import canaries
@@ -18,7 +18,7 @@ from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.control import restore, service_writes
 from workers.manager.control.service_checks import check_service_spec
 from workers.manager.history import record_removal, service_history, stack_history
-from workers.manager.orchestrators import start_order
+from workers.manager.orchestrators import manual_starts, start_order
 
 Member = Deployment.Member
 # A transaction must stay small and short. It stores each spec up to four times.
@@ -60,7 +60,7 @@ def apply_pending(
         if member.step != pending[0].step or (had_changes and size > _MAX_BATCH_BYTES):
             return
         with _naming_errors(member):
-            if member.name in migrations:
+            if member.change and member.name in migrations:
                 raise FailedPreconditionError("it is running: try again when it has finished")
             _apply(tx, member, spec, note, rng)
 
@@ -76,32 +76,61 @@ def _apply(
     if member.change == Deployment.CREATE:
         assert spec is not None
         created = RevisionNote(cause=RevisionNote.CREATE, time=note.time, origin=note.origin)
-        observe(tx, member, service_writes.recreate(tx, spec, created, rng))
+        observe(tx, member, service_writes.recreate(tx, spec, created, rng, member.declared))
     elif service is None:
         return  # another client removed it, which tracking reports
     elif member.change == Deployment.REMOVE:
         record_removal(tx, service, note)
     else:
-        if spec is None:
-            spec = _stop_or_start(tx, member, service)
-        if spec != service.spec:
-            check_service_spec(spec)
-            service = service_writes.set_spec(tx, service, spec, note)
-        observe(tx, member, service)
+        observe(tx, member, _update(tx, member, spec, note, rng))
 
 
-def _stop_or_start(tx: ReadTx, member: Member, service: api.Service) -> api.ServiceSpec:
-    spec = service.spec
-    if member.change == Deployment.START_SERVICE and stopping.is_stopped(spec):
-        return stopping.started(spec)
-    if member.change == Deployment.STOP_SERVICE and not (
-        stopping.is_stopped(spec)
-        # Starting it would run it again.
-        or runs.is_finished_job(service, tx.tasks.find(by.service(service.id)))
-    ):
-        return stopping.stopped(spec)
-    member.change = Deployment.NONE
-    return spec
+def _update(
+    tx: WriteTx,
+    member: Member,
+    spec: api.ServiceSpec | None,
+    note: RevisionNote,
+    rng: Random,
+) -> api.Service:
+    """Change the service's spec, and start the replicas that the change is meant to run."""
+    service = service_writes.get_service(tx, member.service_id)
+    if lacks_scale(member, service):
+        service = _store_scale(tx, service.id, member.declared)
+    if (spec := spec or _stop_or_start(tx, member, service)) is None:
+        member.change = Deployment.NONE
+        return service
+    if spec != service.spec:
+        check_service_spec(spec)
+        service = service_writes.set_spec(tx, service, spec, note)
+    is_start = member.change == Deployment.START_SERVICE
+    for task in (manual_starts.find_down if is_start else manual_starts.find_failed)(tx, service):
+        manual_starts.start(tx, task, times.seconds(note.time), rng)
+    return service
+
+
+def lacks_scale(member: Member, service: api.Service) -> bool:
+    """Return whether the service has yet to store the scale that its file declares."""
+    is_stored = service.HasField("deployed_scale") and service.deployed_scale == member.declared
+    return member.HasField("declared") and not is_stored
+
+
+def _store_scale(tx: WriteTx, service_id: str, scale: api.Service.Scale) -> api.Service:
+    service = tx.services.copy(service_id)
+    service.deployed_scale.CopyFrom(scale)
+    return tx.services.update(service)
+
+
+def _stop_or_start(tx: ReadTx, member: Member, service: api.Service) -> api.ServiceSpec | None:
+    """Return the spec that stops or starts a service, or None if there is nothing to do."""
+    current = tx.tasks.find(by.service(service.id))
+    is_awaited = any(map(tasks.is_terminal, current)) and member.name in dependencies.awaited(
+        stack_history.list_services(tx, stack_history.stack_of(service.spec))
+    )
+    if member.change == Deployment.STOP_SERVICE:
+        return switching.to_stop(service, current, is_awaited=is_awaited)
+    spec = switching.to_start(service, current, is_awaited=is_awaited)
+    is_down = manual_starts.find_down(tx, service) or switching.is_starting(service, current)
+    return spec if is_down or spec != service.spec else None
 
 
 @contextmanager
@@ -130,14 +159,6 @@ def needs_retry(tx: ReadTx, service: api.Service, now: float) -> bool:
     return services.update_paused(service) or service_history.has_failed(tx, service, now)
 
 
-def forced(spec: api.ServiceSpec) -> api.ServiceSpec:
-    """Return a copy of the spec that replaces all tasks."""
-    result = api.ServiceSpec()
-    result.CopyFrom(spec)
-    result.task.force_update = (spec.task.force_update + 1) % (1 << 64)
-    return result
-
-
 def restore_stack(
     tx: WriteTx,
     history: StackHistory,
@@ -148,13 +169,16 @@ def restore_stack(
     skipped: Collection[str] = (),
 ) -> list[Member]:
     """Restore a revision, and return the services that changed, have failed or still roll back."""
-    now = times.seconds(note.time)
+    now, before = times.seconds(note.time), by_name(tx, history.name)
     result = restore.restore_stack(tx, history, target, note, rng, skipped=skipped)
     members = [
         Member(name=name, service_id=service_id, change=Deployment.REMOVE)
         for service_id, name in sorted(result.removed.items(), key=lambda item: item[1])
     ]
     for name, service in sorted(by_name(tx, history.name).items()):
+        scale = manual_changes.scale_of(service.spec)
+        if scale != manual_changes.scale_of(before.get(name, service).spec):
+            _store_scale(tx, service.id, scale)  # this is not a manual change
         member = Member(pending=name in skipped)
         observe(tx, member, service)
         if service.id in result.created:
@@ -174,12 +198,7 @@ def by_name(tx: ReadTx, stack: str) -> dict[str, api.Service]:
 def running_migrations(tx: ReadTx, stack: str) -> set[str]:
     """Return the names of the services that run to completion and have a running task."""
     members = by_name(tx, stack)
-    awaited = {
-        name
-        for service in members.values()
-        for name, condition in dependencies.read(service.spec).items()
-        if condition is dependencies.Condition.COMPLETED
-    }
+    awaited = dependencies.awaited(members.values())
     return {
         name
         for name, service in members.items()

@@ -43,6 +43,11 @@ def _has_confirmed(tx: WriteTx, deployment: Deployment, stack: str, now: float) 
     current = stack_history.list_services(tx, stack)
     if any(service_history.has_failed(tx, service, now) for service in current):
         return False
+    changed = (member for member in deployments.current_members(deployment) if member.change)
+    if any(
+        item.stopped and item.HasField("declared") and not item.declared.stopped for item in changed
+    ):
+        return False  # a service that stays stopped has not run its new spec
     last = stack_history.read(tx, stack).revisions[-1:]
     if last and last[0].note.origin.client == deployment.id:
         return True

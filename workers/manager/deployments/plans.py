@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from swarmd import api, ids
 from swarmd.api import services, times
-from swarmd.api.lifecycle import dependencies, stopping
+from swarmd.api.lifecycle import dependencies, manual_changes, stopping, switching
 from swarmd.api.protos.deployments_pb2 import (
     Deployment,
     StartDeploymentRequest,
@@ -16,10 +16,11 @@ from swarmd.api.protos.deployments_pb2 import (
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
 from swarmd.api.releases import canaries, deployments, payload_versions
 from swarmd.errors import InvalidArgumentError, NotFoundError
-from swarmd.store import ReadTx, WriteTx
+from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.control import names, payloads, restore
 from workers.manager.deployments import changes, outcomes, statuses
 from workers.manager.history import stack_history
+from workers.manager.orchestrators import manual_starts
 from workers.manager.placement import unfinished_updates
 
 _RETAINED_PER_SUBJECT: Final = 10
@@ -117,16 +118,27 @@ class Plan:
         if len(self.specs) < len(request.specs) or stacks - {request.subject}:
             raise InvalidArgumentError("each service needs a unique name and the stack's label")
         existing = changes.by_name(tx, request.subject)
+        stack_tasks = (
+            task for item in existing.values() for task in tx.tasks.find(by.service(item.id))
+        )
+        self.specs, notes = manual_changes.merge(self.specs, existing, stack_tasks)
+        deployment.warnings.extend(notes)
         if existing:
             self._take_checkpoint(existing)
         if request.prune:  # this comes first, because it releases ports
             for name in sorted(existing.keys() - self.specs.keys()):
                 self._add(existing[name], Deployment.REMOVE)
-        for name in self.specs:
+        for spec in request.specs:
+            name, declared = spec.annotations.name, manual_changes.scale_of(spec)
             if name in existing:
                 self._plan_update(existing[name])
+                member = deployment.members[-1]
+                member.declared.CopyFrom(declared)
+                member.pending |= changes.lacks_scale(member, existing[name])
             else:
-                deployment.members.add(name=name, change=Deployment.CREATE, pending=True)
+                deployment.members.add(
+                    name=name, change=Deployment.CREATE, pending=True, declared=declared
+                )
         deployment.rollback_on_failure = request.rollback_on_failure
         self._protect(self._running_migrations())
 
@@ -149,7 +161,11 @@ class Plan:
                 or unfinished_updates.replaces_tasks(self.tx, service, spec)
             )
         ):
-            spec, change = changes.forced(spec), change or Deployment.RETRY
+            spec, change = switching.forced(spec), change or Deployment.RETRY
+        elif not (change or canaries.is_active(service)) and manual_starts.find_failed(
+            self.tx, service
+        ):
+            change = Deployment.RETRY
         self.specs[name] = spec
         self._add(service, change)
 
@@ -223,7 +239,7 @@ class Plan:
         for member in (member for member in deployment.members if not member.change):
             service = tx.services.get(member.service_id)
             if service is not None and changes.needs_retry(tx, service, self.now):
-                self.specs[member.name] = changes.forced(service.spec)
+                self.specs[member.name] = switching.forced(service.spec)
                 member.change, member.pending = Deployment.RETRY, True
         self._protect(migrations)
 

@@ -5,7 +5,7 @@ because agents may not have reported their latest failures to it yet.
 """
 
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -126,7 +126,11 @@ class Tracker:
             return decision
         statuses, failed, waiting = self._classify(tx, deployment, now)
         is_late = self.deadline is not None and monotonic >= self.deadline
-        if failed and (is_late or deployment.rollback_on_failure or _are_stuck(waiting, failed)):
+        if (
+            failed
+            and (is_late or deployment.rollback_on_failure or _are_stuck(waiting, failed))
+            and (is_late or not _starts_despite(tx, pending, failed))
+        ):
             return _failure([_describe_failure(tx, status) for status in failed.values()])
         if waiting or (pending and not _has_steps(deployment)):
             return (
@@ -210,6 +214,13 @@ class Tracker:
         if known is None or known[0] != value:
             known = self._periods[name, aspect] = value, self._monotonic
         return self._monotonic - known[1]
+
+
+def _starts_despite(tx: ReadTx, pending: Sequence[Member], failed: Collection[str]) -> bool:
+    """Return whether a stack has more services to start, and none of them needs a failed one."""
+    starts = (member for member in pending if member.change == Deployment.START_SERVICE)
+    specs = [item.spec for member in starts if (item := tx.services.get(member.service_id))]
+    return bool(specs) and not any(dependencies.needs_success(spec, failed) for spec in specs)
 
 
 def _has_steps(deployment: Deployment) -> bool:

@@ -71,9 +71,9 @@ class AssignmentSet:
     def _put(self, tx: ReadTx, task: api.Task) -> None:
         previous = self._tasks.get(task.id)
         self._tasks[task.id] = task
-        if task.status.state > _RUNNING:
+        if not may_start(task):
             self._release(task)
-        elif previous is None:
+        elif previous is None or not may_start(previous):
             self._acquire(tx, task)
         if previous is None or not equal_ignoring_status(previous, task):
             if previous is not None and TaskLabel.RELOAD.is_set(task):
@@ -88,7 +88,7 @@ class AssignmentSet:
 
     def _exchange(self, tx: ReadTx, previous: api.Task, task: api.Task) -> None:
         """Send the secrets and configs of a reloaded task, and remove those it no longer needs."""
-        needed = list(dependencies(task)) if task.status.state <= _RUNNING else []
+        needed = list(dependencies(task)) if may_start(task) else []
         self._acquire_all(tx, task.id, needed)
         self._release_all(task.id, [key for key in dependencies(previous) if key not in needed])
 
@@ -137,6 +137,11 @@ class AssignmentSet:
             users.discard(user_id)
             if not users and self._users.pop(key, None) is not None:
                 self._changes[key] = _change(_id_only(key), _REMOVE)
+
+
+def may_start(task: api.Task) -> bool:
+    """Return whether the task still needs its secrets and configs."""
+    return task.status.state <= _RUNNING or TaskLabel.AWAITS_BOOT.read(task)
 
 
 def equal_ignoring_status(task: api.Task, other: api.Task) -> bool:

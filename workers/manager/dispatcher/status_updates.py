@@ -8,13 +8,14 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks, times
-from swarmd.api.conditions import TaskLabel
+from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.lifecycle import restarts
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError, TooLargeError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Store, WriteTx
+from workers.manager.dispatcher import renames
 from workers.manager.dispatcher.report_content import clean_description, clean_status
 from workers.manager.guard import Guard, SkippedError
 from workers.manager.placement import affinity
@@ -169,7 +170,9 @@ def apply_status(task: api.Task, status: api.TaskStatus, manager_id: str, now: f
     after.CopyFrom(status)
     if tasks.reports_shutdown(after):  # reported as a failure for the sake of older managers
         after.state, after.err = api.TaskState.SHUTDOWN, ""
-    if before.state > after.state:
+    # A node that boots without a manager runs such a task again, and reports the new result.
+    is_boot_result = TaskLabel.AWAITS_BOOT.read(task) and after.state > api.TaskState.RUNNING
+    if before.state > after.state and not is_boot_result:
         return False  # the report is outdated, since states only advance
     after.applied_by = before.applied_by
     after.applied_at.CopyFrom(before.applied_at)
@@ -178,7 +181,8 @@ def apply_status(task: api.Task, status: api.TaskStatus, manager_id: str, now: f
     if after == before:
         return False
     after.applied_by = manager_id
-    after.applied_at.CopyFrom(times.timestamp(now))
+    if not (TaskCondition.BEFORE_BOOT.holds(after) and tasks.is_terminal(task)):
+        after.applied_at.CopyFrom(times.timestamp(now))
     restarts.record_uptime(task, after)
     task.status.CopyFrom(after)
     return True
@@ -217,6 +221,7 @@ def _node_change(node_id: str, report: NodeReport) -> Callable[[WriteTx], None]:
         node.status.state, node.status.message = report.state, report.message
         node.status.addr = report.addr or node.status.addr
         if report.description is not None:
+            renames.record(tx, node, report.description.hostname)
             node.description.CopyFrom(report.description)
         tx.nodes.update(node)
 

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import defaults, services, tasks
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.networking import endpoints
 from swarmd.backoff import Backoff
@@ -162,7 +163,7 @@ def find_expired(tx: ReadTx, slot: Slot) -> tuple[list[api.Task], bool]:
     candidates = (
         task
         for task in task_order.oldest_first(finished, tasks.since)
-        if not _is_job_result(service, task)
+        if not _is_result(service, task)
     )
     surplus = list(islice(candidates, len(slot_tasks) - limit))
     return old + surplus, len(slot_tasks) - len(finished) > 1
@@ -216,9 +217,11 @@ def _slot(tx: ReadTx, task: api.Task) -> Slot:
     return task.service_id, slots.key(tx.services.get(task.service_id), task)
 
 
-def _is_job_result(service: api.Service, task: api.Task) -> bool:
-    """Return whether the task records a completion, without which the job would run again."""
-    if not services.is_job(service):
+def _is_result(service: api.Service, task: api.Task) -> bool:
+    """Return whether the task records a result that decides when its slot runs again."""
+    if TaskLabel.AWAITS_BOOT.read(task):
+        return True
+    if not services.is_job(service) or TaskLabel.SUPERSEDED.read(task):
         return False
     current = task.job_iteration.index == services.job_iteration(service)
     return current and task.status.state == api.TaskState.COMPLETE

@@ -3,8 +3,8 @@
 from random import Random
 
 from swarmd import api
-from swarmd.api import services, tasks
-from swarmd.api.conditions import TaskCondition
+from swarmd.api import nodes, services, tasks
+from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.lifecycle.moves import describe_failure, is_draining
 from swarmd.store import ReadTx, WriteTx
 from workers.manager import slots
@@ -50,7 +50,16 @@ def apply(
         moves.retry(tx, pair, service, now, rng)
     elif action is Action.CANCEL_MOVE and (pair := case.interrupted_move):
         moves.cancel(tx, pair[0].id, f"its replacement failed: {describe_failure(pair[1])}")
+    if action in (Action.STOP, Action.RETIRE) and nodes.is_down(case.node):
+        _mark_lost(tx, task_id)
     return action
+
+
+def _mark_lost(tx: WriteTx, task_id: str) -> None:
+    task = tx.tasks.copy(task_id)
+    if not tasks.is_terminal(task):
+        TaskLabel.NODE_LOST.write(task, True)
+        tx.tasks.update(task)
 
 
 def _is_kept(task: api.Task) -> bool:

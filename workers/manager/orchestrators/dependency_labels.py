@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import labels, tasks
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.settings import options
 from swarmd.clock import Clock, iter_cooperatively
 from swarmd.store import AnyChange, Created, ReadTx, Select, Store, Updated, WriteTx, by
@@ -18,6 +19,7 @@ from workers.manager.orchestrators.loop import Loop
 
 _LABELS: Final = (
     labels.DEPENDS_ON,
+    options.OPTIONS["run_at_boot"].label,
     options.OPTIONS["min_uptime"].label,
     options.OPTIONS["restart_max_delay"].label,
     options.OPTIONS["log_retention"].label,
@@ -64,7 +66,8 @@ def _changes_labels(event: Any) -> bool:
 
 
 def _is_stale(tx: ReadTx, task: api.Task) -> bool:
-    if not tasks.is_wanted_job(task) or tasks.is_terminal(task):
+    is_live = tasks.is_wanted_job(task) and not tasks.is_terminal(task)
+    if not (is_live or TaskLabel.AWAITS_BOOT.read(task)):
         return False
     service = tx.services.get(task.service_id)
     if service is None:

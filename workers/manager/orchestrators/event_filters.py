@@ -5,6 +5,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, tasks
+from swarmd.api.conditions import TaskLabel
 from swarmd.store import Deleted, Updated
 
 _ASSIGNED: Final = api.TaskState.ASSIGNED
@@ -33,7 +34,9 @@ def may_empty_slot(event: Any) -> bool:
     """Return whether a task event might require a new task. Most do not."""
     task: api.Task = event.object
     if not tasks.is_wanted(task):
-        return False
+        # The restart policy applies again if a node reports late how such a task ended.
+        is_open = TaskLabel.NODE_LOST.read(task) or TaskLabel.AWAITS_BOOT.read(task)
+        return is_open and isinstance(event, Updated) and event.old.status != task.status
     state = task.status.state
     # A node may go down just as the scheduler assigns a task to it.
     if state > _RUNNING or state == _ASSIGNED or isinstance(event, Deleted):

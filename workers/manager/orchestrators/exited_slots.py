@@ -1,30 +1,42 @@
-"""Restart a replica on request after its restart policy has given up."""
+"""Start a replica again although its restart policy has given up."""
 
 from random import Random
 
-from swarmd import ids
-from swarmd.api import services, tasks
+from swarmd import api, ids
+from swarmd.api import services
+from swarmd.api.conditions import TaskLabel
 from swarmd.store import WriteTx, get_cluster
 from workers.manager import slots
-from workers.manager.orchestrators import new_task, restart_policy
+from workers.manager.orchestrators import last_runs, new_task
 
 
 def refill(tx: WriteTx, task_id: str, now: float, rng: Random) -> bool:
     """Create a successor if the task has exited and still occupies its slot. Return whether so."""
     task = tx.tasks.get(task_id)
     service = tx.services.get(task.service_id) if task is not None else None
-    if task is None or service is None or services.is_job(service) or tasks.is_wanted(task):
+    if task is None or service is None or services.is_job(service):
         return False
-    history = slots.of(tx, service, task)
-    if [occupant.id for occupant in restart_policy.occupants(history, service)] != [task.id]:
-        return False
+    if is_last := last_runs.is_last(tx, service, task):
+        start_over(tx, service, task, now, rng)
+    return is_last
+
+
+def start_over(tx: WriteTx, service: api.Service, last: api.Task, now: float, rng: Random) -> None:
+    """Give the slot of `last` a new task, for which the earlier exits do not count."""
+    slot = slots.of(tx, service, last)
+    history = [task for task in slot if not TaskLabel.SUPERSEDED.read(task)]
+    for task in history:
+        old = tx.tasks.copy(task.id)
+        old.desired_state = max(old.desired_state, api.TaskState.SHUTDOWN)
+        TaskLabel.SUPERSEDED.write(old, True)
+        TaskLabel.AWAITS_BOOT.clear(old)
+        tx.tasks.update(old)
     new_task.create(
         tx,
         new_task.template(service, get_cluster(tx), now),
         ids.new_id(rng),
-        task.slot,
-        task.node_id if services.is_global(service) else "",
-        after=history,
+        last.slot,
+        last.node_id if services.is_per_node(service) else "",
+        after=slot,
         history=history,
     )
-    return True

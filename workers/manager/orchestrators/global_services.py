@@ -72,7 +72,7 @@ class GlobalServices(Loop):
             self._services[obj.id] = self._global[obj.id] = None
             if isinstance(event, Deleted):
                 del self._global[obj.id]
-        elif isinstance(obj, api.Task) and isinstance(event, Deleted):
+        elif isinstance(obj, api.Task) and (isinstance(event, Deleted) or not tasks.is_wanted(obj)):
             self._services[obj.service_id] = None
         elif isinstance(obj, api.Task):
             if obj.service_id in self._global:

@@ -12,6 +12,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.scheduling import pairs
 from swarmd.store import ReadTable, ReadTx
@@ -167,7 +168,11 @@ def _is_live(task: api.Task) -> bool:
 
 def _is_occupied(slot: Slot) -> bool:
     """Return whether a task in the slot is active, completed or failed, not just shut down."""
-    return any(tasks.is_wanted_job(task) or task.status.state in _OUTCOMES for task in slot)
+    return any(
+        tasks.is_wanted_job(task)
+        or (task.status.state in _OUTCOMES and not TaskLabel.SUPERSEDED.read(task))
+        for task in slot
+    )
 
 
 def _has_failed(task: api.Task) -> bool:

@@ -80,6 +80,7 @@ def create(
         inherit(tx, task, _predecessor(tx, service, history), service)
     # Read them again, because the scheduler may have assigned one since the caller saw it.
     waits = any(start_order.may_be_running(tx, tx.tasks.get(old.id)) for old in after)
+    waits = waits or bool(start_order.removed_namesakes(tx, service, task))
     if waits or breakers.suspends(tx.breakers.get(service.id), service):
         task.desired_state = api.TaskState.READY
     return put(tx, task, service)

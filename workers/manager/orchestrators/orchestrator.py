@@ -6,6 +6,7 @@ from random import Random
 from swarmd.clock import Clock
 from swarmd.store import Store
 from workers.manager.guard import supervise
+from workers.manager.orchestrators.boot_runs import BootRuns
 from workers.manager.orchestrators.cronjobs import CronJobs
 from workers.manager.orchestrators.dependency_labels import DependencyLabels
 from workers.manager.orchestrators.global_services import GlobalServices
@@ -43,6 +44,7 @@ class Orchestrator:
             Replicated(store, clock, rng, updater),
             GlobalServices(store, clock, rng, updater),
             Jobs(store, clock, rng),
+            BootRuns(store, clock, rng),
             Schedules(store, clock, rng),
             CronJobs(store, clock, rng),
         ]

@@ -64,7 +64,7 @@ class Replicated(BatchLoop):
             self.queue(obj.id)
         elif isinstance(obj, api.Node):
             self._handle_node(self.store.view(), obj.id)
-        elif isinstance(event, Deleted):
+        elif isinstance(event, Deleted) or not tasks.is_wanted(obj):
             self.queue(obj.service_id)
         else:
             self._check(self.store.view(), obj)

@@ -2,7 +2,8 @@
 
 from collections.abc import Iterable
 from functools import partial
-from typing import Any, Final
+from random import Random
+from typing import Any
 
 from swarmd import api
 from swarmd.api.conditions import TaskLabel
@@ -16,17 +17,16 @@ from swarmd.api.protos.governor_pb2 import (
 )
 from swarmd.api.protos.governor_pb2_grpc import GovernorServicer
 from swarmd.clock import Clock
-from swarmd.errors import InvalidArgumentError, NotFoundError
-from swarmd.store import ReadTx, Store, WriteTx, by
-from workers.manager.orchestrators import restarts
-
-RESUMED: Final = "resumed by user"
+from swarmd.errors import InvalidArgumentError, SwarmError
+from swarmd.store import ReadTx, Store, by
+from workers.manager.orchestrators import manual_starts, restarts
 
 
 class GovernorApi(GovernorServicer):
     """Handlers that read and update the store. The orchestrators react to their changes."""
 
-    def __init__(self, store: Store, clock: Clock) -> None:
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
+        self._rng = rng
         self._store = store
         self._clock = clock
 
@@ -47,7 +47,11 @@ class GovernorApi(GovernorServicer):
     ) -> ResumeServiceResponse:
         if not request.service_id:
             raise InvalidArgumentError("service_id is required")
-        was_held = await self._store.update(partial(release, service_id=request.service_id))
+        if request.start_over and (service := self._store.view().services.get(request.service_id)):
+            return await self._start_over(service)
+        was_held = await self._store.update(
+            partial(manual_starts.release, service_id=request.service_id)
+        )
         now = self._clock.now()
         changes = [
             partial(restarts.start, task_id=task_id, now=now)
@@ -57,22 +61,13 @@ class GovernorApi(GovernorServicer):
         count = sum(isinstance(result, api.Task) for result in started)
         return ResumeServiceResponse(was_held=was_held, started=count)
 
-
-def release(tx: WriteTx, service_id: str) -> bool:
-    """Close a circuit breaker and return whether it was open.
-
-    Raises NotFoundError if the service does not exist.
-    """
-    if tx.services.get(service_id) is None:
-        raise NotFoundError("service", service_id)
-    if not breakers.is_open(tx.breakers.get(service_id)):
-        return False
-    breaker = tx.breakers.copy(service_id)
-    breaker.state = Breaker.State.CLOSED
-    breaker.reason = RESUMED
-    breaker.probe_task_id = ""
-    tx.breakers.update(breaker)
-    return True
+    async def _start_over(self, service: api.Service) -> ResumeServiceResponse:
+        down = manual_starts.find_down(self._store.view(), service)
+        start = partial(manual_starts.start, now=self._clock.now(), rng=self._rng)
+        for result in await self._store.batch([partial(start, seen=task) for task in down]):
+            if isinstance(result, SwarmError):
+                raise result
+        return ResumeServiceResponse(started=len(down))
 
 
 def find_delayed_tasks(tx: ReadTx, service_id: str) -> list[str]:

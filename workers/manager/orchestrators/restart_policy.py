@@ -11,6 +11,7 @@ from swarmd import api
 from swarmd.api import conditions, nodes, services, tasks, times
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import restarts
+from swarmd.api.settings import options
 from workers.manager import slots
 
 
@@ -45,8 +46,26 @@ def annotate_status(task: api.Task, restart: Restart, hold_reason: str = "") -> 
 
 
 def should_restart(task: api.Task, slot: Sequence[api.Task]) -> bool:
-    """Return whether the task is replaced; `slot` holds it and its predecessors."""
-    return restarts.should_restart(task, _attempts(task, slot))
+    """Return whether the task is replaced; `slot` holds it and its predecessors.
+
+    A task that is lost with its node needs no attempt. If its condition is `none`, it is replaced
+    only once it is known not to have exited by itself.
+    """
+    if tasks.has_outcome(task):
+        return restarts.should_restart(task, _attempts(task, slot))
+    is_gone = task.status.state == api.TaskState.ORPHANED or (
+        not tasks.is_assigned(task) and TaskLabel.NODE_LOST.read(task)
+    )
+    return (is_gone and not tasks.belongs_to_job(task)) or restarts.should_restart(task, 0)
+
+
+def _uses_attempt(task: api.Task) -> bool:
+    return tasks.has_outcome(task) and not tasks.is_excused(task)
+
+
+def _ended_with_boot(task: api.Task) -> bool:
+    has_stopped = tasks.lost_engine(task) or tasks.was_stopped_by_shutdown(task)
+    return has_stopped and options.of_task(task).run_at_boot
 
 
 def next_restart(
@@ -54,16 +73,16 @@ def next_restart(
 ) -> Restart:
     """Return the restart that replaces this task, without a delay if its node is lost.
 
-    Counting starts over if `successor` has another spec version.
+    Counting starts over if `successor` has another spec version, or after a boot.
     """
-    same = task.spec_version.index == successor.spec_version.index
+    same = task.spec_version.index == successor.spec_version.index and not _ended_with_boot(task)
     failures = TaskLabel.RESTART_FAILURES.read(task) if same else 0
     attempts = restarts.attempts_used(task) if same else 0
     uptime = tasks.uptime_seconds(task)
     failures = restarts.count_failures(task, failures, uptime, TaskLabel.RESTART_DELAY.read(task))
     lost = nodes.is_drained(node) or nodes.is_down(node) or (node is None and task.node_id != "")
     delay = 0.0 if lost else restarts.delay(task, failures, uptime, rng)
-    return Restart(attempts + (not tasks.is_excused(task)), failures, delay)
+    return Restart(attempts + _uses_attempt(task), failures, delay)
 
 
 def occupants(slot: Sequence[api.Task], service: api.Service) -> slots.Slot:
@@ -75,7 +94,11 @@ def occupants(slot: Sequence[api.Task], service: api.Service) -> slots.Slot:
     old spec.
     """
     desired = slots.desired(slot)
-    kept = [task for task in slot if task.desired_state != api.TaskState.REMOVE]
+    kept = [
+        task
+        for task in slot
+        if task.desired_state != api.TaskState.REMOVE and not TaskLabel.SUPERSEDED.read(task)
+    ]
     if desired or not kept or services.rolling_back(service):
         return desired
     last = slots.newest(kept)
@@ -101,5 +124,7 @@ def _attempts(task: api.Task, slot: Sequence[api.Task]) -> int:
         if ended - window < tasks.created(other) < ended:
             attempts += TaskLabel.RESTART_ATTEMPT.read(other) > 0 and not excused
             attempts += conditions.local_restarts(other.status)
-        excused = tasks.is_excused(other)
+        excused = not _uses_attempt(other)
+        if TaskLabel.SUPERSEDED.read(other) or _ended_with_boot(other):
+            attempts = 0
     return attempts

@@ -9,6 +9,8 @@ from swarmd.api.lifecycle import dependencies
 from swarmd.api.lifecycle.dependencies import Condition
 from swarmd.api.releases import canaries
 from swarmd.store import ReadTx, by
+from swarmd.store.tables import task_name
+from workers.manager.orchestrators import last_runs
 from workers.manager.placement import causes, dirty
 
 
@@ -36,7 +38,41 @@ def blocking_dependencies(tx: ReadTx, service: api.Service, task: api.Task) -> l
     if task.status.state < api.TaskState.READY:
         # Until the node is back, the stored state of its other tasks may be out of date.
         return list(dependencies.read(service.spec))
-    return [name for name in unmet_dependencies(tx, service) if _is_starting(tx, name)]
+    return [
+        name
+        for name, condition in dependencies.read(service.spec).items()
+        if (dependency := _find_service(tx, name)) is not None
+        and _delays_resume(tx, dependency, condition, task.node_id)
+    ]
+
+
+def _delays_resume(tx: ReadTx, service: api.Service, condition: Condition, node_id: str) -> bool:
+    """Return whether a dependency does not meet its condition yet, but is expected to."""
+    current = tx.tasks.find(by.service(service.id))
+    runs_at_boot = last_runs.runs_at_boot(service)
+    if runs_at_boot and services.is_per_node(service):  # it prepares each node separately
+        current = [task for task in current if task.node_id == node_id] or current
+    if dependencies.is_met(condition, service, current):
+        return False
+    return any(
+        _is_starting(tx, service, task)
+        or (runs_at_boot and _has_boot_run_ahead(tx, service, task, condition))
+        for task in current
+    )
+
+
+def _has_boot_run_ahead(
+    tx: ReadTx, service: api.Service, task: api.Task, condition: Condition
+) -> bool:
+    """Return whether the task is about to run again, or can still complete."""
+    if tasks.exited_before_boot(task):
+        return tasks.is_wanted(task) or last_runs.is_last(tx, service, task)
+    return (
+        condition is Condition.COMPLETED
+        and tasks.is_wanted_job(task)
+        and not (tasks.has_completed(task) or tasks.is_unreachable(task) or _has_no_node(task))
+        and not _is_blocked(tx, service, task)
+    )
 
 
 def mark_start_reason(task: api.Task, previous: api.Task, service: api.Service) -> None:
@@ -50,7 +86,9 @@ def mark_start_reason(task: api.Task, previous: api.Task, service: api.Service) 
         and _is_proven(previous)
         and causes.has_release(previous, causes.release_of(task))
     ):
-        exited = tasks.has_started(previous) and not tasks.was_interrupted(previous)
+        exited = tasks.has_started(previous) and not (
+            tasks.was_interrupted(previous) or tasks.exited_before_boot(previous)
+        )
         TaskLabel.START_REASON.write(task, StartReason.RESTART if exited else StartReason.RESUME)
 
 
@@ -100,25 +138,31 @@ def _is_proven(task: api.Task) -> bool:
     return tasks.has_started(task) or TaskLabel.START_REASON.is_set(task)
 
 
-def _is_starting(tx: ReadTx, name: str) -> bool:
-    service = _find_service(tx, name)
-    return service is not None and any(
+def _is_starting(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
+    return (
         tasks.is_wanted_job(task)
         and (tasks.was_interrupted(task) or not _is_stuck(task))
-        # A new version may wait indefinitely for dependencies of its own.
-        and (TaskLabel.START_REASON.is_set(task) or not _is_blocked(tx, service, task))
-        for task in tx.tasks.find(by.service(service.id))
+        and not _is_blocked(tx, service, task)
     )
 
 
+def _has_no_node(task: api.Task) -> bool:
+    return task.status.state <= api.TaskState.PENDING and bool(task.status.err)
+
+
 def _is_stuck(task: api.Task) -> bool:
-    has_no_node = task.status.state <= api.TaskState.PENDING and bool(task.status.err)
     has_failed = TaskLabel.RESTART_FAILURES.read(task) > 0
-    return has_no_node or has_failed or task.status.state >= api.TaskState.RUNNING
+    return _has_no_node(task) or has_failed or task.status.state >= api.TaskState.RUNNING
 
 
 def _is_blocked(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
-    return task.desired_state == api.TaskState.READY and bool(unmet_dependencies(tx, service))
+    """Return whether a new version waits for dependencies of its own, which may never end."""
+    is_new = not TaskLabel.START_REASON.is_set(task)
+    return (
+        is_new
+        and task.desired_state == api.TaskState.READY
+        and bool(unmet_dependencies(tx, service))
+    )
 
 
 def _find_service(tx: ReadTx, name: str) -> api.Service | None:
@@ -143,3 +187,21 @@ def may_be_running(tx: ReadTx, task: api.Task | None) -> bool:
         return False
     node = tx.nodes.get(task.node_id)
     return node is not None and not nodes.is_down(node)
+
+
+def removed_namesakes(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Task]:
+    """Return the tasks that still run in this slot of a removed service with the same name."""
+    if not tx.tasks.has(by.desired_state(api.TaskState.REMOVE)):
+        return []  # the common case, which must be cheap
+    name = task.service_annotations.name
+    # The name of a replicated job's first task has its node, which may not be chosen yet.
+    is_first = services.is_replicated_job(service) and not task.slot
+    prefix = f"{name}." if is_first else task_name(task).removesuffix(task.id)
+    return [
+        other
+        for other in tx.tasks.find(by.name_prefix(prefix))
+        if other.service_id != task.service_id
+        and other.service_annotations.name == name
+        and tasks.belongs_to_service(other)
+        and may_be_running(tx, other)
+    ]

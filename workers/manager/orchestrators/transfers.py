@@ -18,7 +18,7 @@ from swarmd.api.scheduling import pairs
 from swarmd.clock import iter_cooperatively
 from swarmd.store import AnyChange, Deleted, ReadTx, Select, Updated, WriteTx, by
 from workers.manager import slots
-from workers.manager.orchestrators import new_task, restart_api, restarts
+from workers.manager.orchestrators import manual_starts, new_task, restarts
 from workers.manager.orchestrators.loop import Change, Loop
 from workers.manager.placement import hosts
 from workers.manager.placement.dirty import is_dirty
@@ -146,7 +146,7 @@ def _transfer(
         return None
     for task in leaving:
         restarts.shut_down(tx, task.id)
-    restart_api.release(tx, service_id)  # failures after a move must not delay the way back
+    manual_starts.release(tx, service_id)  # failures after a move must not delay the way back
     return replace(tx, leaving[0], service, now, rng)
 
 

@@ -94,7 +94,8 @@ def inherit(task: api.Task, previous: api.Task) -> None:
     if not has_arrived and TaskLabel.HOST.is_set(previous) and volumes.local_data(task.spec):
         TaskLabel.HOST.copy(previous, task)
     keeps_data = set(local_data.names(task)).intersection(local_data.names(previous))
-    if task.node_id or not (keeps_data or tasks.is_host_process(task) or options.of_task(task).pin):
+    stays = keeps_data or tasks.exited_before_boot(previous)
+    if task.node_id or not (stays or tasks.is_host_process(task) or options.of_task(task).pin):
         return
     if node_id := last_node(previous):
         TaskLabel.PREVIOUS_NODE.write(task, node_id)

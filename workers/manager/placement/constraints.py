@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from swarmd import api
+from swarmd.api import nodes
 from swarmd.api.enums import enum_name
 from swarmd.api.networking import addresses
 from swarmd.api.scheduling import pairs
@@ -48,6 +49,10 @@ def _matches(constraint: Constraint, node: api.Node) -> bool:
     if constraint.key == "node.ip":
         return _matches_ip(constraint, node.status.addr)
     if constraint.key == "node.id" and constraint.value.lower() in pairs.aliases(node):
+        return constraint.equal
+    if constraint.key == "node.hostname" and constraint.value.lower() in nodes.former_hostnames(
+        node
+    ):
         return constraint.equal
     getter = _GETTERS.get(constraint.key) or _label_getter(constraint.key)
     return getter is not None and constraint.holds(getter(node))

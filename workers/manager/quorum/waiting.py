@@ -1,7 +1,7 @@
 """The server that runs while a starting manager waits for a quorum.
 
-It exchanges addresses and rejects other calls. The remote port must be open during this time,
-because the etcd members connect to each other through it.
+It exchanges addresses, serves the secrets of this node's tasks, and rejects other calls. The remote
+port must be open, because the etcd members connect to each other through it.
 """
 
 import asyncio
@@ -23,6 +23,7 @@ from workers.manager.addresses import AdvertiseAddress
 from workers.manager.apis.health import HealthServicer
 from workers.manager.quorum.addresses import AddressBook, AddressExchange
 from workers.manager.quorum.joining import check_membership
+from workers.manager.quorum.local_store import LocalStore
 from workers.manager.quorum.outage import OutageMonitor
 from workers.manager.quorum.server import QuorumServicer
 
@@ -47,7 +48,7 @@ class StandbyServer:
     async def __aenter__(self) -> Self:
         certificates = await asyncio.to_thread(NodeCertificates.load, self._state_dir)
         server = make_server(
-            [QuorumServicer(self._book), HealthServicer()],
+            [QuorumServicer(self._book), HealthServicer(), LocalStore(self._state_dir)],
             Authorizer(certificates.identity),
             certificates=certificates,
             clock=self._clock,

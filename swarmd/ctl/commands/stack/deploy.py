@@ -13,6 +13,7 @@ from grpc import aio
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.labels import VERSION_OF
+from swarmd.api.lifecycle import manual_changes
 from swarmd.api.releases import canaries
 from swarmd.api.releases.equivalence import keep_stored_form
 from swarmd.api.releases.payload_versions import base_name
@@ -218,7 +219,7 @@ async def resolve_specs(
         keep_stored_form(spec, current.spec)
         if stack.restarted_with[name] & changed:
             spec.task.force_update += 1
-        if current.spec != spec:
+        if current.spec != manual_changes.keep(spec, current):
             changed.add(name)
             canaries.only_scales(current, spec)  # fail before any service is updated
     return desired

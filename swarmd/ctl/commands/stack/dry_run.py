@@ -8,7 +8,7 @@ from swarmd import api, masking
 from swarmd.api import services
 from swarmd.api.display.words import counted
 from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import reloads
+from swarmd.api.lifecycle import manual_changes, reloads
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.releases import revisions, spec_diff
 from swarmd.api.releases.payload_versions import next_version
@@ -43,6 +43,10 @@ async def describe_deployment(
     # New secrets had no ID until now, so that they were not used to resolve an artifact.
     for reference in (ref for spec in desired.values() for ref in spec.task.container.secrets):
         reference.secret_id = reference.secret_id or _NEW + reference.secret_name
+    service_ids = [service.id for service in existing.values()]
+    all_tasks = await list_tasks(control, service_ids=service_ids) if existing else []
+    desired, notes = manual_changes.merge(desired, existing, all_tasks)
+    lines += (f"Warning: {note}" for note in notes)
     changed = [
         spec
         for name, spec in desired.items()
@@ -52,8 +56,6 @@ async def describe_deployment(
         specs=changed, removed_service_ids=[service.id for service in obsolete]
     )
     outdated = set((await call_releases(control, "GetPreview", request)).outdated_task_ids)
-    service_ids = [service.id for service in existing.values()]
-    all_tasks = await list_tasks(control, service_ids=service_ids) if outdated else []
     hostnames = {node.id: display_name(node) for node in await list_all(control, "node")}
     network_names = {item.id: display_name(item) for item in await list_all(control, "network")}
     for name, spec in desired.items():

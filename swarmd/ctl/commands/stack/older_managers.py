@@ -9,6 +9,7 @@ import click
 
 from swarmd import api
 from swarmd.api import labels, services, tasks
+from swarmd.api.lifecycle import manual_changes
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import StartDeploymentRequest
 from swarmd.api.releases import canaries
@@ -79,6 +80,11 @@ async def _deploy_and_wait(
     control.deploys_stack = True
     existing = await list_stack_objects(control, "service", request.subject)
     specs = {spec.annotations.name: spec for spec in request.specs}
+    service_ids = [service.id for service in existing.values()]
+    stack_tasks = await list_tasks(control, service_ids=service_ids) if existing else []
+    specs, notes = manual_changes.merge(specs, existing, stack_tasks)
+    for note in notes:
+        click.echo(printable(f"Warning: {note}"), err=True)
     for name in sorted(existing.keys() - specs.keys()) if request.prune else ():
         await remove(control, "service", existing[name], options.report)
     pending: Collection[str] = [

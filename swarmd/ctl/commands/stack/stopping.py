@@ -31,10 +31,10 @@ async def stop(control: Control, name: str, *, options: Options) -> int:
 @deployment_options
 @with_control
 async def start(control: Control, name: str, *, options: Options) -> int:
-    """Start the stopped services of a stack
+    """Start the services of a stack that are not running
 
-    Dependencies start before their dependents. With --detach, the command still waits for all but
-    the last services in that order.
+    Dependencies start before their dependents, and completed migrations do not run again. With
+    --detach, the command still waits for all but the last services in that order.
     """
     return await _run(control, Deployment.START, name, options, start_all)
 

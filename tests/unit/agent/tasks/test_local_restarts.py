@@ -19,6 +19,7 @@ from workers.agent.executors.choose import Engines
 from workers.agent.executors.errors import RejectedError, TemporaryError
 from workers.agent.problems import Problems
 from workers.agent.session.reporter import Reporter
+from workers.agent.tasks.boots import Boot
 from workers.agent.tasks.config_cache import ConfigCache
 from workers.agent.tasks.node_shutdown import stop_in_order
 from workers.agent.tasks.task_db import TaskDb
@@ -64,7 +65,7 @@ class Node:
                 clock=self.clock,
                 rng=Random(0),
                 config_cache=ConfigCache(self.directory / "configs", self.clock),
-                boot_time=self.boot_time,
+                boot=Boot(time=self.boot_time),
             )
             self.loops = [self.group.create_task(run()) for run in (db.run, self.tasks.run)]
             await asyncio.sleep(0.01)

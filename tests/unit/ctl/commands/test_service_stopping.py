@@ -14,7 +14,7 @@ class Manager:
     """The services of a stack, and a record of the updates and waits of a command."""
 
     def __init__(self, monkeypatch):
-        dependencies = {"web": "api", "db": "", "api": "db"}
+        dependencies = {"web": "api", "db": "", "api": "db=healthy"}
         self.services = {
             name: builders.service(name, id=name, labels={"swarmd.depends-on": other})
             for name, other in dependencies.items()
@@ -22,11 +22,15 @@ class Manager:
         self.events, self.failing = [], ""
         self.api = SimpleNamespace(GetService=self.get)
         monkeypatch.setattr(commands, "update_service", self.update)
+        monkeypatch.setattr(commands, "list_tasks", self.list_tasks)
         monkeypatch.setattr(commands, "converge", self.wait)
         monkeypatch.setattr(commands, "wait_for_tasks_to_stop", self.wait)
 
     async def get(self, request):
         return api.GetServiceResponse(service=self.services[request.service_id])
+
+    async def list_tasks(self, control, service_ids):
+        return []
 
     async def update(self, control, service, request):
         self.services[service.id].spec.CopyFrom(request.spec)
@@ -65,3 +69,10 @@ async def test_dependents_stay_stopped_if_a_dependency_fails_to_start(manager, c
     assert 1 == await manager.run(commands.start_all)
     assert ["start db", "wait db"] == manager.events
     assert "Not started: api, web\n" == capsys.readouterr().err
+
+
+async def test_failure_does_not_hold_up_a_service_that_only_starts_later(manager):
+    await manager.run(commands.stop_all)
+    manager.failing = "api"
+    assert 1 == await manager.run(commands.start_all)
+    assert ["start web", "wait web"] == manager.events[-2:]

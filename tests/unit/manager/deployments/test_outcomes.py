@@ -222,7 +222,9 @@ async def test_large_deployment_is_rolled_back_if_a_late_spec_is_rejected(plane)
 
 
 async def test_stack_stops_and_starts_in_dependency_order(plane):
-    await plane.run(member("db", 1), member("web", 1, {labels.DEPENDS_ON: "db"}), migration(1))
+    await plane.run(
+        member("db", 1), member("web", 1, {labels.DEPENDS_ON: "db=healthy"}), migration(1)
+    )
     plane.ignores_stop.add(plane.running(plane.service())[0].id)
     deployment = await plane.finish(await plane.begin(action=Deployment.STOP), 10)
     assert (Deployment.RUNNING, [1]) == (deployment.state, plane.versions("db"))

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api.lifecycle import stopping
+from swarmd.api.lifecycle import stopping, switching
 from swarmd.api.protos.deployments_pb2 import CancelDeploymentRequest, Deployment
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import (
@@ -75,7 +75,7 @@ async def test_migration_that_starts_between_batches_is_not_replaced(plane, monk
     async def update_and_run_job(change):
         monkeypatch.setattr(plane.store, "update", update)
         result = await update(change)
-        await plane.apply(changes.forced(job.spec))
+        await plane.apply(switching.forced(job.spec))
         return result
 
     monkeypatch.setattr(plane.store, "update", update_and_run_job)

@@ -154,7 +154,7 @@ async def test_stopped_stack_is_stopped_again_and_can_start(plane, automatic, na
     await plane.run(*release(1, replicas=3), member("agent", 1, replicas=None))
     await plane.run(action=Deployment.STOP)
     plane.broken.add((name, 2))
-    specs = (*release(2, replicas=3), member("agent", 2, replicas=None))
+    specs = (*release(2, replicas=2), member("agent", 2, replicas=None))  # a new count starts it
     deployment = await plane.run(*specs, rollback_on_failure=automatic)
     if not automatic:
         deployment = await plane.run(**ROLLBACK)
@@ -162,15 +162,16 @@ async def test_stopped_stack_is_stopped_again_and_can_start(plane, automatic, na
     assert all(stopping.is_stopped(item.spec) for item in plane.store.view().services.find())
     assert [] == plane.versions() + plane.versions("agent")
     assert Deployment.SUCCEEDED == (await plane.run(action=Deployment.START)).state
-    assert ([1, 1, 1], [1]) == (plane.versions(), plane.versions("agent"))
+    replicas = 3 if automatic else 2
+    assert ([1] * replicas, [1]) == (plane.versions(), plane.versions("agent"))
 
 
 async def test_rollback_of_a_successful_deployment_stops_nothing(plane):
     await plane.run(member("web", 1))
     await plane.run(action=Deployment.STOP)
-    await plane.run(member("web", 2))
+    await plane.run(member("web", 2, replicas=2))
     await plane.run(**ROLLBACK)
-    assert [1] == plane.versions()
+    assert [1, 1] == plane.versions()
 
 
 async def prune_pinned_service(plane):

@@ -127,7 +127,7 @@ async def test_starting_task_is_recreated_when_down_node_returns():
         assert ["a"] == node_ids(cluster.running(web))
 
 
-async def test_task_without_restarts_is_not_recreated_when_node_returns():
+async def test_task_without_restarts_returns_with_its_node():
     no_restart = api.TaskSpec(container=NGINX)
     no_restart.restart.condition = api.RestartPolicy.RestartCondition.NONE
     async with Cluster() as cluster:
@@ -137,8 +137,6 @@ async def test_task_without_restarts_is_not_recreated_when_node_returns():
         await cluster.change(node, state(NodeState.DOWN))
         cluster.behaviour = lambda _: api.TaskState.RUNNING
         await cluster.change(node, state(NodeState.READY))
-        assert [] == cluster.desired(web)
-        await cluster.update(web, lambda spec: setattr(spec.task, "force_update", 1))
         assert ["a"] == node_ids(cluster.running(web))
 
 

@@ -1,5 +1,7 @@
 """Opening, probing and closing of circuit breakers."""
 
+from random import Random
+
 import pytest
 
 from swarmd import api
@@ -9,7 +11,8 @@ from swarmd.api.protos.governor_pb2 import ListBreakersRequest, ResumeServiceReq
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State, keep_running
 from workers.manager.orchestrators import restart_governor, restarts
-from workers.manager.orchestrators.restart_api import RESUMED, GovernorApi
+from workers.manager.orchestrators.manual_starts import RESUMED
+from workers.manager.orchestrators.restart_api import GovernorApi
 from workers.manager.orchestrators.restart_breaker import State as BreakerState
 
 NODES = 3
@@ -207,7 +210,7 @@ async def test_resume_starts_waiting_tasks_immediately():
         await advance_until_open(cluster, web)
         await cluster.settle()
         cluster.behaviour = keep_running
-        governor = GovernorApi(cluster.store, cluster.clock)
+        governor = GovernorApi(cluster.store, cluster.clock, Random(0))
         listed = await governor.ListBreakers(ListBreakersRequest(), None)
         assert [web.id] == [item.id for item in listed.breakers]
         reply = await governor.ResumeService(ResumeServiceRequest(service_id=web.id), None)

@@ -1,0 +1,36 @@
+"""Fetch secrets and configs from this node's manager while it waits for a quorum."""
+
+from pathlib import Path
+from random import Random
+from typing import Any, Final
+
+from grpc import aio
+
+from swarmd.api.protos.local_store_pb2 import GetOwnPayloadsRequest
+from swarmd.api.protos.local_store_pb2_grpc import LocalStoreStub
+from swarmd.backoff import Backoff
+from swarmd.clock import Clock
+from swarmd.errors import SwarmError
+from swarmd.logs import fields, get_logger
+from swarmd.rpc.channel import dial_control
+from workers.agent.tasks.task_set import TaskSet
+
+log = get_logger(__name__)
+_CALL_SECONDS: Final = 60.0
+
+
+async def fetch_payloads(control: Path, task_set: TaskSet, clock: Clock, rng: Random) -> None:
+    """Supply the pinned and global tasks, until they lack nothing or a session takes over."""
+    backoff = Backoff(0.5, 10.0, rng)
+    await clock.sleep(backoff.next())
+    while not task_set.contact.has_connected and (ids := task_set.missing_payloads()):
+        try:
+            async with await dial_control(control) as channel:
+                stub: Any = LocalStoreStub(channel)
+                request = GetOwnPayloadsRequest(ids=ids)
+                response = await stub.GetOwnPayloads(request, timeout=_CALL_SECONDS)
+        except (aio.AioRpcError, SwarmError, OSError) as error:
+            log.debug("no secrets from this node's manager yet", extra=fields(reason=error))
+        else:
+            task_set.add_payloads(response.secrets, response.configs)
+        await clock.sleep(backoff.next())

@@ -1,0 +1,100 @@
+"""Run exited replicas and jobs again after their node boots, for `swarmd.run-at-boot`.
+
+The agent detects the boot, and marks the statuses of the tasks that exited before it. If it reaches
+no manager, it runs the tasks with the label AWAITS_BOOT itself. That replaces their marked
+statuses, so the manager does not run them a second time.
+"""
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from random import Random
+from typing import Any
+
+from swarmd import api
+from swarmd.api import services, tasks
+from swarmd.api.conditions import TaskLabel
+from swarmd.api.settings import options
+from swarmd.store import AnyChange, ReadTx, Select, Updated, WriteTx, by
+from workers.manager.orchestrators import event_filters, exited_slots, last_runs, restarts
+from workers.manager.orchestrators.loop import Change, Loop
+
+
+class BootRuns(Loop):
+    """The loop that labels the tasks that wait for a boot, and replaces them after it."""
+
+    def selects(self) -> Sequence[Select[Any]]:
+        return (
+            Select(api.Service, {Updated}, _has_or_had_option),
+            Select(api.Task, where=self._is_relevant),
+            Select(api.Node, {Updated}, event_filters.is_node_change),
+        )
+
+    async def resync(self) -> None:
+        self.queue(*(service.id for service in self.store.view().services.find()))
+
+    def handle_event(self, event: AnyChange) -> None:
+        obj, tx = event.object, self.store.view()
+        if isinstance(obj, api.Node):
+            ids = (task.service_id for task in tx.tasks.find(by.node(obj.id)))
+            self.queue(*(key for key in ids if last_runs.runs_at_boot(tx.services.get(key))))
+        else:
+            self.queue(obj.id if isinstance(obj, api.Service) else obj.service_id)
+
+    async def reconcile(self) -> None:
+        tx, changes = self.store.view(), list[Change]()
+        for service in filter(None, map(tx.services.get, self.take_queued())):
+            with self.guard:
+                changes += _plan(tx, service, self.clock.now(), self.rng)
+        await self.commit(changes)
+
+    def _is_relevant(self, event: Any) -> bool:
+        task: api.Task = event.object
+        if isinstance(event, Updated) and not tasks.is_terminal(task):
+            return False
+        return last_runs.runs_at_boot(self.store.view().services.get(task.service_id))
+
+
+def _has_or_had_option(event: Any) -> bool:
+    return last_runs.runs_at_boot(event.object) or last_runs.runs_at_boot(event.old)
+
+
+def _plan(tx: ReadTx, service: api.Service, now: float, rng: Random) -> Iterator[Change]:
+    waiting = {task.id for task in last_runs.awaiting_boot(tx, service)}
+    for task in tx.tasks.find(by.service(service.id)):
+        if TaskLabel.AWAITS_BOOT.read(task) != (task.id in waiting):
+            yield partial(_set_label, task_id=task.id, awaits_boot=task.id in waiting)
+        if task.id in waiting and last_runs.is_due(task):
+            yield partial(_run_again, task_id=task.id, now=now, rng=rng)
+        elif _is_earlier_run(service, task):  # its agent must not run it at boot
+            yield partial(restarts.shut_down, task_id=task.id)
+
+
+def _is_earlier_run(service: api.Service, task: api.Task) -> bool:
+    return (
+        task.job_iteration.index != services.job_iteration(service)
+        and tasks.is_wanted_job(task)
+        and options.of_task(task).run_at_boot
+    )
+
+
+def _set_label(tx: WriteTx, task_id: str, *, awaits_boot: bool) -> None:
+    if tx.tasks.get(task_id) is None:
+        return
+    task = tx.tasks.copy(task_id)
+    TaskLabel.AWAITS_BOOT.clear(task)
+    if awaits_boot:
+        TaskLabel.AWAITS_BOOT.write(task, True)
+    tx.tasks.update(task)
+
+
+def _run_again(tx: WriteTx, task_id: str, now: float, rng: Random) -> None:
+    task = tx.tasks.get(task_id)
+    service = tx.services.get(task.service_id) if task is not None else None
+    if task is None or service is None or not last_runs.is_last(tx, service, task):
+        return
+    if services.is_replicated_job(service):
+        wanted = filter(tasks.is_wanted_job, tx.tasks.find(by.service(service.id)))
+        active = sum(not tasks.has_completed(other) for other in wanted)
+        if active >= service.spec.replicated_job.max_concurrent:
+            return  # planned again after the next exit
+    exited_slots.start_over(tx, service, task, now, rng)

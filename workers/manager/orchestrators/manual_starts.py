@@ -1,0 +1,85 @@
+"""Start the replicas of a service that are not running, and leave the others alone."""
+
+from random import Random
+from typing import Final
+
+from swarmd import api
+from swarmd.api import services, tasks
+from swarmd.api.conditions import TaskLabel
+from swarmd.api.lifecycle import breakers, stopping
+from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.errors import NotFoundError
+from swarmd.store import ReadTx, WriteTx, by
+from workers.manager import slots
+from workers.manager.orchestrators import exited_slots, last_runs
+from workers.manager.placement.dirty import is_dirty
+
+RESUMED: Final = "resumed by user"
+_FAILED: Final = (api.TaskState.FAILED, api.TaskState.REJECTED)
+_State = api.UpdateStatus.UpdateState
+
+
+def find_down(tx: ReadTx, service: api.Service) -> list[api.Task]:
+    """Return the last task of each replica that has exited, or whose restart is delayed."""
+    if services.is_job(service) or stopping.is_off(service.spec):
+        return []
+    grouped = slots.group(service, tx.tasks.find(by.service(service.id)))
+    return [task for slot in grouped.values() if (task := _find_in_slot(tx, service, slot))]
+
+
+def _find_in_slot(tx: ReadTx, service: api.Service, slot: slots.Slot) -> api.Task | None:
+    match slots.desired(slot):
+        case []:
+            return last_runs.of_slot(tx, service, slots.of(tx, service, slot[0]))
+        case [task] if task.desired_state == api.TaskState.READY:
+            is_held = breakers.suspends(tx.breakers.get(service.id), service)
+            return task if is_held or TaskLabel.RESTART_DELAY.read(task) else None
+        case _:
+            return None
+
+
+def find_failed(tx: ReadTx, service: api.Service) -> list[api.Task]:
+    """Return those of `find_down` that did not succeed, and that no update will replace."""
+    return [
+        task
+        for task in find_down(tx, service)
+        if (
+            TaskLabel.RESTART_FAILURES.read(task)
+            if tasks.is_wanted(task)
+            else task.status.state in _FAILED
+        )
+        and not is_dirty(service, task, tx.nodes.get(task.node_id))
+    ]
+
+
+def start(tx: WriteTx, seen: api.Task, now: float, rng: Random) -> None:
+    """Start a replica from `find_down` with all of its attempts, unless it has started since."""
+    service, task = tx.services.get(seen.service_id), tx.tasks.get(seen.id)
+    if service is None or task is None or stopping.is_off(service.spec):
+        return
+    if task.desired_state != api.TaskState.READY and not last_runs.is_last(tx, service, task):
+        return
+    release(tx, service.id)
+    if service.update_status.state in (_State.COMPLETED, _State.ROLLBACK_COMPLETED):
+        # Clients would take the outcome of the last update for the result of this start.
+        service = tx.services.copy(service.id)
+        service.ClearField("update_status")
+        service = tx.services.update(service)
+    exited_slots.start_over(tx, service, task, now, rng)
+
+
+def release(tx: WriteTx, service_id: str) -> bool:
+    """Close a circuit breaker and return whether it was open.
+
+    Raises NotFoundError if the service does not exist.
+    """
+    if tx.services.get(service_id) is None:
+        raise NotFoundError("service", service_id)
+    if not breakers.is_open(tx.breakers.get(service_id)):
+        return False
+    breaker = tx.breakers.copy(service_id)
+    breaker.state = Breaker.State.CLOSED
+    breaker.reason = RESUMED
+    breaker.probe_task_id = ""
+    tx.breakers.update(breaker)
+    return True
