@@ -1,12 +1,13 @@
 """Run the rounds and print their medians."""
 
 import compileall
+import contextlib
 import os
 import resource
 import statistics
 import subprocess
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from functools import partial
 from typing import Final
 
@@ -50,7 +51,9 @@ def main(rounds: int, scale: int, only: tuple[str, ...], idle: int | None, sandb
     _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
     overlay = _enter_private_network()
-    swarmd = partial(running_swarmd, sandbox=sandbox, networks=overlay)
+    swarmd: Callable[[], contextlib.AbstractContextManager[Manager]] = partial(
+        running_swarmd, sandbox=sandbox, networks=overlay
+    )
     samples: dict[tuple[str, float | None], list[list[float]]] = defaultdict(lambda: [[], []])
     for _ in range(rounds):
         for column, running in enumerate((swarmd, running_supervisord)):
@@ -87,8 +90,11 @@ def _measure(manager: Manager, only: Collection[str], scale: int, *, overlay: bo
 
 
 def _print_sandbox_memory(manager: Manager) -> None:
-    processes = map(psutil.Process, manager.pids())
-    sizes = [process.memory_full_info() for process in processes if process.name() == "cat"]
+    sizes = []
+    for pid in manager.pids():
+        with contextlib.suppress(psutil.NoSuchProcess):
+            if (process := psutil.Process(pid)).name() == "cat":
+                sizes.append(process.memory_full_info())
     rss, private = max(size.rss for size in sizes), max(size.uss for size in sizes)
     click.echo(
         f"Largest of {len(sizes)} sandbox processes: {rss / 2**20:.2f} MiB resident,"

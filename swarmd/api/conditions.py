@@ -9,6 +9,7 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum
+from functools import cached_property
 from typing import Any, Final, Generic, TypeVar
 
 from swarmd import api
@@ -31,8 +32,11 @@ class _Condition(Enum):
 
     def __init__(self, field: str, template: str, pattern: str = "") -> None:
         self._field, self._template = field, template
-        pattern = pattern or "(.*)".join(map(re.escape, template.split("{}")))
-        self._match = re.compile(pattern, re.DOTALL).match
+        self._pattern = pattern or "(.*)".join(map(re.escape, template.split("{}")))
+
+    @cached_property
+    def _match(self) -> Callable[[str], re.Match[str] | None]:
+        return re.compile(self._pattern, re.DOTALL).match
 
     @property
     def prefix(self) -> str:

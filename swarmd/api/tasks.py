@@ -6,7 +6,6 @@ from swarmd import api
 from swarmd.api import conditions, networks, times
 from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.runtime import images
-from swarmd.api.settings import options
 
 # Cached because each enum lookup costs about a microsecond, and these functions are hot.
 _ASSIGNED: Final = api.TaskState.ASSIGNED
@@ -162,6 +161,8 @@ def cannot_move(task: api.Task) -> bool:
 
 def is_pinned(task: api.Task) -> bool:
     """Return whether `swarmd.pin` or a constraint ties the task to a single node."""
+    from swarmd.api.settings import options  # noqa: PLC0415 - listings do not need it
+
     return options.of_task(task).pin or bool(node_constraint(task.spec))
 
 

@@ -15,8 +15,6 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import labels
-from swarmd.api.jobs import schedules
-from swarmd.api.settings import options
 
 _NO_NODE: Final = "node.id==stopped"
 _REPLICAS: Final = "replicas"
@@ -28,6 +26,8 @@ def is_stopped(spec: api.ServiceSpec) -> bool:
     if labels.STOPPED not in spec.annotations.labels:
         return False
     if _has_schedule(spec):
+        from swarmd.api.settings import options  # noqa: PLC0415 - listings do not need it
+
         return options.of_service(spec).schedule_paused
     if _is_per_node(spec):
         return _NO_NODE in spec.task.placement.constraints
@@ -63,6 +63,8 @@ def stopped(spec: api.ServiceSpec) -> api.ServiceSpec:
     else:
         saved = {_REPLICAS: str(_replicas(result))}
         _set_replicas(result, 0)
+    from swarmd.api.jobs import schedules  # noqa: PLC0415 - listings do not need it
+
     if schedules.is_for_swarm_cronjob(api.Service(spec=result)):
         saved[labels.CRONJOB] = service_labels[labels.CRONJOB]
         service_labels[labels.CRONJOB] = "false"

@@ -40,7 +40,7 @@ _BLOCKED_ADVICE_SECONDS: Final = 5.0
 _SLOW_ADVICE_SECONDS: Final = 30.0
 """Time to wait before explaining a delay, if there are no errors."""
 _TRANSIENT_SECONDS: Final = 3.0
-_PAUSE_SECONDS_PER_TASK: Final = 0.001  # between polls, which cost more for a large service
+_PAUSE_FACTOR: Final = 4  # times the duration of a poll, so that polls do not slow down the manager
 _MAX_PAUSE_SECONDS: Final = 0.5
 
 
@@ -185,14 +185,15 @@ class _ServiceWaiter:
         async with watch_changes(self.control, [self.service_id]) as changed:
             while True:
                 changed.clear()
+                started_at = time.monotonic()
                 service, progress = await self._poll()
+                pause = min(_PAUSE_FACTOR * (time.monotonic() - started_at), _MAX_PAUSE_SECONDS)
                 self.display.show(service, progress)
                 remaining = self._seconds_until_stable(service, progress)
                 if remaining <= 0:
                     return progress.verdict
                 if progress.verdict is Verdict.WAITING:
                     remaining = await advisor.advise(service, progress)
-                pause = min(progress.desired * _PAUSE_SECONDS_PER_TASK, _MAX_PAUSE_SECONDS)
                 with contextlib.suppress(TimeoutError):
                     async with time_limit(remaining):
                         await asyncio.sleep(pause)

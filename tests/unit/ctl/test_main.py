@@ -38,9 +38,12 @@ def test_offline_commands_avoid_heavy_imports(args: list[str]):
 
 @pytest.mark.parametrize("module", ["service.listing", "service.restart", "stack.commands"])
 def test_daily_commands_avoid_heavy_imports(module: str):
+    heavy = ["rich", "yaml", "cryptography", "swarmd.api.protos.dispatcher_pb2"]
+    if module != "service.restart":
+        heavy.append("swarmd.api.settings.options")
     code = (
         f"import sys; import swarmd.ctl.main, swarmd.ctl.commands.{module}\n"
-        "heavy = ('rich', 'yaml', 'cryptography', 'swarmd.api.protos.dispatcher_pb2')\n"
+        f"heavy = {heavy}\n"
         "print([name for name in heavy if name in sys.modules])"
     )
     result = subprocess.run(
