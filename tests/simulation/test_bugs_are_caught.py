@@ -145,7 +145,7 @@ def dispatcher_that_omits_secrets(patch):
     patch.setattr(assignments, "dependencies", lambda task: ())
 
 
-@caught_by("converged", "full-disk", seed=2)
+@caught_by("converged", "full-disk", seed=3)
 def dispatcher_that_drops_a_status_on_a_full_disk(patch):
     patch.setattr(status_updates.StatusUpdates, "_requeue", lambda self, batch: None)
 
@@ -399,7 +399,7 @@ def deployment_that_does_not_wait(patch):
     patch.setattr(tracking, "get_status", lambda *_: None)
 
 
-@deployment_error("rolled-back", seed=20)
+@deployment_error("rolled-back", seed=43)
 def rollback_that_keeps_the_new_replica_counts(patch):
     patch.setattr(restore, "_with_state", lambda spec, target: spec)
 

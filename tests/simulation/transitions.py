@@ -51,6 +51,8 @@ _DELETED: Final = "orchestrators delete the stopped tasks of removed slots and n
 
 EXTENSIONS: Final[dict[Transition, str]] = {
     ("orchestrator", "new", "pending"): _NO_ALLOCATION,
+    ("user", NONE, "new"): "a start or a deployment creates the task of a replica that is down",
+    ("user", "new", "pending"): _NO_ALLOCATION,
     **{("agent", state, "shutdown"): _STOPPED for state in _STARTUP_STATES},
     ("agent", "starting", "failed"): _START_FAILED,
     ("scheduler", "pending", "shutdown"): "a task that should stop is never assigned",
@@ -93,6 +95,7 @@ _ACTORS: Final = {
     "Dispatcher": "agent",
     "Reaper": "reaper",
     "ConstraintEnforcer": "enforcer",
+    "DeploymentRunner": "user",
     "user": "user",
 }
 

@@ -31,6 +31,10 @@ ERRORS = {
     "restart requested: memory use is 9 MiB, above 8 MiB": TaskCondition.MEMORY_EXCEEDED,
     "reload failed: first line\nsecond line": TaskCondition.RELOAD_FAILED,
     "Pool overlaps with other one on this address space": TaskCondition.SUBNET_IN_USE,
+    "unclean stop: killed": TaskCondition.UNCLEAN_STOP,
+    "listens only on ::1, which published port 80 cannot reach: make the program listen on ::": (
+        TaskCondition.LOOPBACK_ONLY
+    ),
     "": None,
     "task: non-zero exit (1): pinned to core 1": None,
     "task: the output is gone, and the task with it, too": None,
@@ -170,7 +174,9 @@ def test_writing_a_condition_preserves_the_others(seed):
         match rng.randrange(4):
             case 0:
                 error = rng.choice([condition for condition in ERRORS.values() if condition])
-                error.write(status, *(["dir"] * (error is TaskCondition.MISSING_PREREQUISITE)), "x")
+                error.write(
+                    status, *(["dir"] * (error is TaskCondition.MISSING_PREREQUISITE)), *"xyz"
+                )
             case 1:
                 message = rng.choice([condition for condition in MESSAGES.values() if condition])
                 message.write(status, 7)

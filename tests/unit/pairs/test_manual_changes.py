@@ -119,6 +119,19 @@ def test_deployment_does_not_repeat_a_manual_run(behaviour):
     simulate(script)
 
 
+def test_deployment_only_reports_a_program_that_had_started_and_never_restarts():
+    async def script(cluster):
+        spec = cluster.spec("web", Behaviour(runs_for=20, exits_with=1))
+        spec.annotations.labels["swarmd.min-uptime"] = "1s"
+        await cluster.deploy(spec)
+        assert await cluster.new_starts() == {"web": 1}
+        (note,) = await cluster.deploy(spec)
+        assert "`swarmctl service start web` starts it" in note
+        assert await cluster.new_starts(5) == {}
+
+    simulate(script)
+
+
 def test_new_migration_of_a_stopped_stack_waits_for_its_start():
     async def script(cluster):
         job = cluster.spec("migrate", ONCE, mode="replicated_job", boot=False, after="db=healthy")

@@ -70,7 +70,7 @@ def test_every_remote_method_has_a_rule():
     local_only = [
         method_path(m) for s in iter_services() for m in s.methods if get_rule(m) == LOCAL_ONLY
     ]
-    assert ["/swarmd.v1.Autolock/Unlock"] == local_only
+    assert ["/swarmd.v1.Autolock/Unlock", "/swarmd.v1.LocalStore/GetOwnPayloads"] == local_only
 
 
 def test_only_join_methods_allow_anonymous_callers():

@@ -12,7 +12,7 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import canaries, reports, verdicts
 from swarmd.api.releases.verdicts import Progress, Verdict
 from swarmd.store import ReadTx, by
-from workers.manager.orchestrators import start_order
+from workers.manager.orchestrators import manual_starts, start_order
 from workers.manager.placement import dirty, fit
 
 
@@ -35,6 +35,11 @@ def is_working(tx: ReadTx, service: api.Service, now: float) -> bool:
     if stopping.is_stopped(service.spec):
         return False
     status = _evaluate(tx, service, now, is_rollback=True)
+    if any(
+        manual_starts.stays_exited(tx, service, task)
+        for task in tx.tasks.find(by.service(service.id))
+    ):
+        return False
     return status.progress.verdict is Verdict.CONVERGED and has_stayed_up(tx, status, now)
 
 
@@ -99,6 +104,16 @@ def _evaluate(
         # A stopped service has no replicas that its paused update has reached.
         view, current = verdicts.without_slots(service, current, ())
         service, warning = view, reports.describe_pause(service, view)
+    if exited := {
+        task.id
+        for task in current
+        if manual_starts.stays_exited(tx, stored, task) and tasks.since(task) < since
+    }:
+        current = [_as_completed(task) if task.id in exited else task for task in current]
+        name = service.spec.annotations.name
+        warning = (
+            f"{name} has exited and is not restarted: `swarmctl service start {name}` starts it"
+        )
     breaker = tx.breakers.get(service.id)
     members = tx.nodes.find() if services.is_per_node(service) else []
     progress = verdicts.evaluate(
@@ -120,6 +135,13 @@ def _evaluate(
     return Status(
         service, progress, warning or reports.describe_unreachable_port(service, progress)
     )
+
+
+def _as_completed(task: api.Task) -> api.Task:
+    result = api.Task()
+    result.CopyFrom(task)
+    result.status.state, result.status.err = api.TaskState.COMPLETE, ""
+    return result
 
 
 def _awaits_update(tx: ReadTx, service: api.Service, current: Iterable[api.Task]) -> bool:

@@ -4,10 +4,11 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import services, tasks
+from swarmd.api import defaults, services, tasks
 from swarmd.api.conditions import TaskLabel
-from swarmd.api.lifecycle import breakers, stopping
+from swarmd.api.lifecycle import breakers, dependencies, stopping
 from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.api.settings import options
 from swarmd.errors import NotFoundError
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager import slots
@@ -49,7 +50,25 @@ def find_failed(tx: ReadTx, service: api.Service) -> list[api.Task]:
             else task.status.state in _FAILED
         )
         and not is_dirty(service, task, tx.nodes.get(task.node_id))
+        and not stays_exited(tx, service, task)
     ]
+
+
+def stays_exited(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
+    """Return whether a deployment leaves a failed task alone, as `supervisorctl update` does.
+
+    Such a task had started successfully, is never restarted, and is not a migration.
+    """
+    return (
+        task.status.state == api.TaskState.FAILED
+        and not (services.is_job(service) or tasks.is_wanted(task))
+        and defaults.restart_condition(task.spec) == api.RestartPolicy.NONE
+        and (min_uptime := options.of_task(task).min_uptime) is not None
+        and tasks.uptime_seconds(task) >= min_uptime
+        and not is_dirty(service, task, tx.nodes.get(task.node_id))
+        and last_runs.is_last(tx, service, task)
+        and service.spec.annotations.name not in dependencies.awaited(tx.services.find())
+    )
 
 
 def start(tx: WriteTx, seen: api.Task, now: float, rng: Random) -> None:
