@@ -14,6 +14,7 @@ from swarmd.ctl.importers import systemd_syntax as syntax
 from swarmd.ctl.importers.directives import Directive, Notice, Section, UnsupportedValueError
 from swarmd.ctl.importers.draft import Draft, Service, duration, restart_together, service_name
 from swarmd.ctl.importers.owners import ROOT
+from swarmd.ctl.importers.placeholders import render_templates
 from swarmd.ctl.importers.sources import ConversionError
 from swarmd.ctl.importers.systemd_file import Unit
 from swarmd.ctl.importers.systemd_filesystem import FileSystem
@@ -104,6 +105,9 @@ def convert(units: Sequence[Unit], zone: str) -> Draft:
                 services[unit.name].definition["x-swarmd"] = {"run_at_boot": True}
             else:
                 unit.warn(_NOT_AT_BOOT)
+        if job := _post_start_job(unit, services[unit.name]):
+            name = service_name(f"{unit.stem}-post", (other.name for other in services.values()))
+            services[name] = Service(name, job)
         for part in (unit, *unit.timers):
             services[unit.name].notices += _notices(part)
             files += part.files
@@ -200,6 +204,26 @@ def _lifecycle(unit: Unit, setup: Sequence[str]) -> dict[str, Any]:
         "reload_signal": reload_signal,
         "reload_command": reload_command,
         "stop_command": systemd_command.control_script(unit, "ExecStop", setup),
+    }
+
+
+def _post_start_job(unit: Unit, service: Service) -> dict[str, Any] | None:
+    """Convert ExecStartPost= to a job, unless it needs the service's own process or directories."""
+    directives = unit.service.peek("ExecStartPost")
+    if not directives or unit.timers or _type(unit) in ("oneshot", "forking"):
+        return None
+    if FileSystem(unit).labels() or any("MAINPID" in item.value for item in directives):
+        return None
+    _, setup = systemd_process.working_directory(unit)
+    if not (script := systemd_command.control_script(unit, "ExecStartPost", setup)):
+        return None
+    unit.service.warn(directives[-1], "becomes a job that runs at each boot, not at each restart")
+    return service.definition | {
+        "command": ["/bin/sh", "-c", render_templates(script)],
+        "labels": systemd_process.options(unit),
+        "x-swarmd": {"run_at_boot": True},
+        "deploy": {"mode": "replicated-job", "restart_policy": {"condition": "none"}},
+        "depends_on": {service.name: {"condition": "service_healthy"}},
     }
 
 

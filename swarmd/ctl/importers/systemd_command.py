@@ -157,7 +157,7 @@ def convert(
 
 
 def control_script(unit: Unit, key: str, setup: Sequence[str]) -> str | None:
-    """Return the shell script for ExecReload= or ExecStop=, if the unit has that directive."""
+    """Return the shell script for a directive such as ExecStop=, if the unit has it."""
     commands = [
         # A number needs no splitting.
         Command(command.prefix, [_BRACED.get(word, word) for word in command.arguments])

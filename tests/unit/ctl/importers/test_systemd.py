@@ -171,6 +171,8 @@ def test_variable_is_split_at_unquoted_spaces_and_never_evaluated(convert):
         "DynamicUser=yes",
         "Type=forking",
         "ExecStopPost=/bin/true",
+        "ExecStartPost=renice 1 $MAINPID",
+        "PrivateTmp=yes\nExecStartPost=/bin/true",
         "ExecStartPre=+/bin/true",
         "ConfigurationDirectory=web",
         "StandardOutput=tty",
@@ -407,3 +409,12 @@ def test_oneshot_runs_at_boot_if_systemd_starts_it(
     assert options.of_service(result.services()["job"]).run_at_boot == runs_at_boot
     assert options.of_service(result.services()["web"]).run_at_boot
     assert len(result.warnings) == (not runs_at_boot)
+
+
+def test_post_start_command_becomes_a_job_that_follows_the_service(convert):
+    job = convert(f"{START}Type=notify\nUser=web\nExecStartPost=-ln -s a b").services()["web-post"]
+    values, container = options.of_service(job), job.task.container
+    assert (container.user, container.args[2]) == ("web", "ln -s a b || :")
+    assert (values.depends_on, values.run_at_boot) == ({"st_web": "healthy"}, True)
+    assert job.HasField("replicated_job")
+    assert not values.notify
