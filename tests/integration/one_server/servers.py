@@ -5,16 +5,18 @@ Each boot has new namespaces and an empty /run, except for the persistent files 
 
 import subprocess
 import sys
+import uuid
 from pathlib import Path
 
 import psutil
+import pytest
 
 from tests.support import cgroups
 from tests.support.cluster import wait
 from tests.support.debian import Shell
 
 MAIL_ADDRESS = "10.0.2.25"
-_NAMESPACES = ("--mount", "--net", "--uts", "--pid")
+_NAMESPACES = ("--mount", "--net", "--uts", "--cgroup", "--pid")
 _ENVIRONMENT = {
     "PATH": f"{Path(sys.executable).parent}:/usr/sbin:/usr/bin:/sbin:/bin",
     "LANG": "C.UTF-8",
@@ -23,6 +25,8 @@ _ENVIRONMENT = {
 _BOOT = f"""
     mount -t tmpfs -o mode=755 tmpfs /run
     mount -t tmpfs tmpfs /dev/shm
+    umount --all --types cgroup,cgroup2
+    mount -t cgroup2 cgroup2 /sys/fs/cgroup
     mkdir /run/etc /run/work /run/srv
     mount --bind "$0/files" /run/srv
     mount -t overlay -o lowerdir=/etc,upperdir=/run/etc,workdir=/run/work overlay /etc
@@ -52,10 +56,13 @@ class Server(Shell):
         self.files.chmod(0o1777)
 
     def power_on(self, name: str, address: str) -> None:
-        self._cgroup = cgroups.create(self._directory.name)
+        self._cgroup = cgroups.create(f"server-{uuid.uuid4()}")
+        if not self._cgroup:  # Two nodes with the same path would share their tasks' cgroups.
+            pytest.skip("requires cgroup v2")
         unshare = ("unshare", *_NAMESPACES, "--mount-proc", "--kill-child")
+        boot = ("bash", "-ec", _BOOT, self._directory, name, address)
         self._unshare = subprocess.Popen(
-            [*unshare, "bash", "-ec", _BOOT, self._directory, name, address],
+            cgroups.wrap(self._cgroup, [*unshare, *boot]),
             env=_ENVIRONMENT,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -65,8 +72,7 @@ class Server(Shell):
 
     def power_off(self) -> None:
         self._unshare.communicate()  # When PID 1 exits, the kernel kills all other processes.
-        if self._cgroup:
-            cgroups.remove(self._cgroup)
+        cgroups.remove(self._cgroup)
 
     def run(self, script: str) -> tuple[int, str]:
         enter = ("nsenter", f"--target={self._init.pid}", *_NAMESPACES)
