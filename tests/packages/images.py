@@ -18,7 +18,8 @@ _PACKAGES = {
 """The packages that each release has installed, and those that it can install."""
 
 
-def create_image(directory: Path, suite: str) -> Path:
+def create_image(directory: Path, suite: str, programs: str = "") -> Path:
+    """Create a root file system that can also install the packages in `programs`."""
     installed, available = _PACKAGES[suite]
-    bootstrap(directory / suite, suite, installed=installed, available=available)
+    bootstrap(directory / suite, suite, installed=installed, available=f"{available} {programs}")
     return directory / suite

@@ -1,0 +1,182 @@
+"""Migrate real programs from Debian 13's supervisord, systemd and cron, as the guide describes.
+
+The tests share one server and run in order.
+"""
+
+import re
+import shutil
+
+import pytest
+
+from tests.packages.cloud import Cloud
+from tests.packages.images import create_image
+from tests.support.paths import ROOT
+
+pytestmark = pytest.mark.timeout(1800)
+GUIDE = (ROOT / "docs/migration/from-supervisord.md").read_text()
+PACKAGES = (
+    "supervisor gunicorn celery python3-rq redis-server default-jre-headless php-fpm libfcgi-bin"
+)
+FILES = {
+    "etc/supervisor/conf.d/shop.conf": """
+[program:prepare]
+command=install -d -o www-data /run/shop
+autorestart=false
+startsecs=0
+priority=1
+
+[program:web]
+command=gunicorn --workers 2 --bind unix:/run/shop/web.sock app:web
+{common}
+[program:celery]
+command=celery -A app worker --concurrency 2
+{common}
+[program:beat]
+command=celery -A app beat --schedule /run/shop/schedule
+{common}
+[program:rq]
+command=rq worker --max-jobs 10
+numprocs=2
+process_name=%(process_num)d
+{common}
+[program:java]
+command=java Main.java
+{common}
+""".format(common="directory=/srv\nuser=www-data\nautorestart=true\nenvironment=VERSION=one\n"),
+    "srv/app.py": """
+import os, pathlib, celery
+
+app = celery.Celery(broker="redis://localhost/1")
+version = os.environ["VERSION"]
+app.conf.beat_schedule = {"tick": {"task": "app.tick", "schedule": 1, "args": [version]}}
+
+@app.task
+def tick(beat_version):
+    pathlib.Path("/run/shop/celery.txt").write_text(f"{beat_version} {version}")
+
+def web(environment, respond):
+    respond("200 OK", [])
+    return [version.encode()]
+""",
+    "srv/backlog.py": """
+import redis, rq
+
+queue = rq.Queue(connection=redis.Redis())
+for _ in range(3000 - len(queue)):
+    queue.enqueue("os.system", "echo $VERSION >/run/shop/rq.txt; sleep 0.1")
+""",
+    "srv/Main.java": """
+import java.nio.file.*;
+
+class Main {
+    public static void main(String[] arguments) throws Exception {
+        while (true) {
+            Files.writeString(Path.of("/run/shop/café.txt"), System.getenv("VERSION"));
+            Thread.sleep(500);
+        }
+    }
+}
+""",
+    "srv/index.php": "<?php echo 'limit ', ini_get('memory_limit');",
+    "srv/cache.service": """
+[Unit]
+Before=php8.4-fpm.service
+[Service]
+Type=oneshot
+ExecStart=/bin/sh -c 'sleep 2; pgrep -c php-fpm >>/srv/oneshot.log || true'
+""",
+    "etc/locale.conf": "LANG=C.UTF-8\n",
+}
+PHP_REQUEST = (
+    "SCRIPT_FILENAME=/srv/index.php REQUEST_METHOD=GET"
+    " cgi-fcgi -bind -connect /run/php/php-fpm.sock"  # a link that ExecStartPost creates
+)
+
+
+@pytest.fixture(scope="module")
+def cloud(files, tmp_path_factory):
+    directory = tmp_path_factory.mktemp("programs")
+    image = create_image(directory, "trixie", PACKAGES)
+    with Cloud(image, files.package.parent, directory) as cloud:
+        cloud.start_network()
+        yield cloud
+    shutil.rmtree(directory)
+
+
+@pytest.fixture(scope="module")
+def server(cloud):
+    server = cloud.add_server("box", "10.0.0.1")
+    server.check(f"apt update; apt install {PACKAGES} /srv/dist/swarmd_*.deb")
+    for path, text in FILES.items():
+        (server.tree / path).write_text(text)
+    server.check("supervisorctl update")
+    assert_programs_work(server, "one")
+    return server
+
+
+def assert_programs_work(server, version):
+    server.wait("python3 /srv/backlog.py && test -d /run/shop && rm -f /run/shop/*.txt")
+    for condition in (
+        f"curl -s --unix-socket /run/shop/web.sock http://web | grep -x {version}",
+        f"grep -sx '{version} {version}' /run/shop/celery.txt",
+        f"grep -sx {version} /run/shop/rq.txt",
+        f"grep -sx {version} /run/shop/café.txt",
+        f"{PHP_REQUEST} | grep limit",
+    ):
+        server.wait(condition, 120)
+
+
+def test_programs_are_converted(server):
+    server.check("systemctl enable --now swarmd")
+    server.check("cd /etc/supervisor\n" + re.findall(r"```\w*\n(.*?)```", GUIDE, re.DOTALL)[1])
+    server.check("""
+        rm /etc/supervisor/conf.d/shop.conf
+        cd /srv
+        swarmctl stack from-systemd php8.4-fpm.service ./cache.service >php.yml
+        systemctl disable --now php8.4-fpm
+        swarmctl stack deploy -c php.yml php
+        echo '@reboot echo ran >>/srv/cron.log' | swarmctl stack from-crontab - >cron.yml
+        swarmctl stack deploy -c cron.yml cron
+    """)
+    assert_programs_work(server, "one")
+    assert server.check("hostname -I") == "10.0.0.1"
+
+
+def test_programs_survive_a_crash(server):
+    server.check("swarmctl service signal KILL shop_{web,celery,beat,java} php_php8-4-fpm")
+    server.wait("swarmctl service signal KILL shop_rq")  # A worker may be restarting.
+    assert_programs_work(server, "one")
+
+
+def test_edit_is_applied_while_the_queue_is_busy(server):
+    server.check("""
+        sed -i 's/VERSION: one/VERSION: two/' /etc/supervisor/shop.yml
+        swarmctl stack deploy -c /etc/supervisor/shop.yml shop
+    """)
+    assert_programs_work(server, "two")
+
+
+def test_php_fpm_reloads_in_place(server):
+    master = server.check("pgrep -o php-fpm")
+    server.check("""
+        echo memory_limit=77M >/etc/php/8.4/fpm/conf.d/99-limit.ini
+        swarmctl service reload php_php8-4-fpm
+    """)
+    server.wait(f"{PHP_REQUEST} | grep 77M", 60)
+    assert server.check("pgrep -o php-fpm") == master
+
+
+def test_programs_survive_a_reboot_with_a_new_name_and_address(cloud, server):
+    server.check("""
+        swarmctl service signal KILL php_php8-4-fpm
+        sed -i s/box/web01/ /etc/hostname /etc/hosts
+        sed -i s,10.0.0.1/,10.0.0.7/, /etc/systemd/network/eth0.network
+    """)
+    cloud.power_off(server)
+    cloud.power_on(server)
+    assert_programs_work(server, "two")
+    assert server.check("hostname; hostname -I").split() == ["web01", "10.0.0.7"]
+    assert server.check("cat /srv/oneshot.log /srv/cron.log").split() == ["0", "0", "ran", "ran"]
+    server.check("swarmctl stack deploy -c /etc/supervisor/shop.yml shop; swarmd status")
+    server.check("swarmctl stack restart shop")
+    assert_programs_work(server, "two")
