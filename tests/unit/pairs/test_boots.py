@@ -83,6 +83,22 @@ def test_failed_or_stopped_dependency_keeps_nothing_down(has_manager):
     simulate(script)
 
 
+@managers
+@pytest.mark.parametrize("mode", MODES)
+def test_failed_preparation_keeps_its_dependents_down(mode, has_manager):
+    async def script(cluster):
+        await cluster.add("mount", ONCE, mode=mode)
+        await cluster.add("db", after="mount=completed")
+        for behaviour, starts in ((FAILS, {"mount": 1}), (ONCE, {"mount": 1, "db": 1})):
+            cluster.behaviours["mount"] = behaviour
+            await cluster.boot(has_manager=has_manager)
+            assert await cluster.new_starts() == starts
+            cluster.manager.start()
+            assert await cluster.new_starts() == {}
+
+    simulate(script)
+
+
 @pytest.mark.parametrize("attempts", [0, 1])
 def test_returning_manager_takes_over_local_runs(attempts):
     async def script(cluster):

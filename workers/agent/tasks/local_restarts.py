@@ -265,11 +265,12 @@ class LocalRestarts:
         return manager.is_starting
 
     def _has_boot_run_ahead(self, manager: TaskManager, condition: Condition) -> bool:
-        """Return whether a dependency has neither met the condition nor failed in this boot."""
+        """Return whether a dependency has yet to complete, or to attempt a start, in this boot."""
         pending, status = self._exits.get(manager.task.id), manager.status
         if condition is Condition.COMPLETED:
-            is_active = manager.is_starting or (manager.should_run and not manager.has_exited)
-            return is_active or pending is not None
+            is_last = manager.should_run or TaskLabel.AWAITS_BOOT.read(manager.task)
+            is_incomplete = is_last and status.state != api.TaskState.COMPLETE
+            return is_incomplete or manager.is_starting or pending is not None
         if pending is not None:
             is_expected = self._expects_own_manager() or self._is_starting(manager)
             return pending.is_interruption and is_expected

@@ -64,12 +64,15 @@ def _delays_resume(tx: ReadTx, service: api.Service, condition: Condition, node_
 def _has_boot_run_ahead(
     tx: ReadTx, service: api.Service, task: api.Task, condition: Condition
 ) -> bool:
-    """Return whether the task is about to run again, or can still complete."""
+    """Return whether the task is about to run again, or has yet to complete in this boot."""
     if tasks.exited_before_boot(task):
         return tasks.is_wanted(task) or last_runs.is_last(tx, service, task)
+    if condition is not Condition.COMPLETED:
+        return False
+    if tasks.has_outcome(task) and last_runs.is_last(tx, service, task):
+        return task.status.state != api.TaskState.COMPLETE
     return (
-        condition is Condition.COMPLETED
-        and tasks.is_wanted_job(task)
+        tasks.is_wanted_job(task)
         and not (tasks.has_completed(task) or tasks.is_unreachable(task) or _has_no_node(task))
         and not _is_blocked(tx, service, task)
     )
