@@ -39,14 +39,6 @@ def is_off(spec: api.ServiceSpec) -> bool:
     return is_stopped(spec) or (spec.HasField("replicated") and not spec.replicated.replicas)
 
 
-def running(spec: api.ServiceSpec) -> api.ServiceSpec:
-    """Like `started`, but with at least one replica."""
-    result = started(spec)
-    if is_off(result):
-        result.replicated.replicas = 1
-    return result
-
-
 def stopped(spec: api.ServiceSpec) -> api.ServiceSpec:
     """Return a copy of the spec that runs no tasks."""
     result = started(spec)

@@ -29,7 +29,7 @@ def to_start(
 ) -> api.ServiceSpec | None:
     """Return the spec with which the service runs, or None for a completed migration."""
     if stopping.is_off(service.spec):
-        return stopping.running(service.spec)
+        return stopping.started(service.spec)
     if (is_awaited or services.is_job(service)) and _has_completed(service, service_tasks):
         return None
     return forced(service.spec) if runs.is_finished_job(service, service_tasks) else service.spec

@@ -87,3 +87,11 @@ def test_stack_restarts_in_order_without_jobs_and_stopped_services(node):
     assert ctl(node, "service inspect -f {{.Spec.UpdateConfig.Parallelism}} shop_app") == "1\n"
     # The next update follows the spec again.
     assert "not converged" in node.ctl("service", "restart", "--timeout=1", "shop_app").stderr
+
+
+def test_service_without_replicas_starts_only_by_name(node):
+    deploy(node, STACK.replace("replicas: 3", "replicas: 0"))
+    ctl(node, "stack stop shop")
+    for command, count in (("stack start shop", "0\n"), ("service start shop_app", "1\n")):
+        ctl(node, command)
+        assert ctl(node, "service inspect -f {{.Spec.Mode.Replicated.Replicas}} shop_app") == count

@@ -29,7 +29,7 @@ def test_only_replicas_that_are_down_start(action):
         await cluster.new_starts(120)
         cluster.behaviours = {"done": ONCE}
         assert (await cluster.stack(action, *specs)).state == Deployment.SUCCEEDED
-        others = {"off": 1, "done": 1} if action == Deployment.START else {}
+        others = {"done": 1} if action == Deployment.START else {}
         assert await cluster.new_starts(0) == {"web": 1, "looping": 1, "fatal": 1, **others}
 
     simulate(script)

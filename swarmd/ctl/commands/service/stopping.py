@@ -62,7 +62,9 @@ async def start(
     exited or wait for a restart start at once. Dependencies start before their dependents.
     """
     selected = [await resolve(control, "service", name) for name in names]
-    return await start_all(control, selected, timeout_seconds, detach=detach, quiet=quiet)
+    return await start_all(
+        control, selected, timeout_seconds, detach=detach, quiet=quiet, scales_up=True
+    )
 
 
 async def stop_all(
@@ -99,15 +101,19 @@ async def start_all(
     *,
     detach: bool,
     quiet: bool,
+    scales_up: bool = False,
 ) -> int:
-    """Start services in dependency order, and return the exit status. See `stop_all`."""
+    """Start services in dependency order, and return the exit status. See `stop_all`.
+
+    With `scales_up`, a service that has no replicas gets one.
+    """
     batches, started_at = _stop_order(selected)[::-1], time.monotonic()
     awaited, result = dependencies.awaited(chain(*batches)), 0
     for batch in batches:
         service_ids = [
             service.id
             for service in batch
-            if await _start(control, await _refresh(control, service), awaited, quiet=quiet)
+            if await _start(control, service, awaited, quiet=quiet, scales_up=scales_up)
         ]
         if not service_ids or (detach and batch is batches[-1]):
             continue
@@ -158,8 +164,11 @@ async def _stop(control: Control, service: api.Service, awaited: set[str], *, qu
         click.echo(f"{name} has already finished", err=True)
 
 
-async def _start(control: Control, service: api.Service, awaited: set[str], *, quiet: bool) -> bool:
+async def _start(
+    control: Control, service: api.Service, awaited: set[str], *, quiet: bool, scales_up: bool
+) -> bool:
     """Start the replicas that are not running, and return whether there are any."""
+    service = await _refresh(control, service)
     name = display_name(service)
     current = await list_tasks(control, service_ids=[service.id])
     spec = switching.to_start(service, current, is_awaited=name in awaited)
@@ -169,6 +178,8 @@ async def _start(control: Control, service: api.Service, awaited: set[str], *, q
         command = f"swarmctl service {'run' if services.is_job(service) else 'restart'} {name}"
         click.echo(f"{name} has already completed: `{command}` runs it again", err=True)
         return False
+    if scales_up and stopping.is_off(spec):
+        spec.replicated.replicas = 1
     if spec != service.spec:
         await update_service(control, service, api.UpdateServiceRequest(spec=spec))
         if services.is_global(service):  # its stopped tasks still occupy their nodes
