@@ -7,10 +7,12 @@ import os
 import select
 import statistics
 import subprocess
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
 import psutil
@@ -65,6 +67,7 @@ class Cases:
             ("writer", "", ()),
             ("logger", " to stdout_logfile", ("stdout_logfile=%(here)s/out.log",)),
         ):
+            _warm_page_cache(self._manager.directory, 2 * size)
             first, last, _ = self._start(Program(name, script, 1, (_MANUAL, *settings)), 2)
             yield f"Write {size:,} MB{suffix}", 0.7, last
             yield f"Write {size:,} MB{suffix}, without the start", None, last - first
@@ -135,6 +138,12 @@ class Cases:
                 raise TimeoutError(f"{reports} programs did not start")
             reports -= len(os.read(self._pipe, reports))
         return time.monotonic()
+
+
+def _warm_page_cache(directory: Path, megabytes: int) -> None:
+    """Use and free memory. In a virtual machine, the first manager to touch it would be slower."""
+    with tempfile.TemporaryFile(dir=directory) as file:
+        file.writelines([bytes(1_000_000)] * megabytes)
 
 
 CASES: Final = {
