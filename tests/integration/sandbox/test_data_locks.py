@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
 from tests.support.cluster import wait
@@ -48,6 +49,8 @@ def test_recreated_service_waits_across_an_agent_restart(node, create, old_flag,
     (holder,) = node.running(old.id)
     (directory / "hold").touch()
     node.remove_service(old.id, settle=False)
+    # Otherwise, the manager would hold the new task back before the node has to.
+    node.call("RemoveTask", api.RemoveTaskRequest(task_id=holder))
     new = create(new_flag, *flags, command=COMMAND)
     try:
         reason = TaskCondition.DATA_LOCKED.text(holder)

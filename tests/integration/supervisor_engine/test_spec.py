@@ -21,6 +21,7 @@ from tests.support.host_engine import (
 )
 from workers.agent.executors import Dependencies, MountedVolume
 from workers.agent.executors.errors import ExecutorError, RejectedError
+from workers.agent.executors.supervisor import system_locale
 from workers.agent.executors.supervisor.controller import SupervisorController
 
 pytestmark = pytest.mark.timeout(60)
@@ -42,7 +43,8 @@ async def test_environment_is_not_inherited(
 ) -> None:
     output = await engine.run_task("env", env=["A=b=c", "PATH=/bin:/usr/bin", "GONE", "USER"])
     names = {line.partition("=")[0] for line in output.splitlines()}
-    assert {"A", "PATH", "HOME", "LOGNAME", "SWARMD_TASK_ID", "SWARMD_SUPERVISOR"} == names
+    own = {"A", "PATH", "HOME", "LOGNAME", "SWARMD_TASK_ID", "SWARMD_SUPERVISOR"}
+    assert own.union(system_locale.current()) == names
     assert "A=b=c\n" in output
 
 
