@@ -34,7 +34,10 @@ def keep(spec: api.ServiceSpec, service: api.Service) -> api.ServiceSpec:
         is_stopped or stopping.is_off(spec)
     )
     is_same_mode = spec.WhichOneof("mode") == service.spec.WhichOneof("mode")
-    if not (is_manual and is_same_mode and scale_of(spec) == _deployed_scale(service)):
+    deployed = _deployed_scale(service)
+    was_off = deployed.stopped or (services.is_replicated(service) and not deployed.replicas)
+    is_unchanged = was_off if stopping.is_off(spec) else scale_of(spec) == deployed
+    if not (is_manual and is_same_mode and is_unchanged):
         return spec
     if services.is_replicated(service):
         return revisions.with_scale_of(spec, service.spec)

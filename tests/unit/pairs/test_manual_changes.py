@@ -87,6 +87,21 @@ def test_deployment_keeps_a_manual_stop_or_start(mode, autostart):
     simulate(script)
 
 
+def test_manual_start_is_kept_while_the_file_does_not_run_the_service():
+    async def script(cluster):
+        spec = cluster.spec("web")
+        stopped = stopping.stopped(spec)
+        spec.replicated.replicas = 0
+        await cluster.deploy(spec)
+        await cluster.update(scale_to(1))
+        await cluster.settle()
+        (note,) = await cluster.deploy(stopped)
+        assert note.startswith("web keeps running")
+        assert len(cluster.running()) == 1
+
+    simulate(script)
+
+
 def test_deployment_reports_the_manual_changes_that_it_undoes():
     async def script(cluster):
         spec = cluster.spec("web")
