@@ -1,4 +1,4 @@
-"""Services with options stored by 0.2.0 keep their tasks across an upgrade and a downgrade."""
+"""Service options across an upgrade, a downgrade and mixed releases."""
 
 import re
 from pathlib import Path
@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.faults.test_upgrade import switch_release
+from tests.support.cluster import RealNode
 from tests.support.paths import ROOT
 from tests.support.releases import UpgradableNode, check_out, install_release
 
@@ -45,3 +46,14 @@ def test_stored_options_do_not_restart_tasks() -> None:
         switch_release(node, old)
         update("--replicas=3")
         assert replaced.items() <= node.wait_running(service, 3).items()
+
+
+def test_stack_with_a_newer_option_is_not_deployed_to_an_older_manager() -> None:
+    with UpgradableNode() as node:
+        node.use(install_release(check_out("0b20e5c0", node.root / "source"), node.root / "old"))
+        node.run()
+        file = node.root / "shop.yml"
+        file.write_text("services: {db: {image: host, command: a, x-swarmd: {stop_command: b}}}")
+        result = RealNode.ctl(node, "stack", "deploy", "--detach", "-c", str(file), "shop")
+        assert "swarmd.stop-command needs swarmd 0.5.0 on every manager" in result.stderr
+        assert (result.returncode, node.ctl("service", "ls", "-q").stdout) == (1, "")

@@ -26,7 +26,12 @@ async def check_managers(
     list_nodes: ListNodes, spec: api.ServiceSpec, old: api.ServiceSpec | None = None
 ) -> None:
     """Raise FailedPreconditionError if a manager would ignore a newly used option."""
-    if not (needed := required(spec, old)):
+    await check_options(list_nodes, required(spec, old))
+
+
+async def check_options(list_nodes: ListNodes, needed: Sequence[Option]) -> None:
+    """Raise FailedPreconditionError if a manager would ignore one of these options."""
+    if not needed:
         return
     filters = api.ListNodesRequest.Filters(roles=[api.NodeRole.MANAGER])
 

@@ -13,7 +13,6 @@ from swarmd.api.lifecycle import manual_changes
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import StartDeploymentRequest
 from swarmd.api.releases import canaries
-from swarmd.api.settings import option_support
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import list_stack_objects, list_tasks
@@ -124,7 +123,6 @@ async def _deploy_service(
     if current is None:
         report(f"Creating service {name}")
         with wrap_rpc_error("create", "service", name):
-            await option_support.check_managers(control.api.ListNodes, spec)
             response = await control.api.CreateService(api.CreateServiceRequest(spec=spec))
         return str(response.service.id)
     if current.spec == spec:
