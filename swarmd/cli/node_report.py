@@ -8,7 +8,8 @@ from typing import Any, Final, Self
 
 from swarmd.state import mirror
 from swarmd.state.state_dir import StateDir
-from swarmd.supervision.exits import has_exited, process_identity
+from swarmd.supervision.exits import has_exited
+from swarmd.system.boot_ids import process_identity
 
 _KILLED: Final = "its parent was killed, and its subprocesses are stopping"
 

@@ -59,11 +59,11 @@ from swarmd.state.state_dir import StateDir
 from swarmd.state.supervisord_files import link_socket
 from swarmd.supervision.child import Spawn, spawner
 from swarmd.supervision.command import Command, worker_command
-from swarmd.supervision.exits import process_identity
 from swarmd.supervision.phases import Phase
 from swarmd.supervision.restarts import Limits
 from swarmd.supervision.supervisor import Observers, Supervisor, WorkerRefusedError, WorkerState
 from swarmd.supervision.template import Template
+from swarmd.system.boot_ids import process_identity
 
 log = logs.get_logger(__name__)
 _STOP_TASKS_ATTEMPTS: Final = 3

@@ -5,7 +5,6 @@ import os
 import re
 import select
 import signal
-from pathlib import Path
 from typing import Final
 
 from swarmd.clock import wait_readable
@@ -37,16 +36,6 @@ def has_exited(pid: int) -> bool:
         return bool(select.select([descriptor], [], [], 0)[0])
     finally:
         os.close(descriptor)
-
-
-def process_identity(pid: int) -> str:
-    """Return a value that no other process with this PID has, in any boot, or "" if unknown."""
-    try:
-        boot = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-        start_ticks = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[19]
-    except (OSError, IndexError):
-        return ""
-    return f"{boot}/{int(start_ticks)}"
 
 
 _FRAME: Final = re.compile(r'\s*File "(.+)", line (\d+)')

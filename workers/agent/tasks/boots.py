@@ -5,9 +5,7 @@ Each saved status names its boot, because the clock is unreliable at boot. The n
 and only has a timestamp.
 """
 
-import contextlib
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Final, Self
 
 import psutil
@@ -16,9 +14,9 @@ from swarmd import api
 from swarmd.api import tasks, times
 from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.settings import options
+from swarmd.system.boot_ids import kernel_boot_id, process_identity
 
 _PREFIX: Final = "boot "
-_START_TIME_FIELD: Final = 19  # in /proc/PID/stat, after the command name
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,11 +29,8 @@ class Boot:
     @classmethod
     def current(cls) -> Self:
         """Identify this boot. A container has its host's boot ID, but its own init process."""
-        boot_id = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-        with contextlib.suppress(OSError):  # /proc may hide other users' processes
-            init = Path("/proc/1/stat").read_bytes().rpartition(b")")[2].split()
-            boot_id += f"/{int(init[_START_TIME_FIELD])}"
-        return cls(boot_id, psutil.boot_time())
+        # /proc may hide other users' processes.
+        return cls(process_identity(1) or kernel_boot_id(), psutil.boot_time())
 
     def stamp(self, status: api.TaskStatus) -> api.TaskStatus:
         """Return a copy of the status that names this boot."""

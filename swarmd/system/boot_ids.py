@@ -1,0 +1,17 @@
+"""Identify a boot, and a process across boots."""
+
+from pathlib import Path
+
+
+def kernel_boot_id() -> str:
+    return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+
+
+def process_identity(pid: int) -> str:
+    """Return a value that no other process with this PID has, in any boot, or "" if unknown."""
+    try:
+        boot = kernel_boot_id()
+        start_ticks = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[19]
+    except (OSError, IndexError):
+        return ""
+    return f"{boot}/{int(start_ticks)}"
