@@ -12,7 +12,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from swarmd.clock import Clock, sleep_aligned
+from swarmd.clock import Clock
+from swarmd.concurrency import sleep_aligned
 from swarmd.logs import fields, get_logger
 from swarmd.system.libc import LIBC
 

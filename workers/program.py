@@ -19,7 +19,8 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from swarmd import __version__, logs
-from swarmd.clock import SystemClock, sleep_aligned
+from swarmd.clock import SystemClock
+from swarmd.concurrency import sleep_aligned
 from swarmd.config import NodeConfig
 from swarmd.errors import (
     CannotBootError,

@@ -8,7 +8,8 @@ from contextvars import ContextVar
 from typing import Final, NoReturn, Protocol, Self
 
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 

@@ -15,7 +15,7 @@ from swarmd.api import times
 from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherStub
 from swarmd.api.scheduling import vitals
 from swarmd.backoff import Backoff
-from swarmd.clock import run_in_task
+from swarmd.concurrency import run_in_task
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import dial_manager
 from swarmd.security.certificates import NodeCertificates

@@ -10,7 +10,7 @@ import grpc
 from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.cli.node_report import NodeReport
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.rpc.channel import dial_control
 from swarmd.rpc.updates import update_object

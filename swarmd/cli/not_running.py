@@ -12,7 +12,7 @@ from swarmd.api.lifecycle import dependencies
 from swarmd.api.lifecycle.absences import Absence, ClusterView
 from swarmd.api.protos.pages_pb2_grpc import PagesStub
 from swarmd.cli.node_report import NodeReport
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.rpc.channel import dial_control
 from swarmd.rpc.lists import read_list

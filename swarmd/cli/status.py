@@ -35,7 +35,7 @@ from swarmd.cli.node_report import NodeReport, describe_stale_node
 from swarmd.cli.not_running import list_not_running
 from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.cli.systemd import UNIT, find_unit
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.rpc.channel import dial_control
 from swarmd.state.state_dir import StateDir, supervisord_socket

@@ -18,7 +18,8 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import logs
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import wait_event
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.state.state_dir import StateDir
 from swarmd.supervision.exits import has_exited

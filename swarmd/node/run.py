@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from swarmd import logs
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, ExitStatus, SwarmError
 from swarmd.node.errors import NodeBrokenError

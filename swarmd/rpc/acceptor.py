@@ -21,7 +21,8 @@ from random import Random
 from typing import Final
 
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, sleep_aligned, time_limit, wait_readable
+from swarmd.clock import Clock
+from swarmd.concurrency import sleep_aligned, time_limit, wait_readable
 from swarmd.errors import ResourceExhaustedError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.accounts import lookup_peer

@@ -17,7 +17,7 @@ from typing import Final
 
 from grpc import aio
 
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.errors import NoHttp2Error, UnavailableError
 from swarmd.rpc.channel_options import OPTIONS
 from swarmd.security.identity import MANAGER

@@ -11,7 +11,8 @@ import contextlib
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, Generic, Protocol, TypeVar
 
-from swarmd.clock import Clock, time_limit, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 

@@ -27,7 +27,7 @@ from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.protos.revisions_pb2 import Revision, StackHistory
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.protos.stats_pb2 import JobSuccess
-from swarmd.clock import iter_cooperatively
+from swarmd.concurrency import iter_cooperatively
 
 Key = str | int | tuple[str, int]
 Keys = tuple[Key, ...]

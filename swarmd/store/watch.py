@@ -12,7 +12,8 @@ from itertools import groupby
 from types import TracebackType
 from typing import Any, Final, Generic, Self
 
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import wait_event
 from swarmd.errors import Status, SwarmError, UnavailableError
 from swarmd.store.events import CHANGES, AnyChange, Change, Committed, Event
 from swarmd.store.tables import M

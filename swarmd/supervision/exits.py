@@ -7,7 +7,7 @@ import select
 import signal
 from typing import Final
 
-from swarmd.clock import wait_readable
+from swarmd.concurrency import wait_readable
 from swarmd.system import libc
 
 

@@ -7,7 +7,8 @@ from random import Random
 from typing import Any
 
 from swarmd import __version__, logs
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import wait_event
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.ipc.messages import Alive, Down, Ready, Status, Up
 from swarmd.supervision.child import Spawn

@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from swarmd import logs
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.supervision.template_process import TemplateProcess, source_mtime, start
 from swarmd.system.libc import LIBC
 

@@ -23,7 +23,8 @@ from swarmd.api.conditions import NodeCondition
 from swarmd.api.lifecycle import shutdown
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, run_in_task, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import run_in_task, wait_event
 from swarmd.errors import (
     NoHttp2Error,
     NotFoundError,

@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.clock import Clock, sleep_aligned
+from swarmd.clock import Clock
+from swarmd.concurrency import sleep_aligned
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from swarmd.system.disks import write_error

@@ -12,7 +12,7 @@ import socket
 from pathlib import Path
 from typing import Final
 
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import PRIVATE_FILE

@@ -15,7 +15,8 @@ import humanize
 import psutil
 
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from swarmd.errors import NeedsRepairError, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import PRIVATE_DIR

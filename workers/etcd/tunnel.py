@@ -15,7 +15,8 @@ from random import Random
 from typing import Final
 
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.etcd_handover import ACCEPTED, PREFACE, enable_keepalive

@@ -11,7 +11,8 @@ from collections.abc import Callable, Iterable, Mapping
 from ipaddress import ip_address
 from typing import Final
 
-from swarmd.clock import Clock, sleep_aligned, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import sleep_aligned, time_limit
 from swarmd.config import NodeConfig
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.sockets import (

@@ -5,7 +5,8 @@ from functools import partial
 from typing import Final
 
 from swarmd import api
-from swarmd.clock import Clock, sleep_aligned
+from swarmd.clock import Clock
+from swarmd.concurrency import sleep_aligned
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Store, WriteTx, by

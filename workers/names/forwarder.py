@@ -16,7 +16,8 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import LOOPBACK
 from workers.budgets import Budget, Limit, OverBudgetError

@@ -11,7 +11,7 @@ import socket
 import struct
 from typing import Final, Self
 
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.logs import fields, get_logger
 from workers.budgets import ConnectionTable, Limit, OverBudgetError, Slot
 from workers.names.exchange import LENGTH

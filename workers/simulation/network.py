@@ -17,7 +17,7 @@ from typing import Any, Final, Self
 import grpc
 from grpc import aio
 
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.security.identity import WORKER, Caller
 

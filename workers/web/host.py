@@ -6,7 +6,7 @@ from collections import deque
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import UnavailableError
 from swarmd.ipc.messages import MANAGER, WORKER

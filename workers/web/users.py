@@ -15,7 +15,7 @@ from swarmd.api.protos.access_pb2 import (
     HoldAdminResponse,
 )
 from swarmd.api.protos.access_pb2_grpc import AccessStub
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.errors import UnavailableError
 from swarmd.rpc import accounts
 from swarmd.rpc.lists import call_with_retry

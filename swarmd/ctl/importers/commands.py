@@ -13,7 +13,7 @@ import click
 import grpc
 
 from swarmd.api.jobs import calendars
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import connect, with_settings
 from swarmd.ctl.client.resolve import SELF, resolve

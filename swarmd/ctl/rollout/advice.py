@@ -17,7 +17,7 @@ from swarmd.api.releases.reports import describe_exit, describe_failure, has_out
 from swarmd.api.releases.verdicts import Progress
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.placement_keys import unmet
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks
 from swarmd.ctl.output.explanations import problem_lines

@@ -23,7 +23,7 @@ from swarmd.api.lifecycle import breakers
 from swarmd.api.releases import canaries
 from swarmd.api.releases.reports import describe_pause, describe_unreachable_port
 from swarmd.api.releases.verdicts import Progress, Verdict, evaluate, without_slots
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_tasks
 from swarmd.ctl.commands.service.resume import list_breakers

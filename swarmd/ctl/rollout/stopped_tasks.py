@@ -7,7 +7,7 @@ import click
 from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.display.words import counted
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
 from swarmd.ctl.rollout.converge import watch_changes

@@ -13,7 +13,8 @@ from typing import Final
 
 from swarmd.api.protos import etcd_pb2 as etcd
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
 from swarmd.store.etcd.client import EtcdClient

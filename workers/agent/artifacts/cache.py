@@ -25,7 +25,8 @@ from swarmd.api.releases.artifacts import PREFIX_CHARS, Release
 from swarmd.artifacts import limits
 from swarmd.artifacts.incoming import PARTIAL_SUFFIX
 from swarmd.artifacts.limits import ArtifactError
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import wait_event
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.launcher import python_command
 from swarmd.logs import fields, get_logger

@@ -13,7 +13,8 @@ from swarmd.api.protos.artifacts_pb2_grpc import ArtifactRetentionStub, Artifact
 from swarmd.artifacts import limits
 from swarmd.artifacts.incoming import IncomingFile
 from swarmd.artifacts.limits import ArtifactError
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from swarmd.errors import NotFoundError, SwarmError, UnavailableError, UnimplementedError
 from swarmd.rpc.errors import from_rpc_error
 from workers.agent.session.remotes import Remotes

@@ -15,7 +15,8 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import wait_event
 from swarmd.errors import CannotBootError, FailedPreconditionError, SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
 from swarmd.security.certificates import BadCertificateError, NodeCertificates, new_request

@@ -9,7 +9,8 @@ from typing import Final, Self
 
 from swarmd import api
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import wait_event
 from swarmd.csi import convert
 from swarmd.csi.driver import Drivers
 from swarmd.errors import SwarmError, UnavailableError

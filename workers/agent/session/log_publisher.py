@@ -17,7 +17,8 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.logbroker_pb2_grpc import LogBrokerStub
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, run_in_task
+from swarmd.clock import Clock
+from swarmd.concurrency import run_in_task
 from swarmd.errors import SwarmError, UnavailableError, UnimplementedError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.errors import from_rpc_error

@@ -7,7 +7,8 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api.scheduling import node_problems
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import wait_event
 from workers.agent.agent import DescriptionChangedError
 from workers.agent.problems import Problems
 

@@ -16,7 +16,8 @@ from grpc import aio
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherStub
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from swarmd.errors import FailedPreconditionError, SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.errors import from_rpc_error

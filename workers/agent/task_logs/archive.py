@@ -17,7 +17,8 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.api.runtime import task_logs
 from swarmd.api.scheduling.engines import EngineKind, engine_of
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import PRIVATE_DIR

@@ -12,7 +12,8 @@ from swarmd.api import defaults, tasks
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.lifecycle.shutdown import Phase
 from swarmd.api.settings import options
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from swarmd.logs import fields, get_logger
 from workers.agent.agent import Agent
 from workers.agent.tasks.task_manager import TaskManager

@@ -18,7 +18,8 @@ from swarmd.api.lifecycle import reloads
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.settings import options
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from swarmd.logs import fields, get_logger
 from swarmd.system.shortages import is_shortage
 from workers.agent.executors import Controller, PublishesPorts, Reloadable, RunsCommands

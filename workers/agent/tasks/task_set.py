@@ -18,7 +18,8 @@ from swarmd.api import conditions, tasks
 from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.lifecycle.dependencies import Condition
 from swarmd.api.settings import options
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import wait_event
 from swarmd.csi.driver import Drivers
 from swarmd.logs import fields, get_logger
 from swarmd.state.task_dirs import TaskDirs

@@ -11,7 +11,7 @@ from grpc import aio
 from swarmd.api.protos.access_pb2 import RecordRefusalRequest
 from swarmd.api.protos.access_pb2_grpc import AccessStub
 from swarmd.api.protos.exec_pb2 import LastCommand
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.forward import Leader

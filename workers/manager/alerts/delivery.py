@@ -11,7 +11,8 @@ from swarmd.api.protos.alerts_pb2 import AlertDelivery
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.settings.cluster_settings import AlertFormat
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, ReadTx, Select, Store, Watcher, WriteTx

@@ -12,7 +12,7 @@ from urllib.parse import SplitResult
 import h11
 
 from swarmd import __version__, https
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from workers.manager.alerts import refusals
 
 ProtocolError: Final = h11.ProtocolError

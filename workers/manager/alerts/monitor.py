@@ -15,7 +15,8 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.scheduling import node_problems
-from swarmd.clock import Clock, iter_cooperatively, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import iter_cooperatively, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Committed, Deleted, Event, ReadTx, Select, Store, Updated, Watcher, WriteTx

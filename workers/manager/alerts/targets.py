@@ -18,7 +18,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from swarmd import masking
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.system import libc
 

@@ -12,7 +12,8 @@ from typing import Final
 from swarmd import api
 from swarmd.api.protos.artifacts_pb2 import UploadCopy
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import wait_event
 from swarmd.errors import AlreadyExistsError, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Select, Store, Updated, Watcher

@@ -12,7 +12,7 @@ from swarmd import api
 from swarmd.api.protos import artifacts_pb2 as pb
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactsStub
 from swarmd.artifacts.limits import STALL_SECONDS
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.errors import UnavailableError
 from swarmd.rpc.channel import dial_manager
 from swarmd.rpc.errors import from_rpc_error

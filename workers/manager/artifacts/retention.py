@@ -8,7 +8,7 @@ from swarmd.api import tasks
 from swarmd.api.protos.artifacts_pb2 import ListRetainedRequest, ListRetainedResponse, UploadStatus
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactRetentionServicer
 from swarmd.api.releases import artifacts
-from swarmd.clock import iter_cooperatively
+from swarmd.concurrency import iter_cooperatively
 from swarmd.errors import NotLeaderError
 from swarmd.store import ReadTx, Store, by
 from workers.manager.history import retained_specs

@@ -14,7 +14,8 @@ from swarmd.api.releases import artifact_sources, artifacts
 from swarmd.artifacts import limits
 from swarmd.artifacts.incoming import PARTIAL_SUFFIX, IncomingFile
 from swarmd.artifacts.limits import ArtifactError
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from swarmd.errors import AlreadyExistsError, InvalidArgumentError, NotFoundError, UnavailableError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import PRIVATE_DIR

@@ -8,7 +8,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import wait_event
 from swarmd.csi.driver import Drivers
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger

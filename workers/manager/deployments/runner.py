@@ -11,7 +11,8 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import deployments
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import AnyChange, Select, Store, WriteTx

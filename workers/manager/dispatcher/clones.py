@@ -14,7 +14,8 @@ from typing import Final
 
 from swarmd import api, ids
 from swarmd.api.conditions import NodeCondition
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import wait_event
 from swarmd.errors import PermissionDeniedError
 from swarmd.logs import fields, get_logger
 from workers.manager.dispatcher.sessions import Sessions

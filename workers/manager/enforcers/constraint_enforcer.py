@@ -11,7 +11,8 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import nodes, tasks
 from swarmd.api.scheduling import resources
-from swarmd.clock import Clock, iter_cooperatively
+from swarmd.clock import Clock
+from swarmd.concurrency import iter_cooperatively
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Select, Store, Updated, Watcher, by
 from workers.manager.enforcers.rejections import Rejections, should_run

@@ -12,7 +12,8 @@ from swarmd.api.lifecycle import one_off
 from swarmd.api.protos.exec_pb2 import RunOneOffRequest, RunOneOffResponse
 from swarmd.api.protos.exec_pb2_grpc import OneOffTasksServicer
 from swarmd.api.settings import kinds
-from swarmd.clock import Clock, iter_cooperatively
+from swarmd.clock import Clock
+from swarmd.concurrency import iter_cooperatively
 from swarmd.errors import FailedPreconditionError, NotFoundError, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Select, Store, WriteTx

@@ -18,7 +18,8 @@ from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.networking import endpoints
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, iter_cooperatively, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import iter_cooperatively, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import (

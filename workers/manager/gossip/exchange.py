@@ -6,7 +6,7 @@ import secrets
 from collections.abc import Sequence
 from typing import Final
 
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from workers.manager.gossip import messages
 from workers.manager.gossip.messages import HEADER, NONCE_BYTES, Members
 

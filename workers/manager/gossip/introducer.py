@@ -10,7 +10,8 @@ from swarmd import api
 from swarmd.api import networks, nodes
 from swarmd.api.networking import addresses
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import wait_event
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Select, Store, Updated, Watcher
 from swarmd.store.events import CHANGES, Change

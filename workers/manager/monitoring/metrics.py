@@ -19,7 +19,7 @@ from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers
 from swarmd.api.networking import network_addresses
 from swarmd.api.scheduling import node_problems
-from swarmd.clock import iter_cooperatively
+from swarmd.concurrency import iter_cooperatively
 from swarmd.store import Created, Deleted, ReadTx, Select, Store, Updated, Watcher, by
 from workers.manager.guard import Guard
 from workers.manager.ipam import address_pool

@@ -13,7 +13,8 @@ from swarmd import api
 from swarmd.api import labels, tasks
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.settings import options
-from swarmd.clock import Clock, iter_cooperatively
+from swarmd.clock import Clock
+from swarmd.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, Created, ReadTx, Select, Store, Updated, WriteTx, by
 from workers.manager.orchestrators.loop import Loop
 

@@ -12,7 +12,8 @@ from swarmd.api.lifecycle.moves import find_pair
 from swarmd.api.releases import canaries
 from swarmd.api.scheduling import pairs
 from swarmd.api.settings import options
-from swarmd.clock import Clock, iter_cooperatively
+from swarmd.clock import Clock
+from swarmd.concurrency import iter_cooperatively
 from swarmd.store import (
     AnyChange,
     Deleted,

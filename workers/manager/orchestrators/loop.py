@@ -16,7 +16,8 @@ from typing import Any, Final
 
 from sortedcontainers import SortedList
 
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import wait_event
 from swarmd.errors import SwarmError
 from swarmd.store import AnyChange, Committed, Event, Select, Store, Watcher, WriteTx
 from workers.manager.guard import Guard, SkippedError, is_fault

@@ -8,7 +8,7 @@ from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle.moves import Reason
-from swarmd.clock import iter_cooperatively
+from swarmd.concurrency import iter_cooperatively
 from swarmd.errors import FailedPreconditionError
 from swarmd.logs import fields, get_logger
 from swarmd.store import AnyChange, Select, Updated, WriteTx, by

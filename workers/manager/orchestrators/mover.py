@@ -10,7 +10,8 @@ from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle.moves import source_id
-from swarmd.clock import Clock, iter_cooperatively
+from swarmd.clock import Clock
+from swarmd.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, Select, Store, by
 from workers.manager.orchestrators import actions, event_filters, move_plan, moves
 from workers.manager.orchestrators.loop import Change, TimedLoop

@@ -9,7 +9,8 @@ from swarmd import api, ids
 from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.runtime import images
-from swarmd.clock import Clock, iter_cooperatively
+from swarmd.clock import Clock
+from swarmd.concurrency import iter_cooperatively
 from swarmd.logs import fields, get_logger
 from swarmd.store import (
     AnyChange,

@@ -15,7 +15,7 @@ from swarmd.api import networks, nodes, services, tasks
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.scheduling import pairs
-from swarmd.clock import iter_cooperatively
+from swarmd.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, Deleted, ReadTx, Select, Updated, WriteTx, by
 from workers.manager import slots
 from workers.manager.orchestrators import manual_starts, new_task, restarts

@@ -17,7 +17,8 @@ from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.api.releases import canaries
-from swarmd.clock import Clock, iter_cooperatively
+from swarmd.clock import Clock
+from swarmd.concurrency import iter_cooperatively
 from swarmd.logs import fields, get_logger
 from swarmd.store import AnyChange, ReadTx, Select, Store, WriteTx, by
 from workers.manager import slots

@@ -13,7 +13,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.ipc.messages import Quorum, Up
 from swarmd.logs import fields, get_logger

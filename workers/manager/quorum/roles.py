@@ -11,7 +11,8 @@ from typing import Final
 from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.enums import enum_name
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Select, Store, Updated, Watcher, WriteTx

@@ -9,7 +9,8 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import nodes, tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.clock import Clock, iter_cooperatively
+from swarmd.clock import Clock
+from swarmd.concurrency import iter_cooperatively
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, Watcher, by

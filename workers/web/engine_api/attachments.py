@@ -18,7 +18,8 @@ from grpc import aio
 from swarmd import api, logs
 from swarmd.api import tasks
 from swarmd.api.protos.resource_pb2_grpc import ResourceAllocatorStub
-from swarmd.clock import SystemClock, time_limit
+from swarmd.clock import SystemClock
+from swarmd.concurrency import time_limit
 from swarmd.docker_json.tables import JsonObject
 from swarmd.errors import NotFoundError, SwarmError, UnavailableError
 from swarmd.rpc.errors import from_rpc_error

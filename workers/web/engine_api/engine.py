@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final, Self
 from urllib.parse import urlencode, urlsplit
 
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import UnavailableError
 from swarmd.rpc.unix_http import UnixConnection

@@ -14,7 +14,7 @@ from grpc import aio
 
 from swarmd import api, logs
 from swarmd.api.enums import ANY_ACTION
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.docker_json.enums import (
     AVAILABILITIES,
     NODE_STATES,

@@ -5,7 +5,7 @@ from collections.abc import AsyncGenerator, Iterator, Mapping
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.docker_json.tables import JsonObject
 from workers.web.engine_api import local_tasks, queries
 from workers.web.engine_api.host_processes import container_labels, container_name

@@ -24,7 +24,7 @@ from swarmd import api
 from swarmd.api import defaults, tasks, times
 from swarmd.api.protos.signals_pb2 import SignalReply, SignalRequest
 from swarmd.api.runtime import host_tasks
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.docker_json.field_codecs import ZERO_TIME, format_time
 from swarmd.docker_json.tables import JsonObject
 from swarmd.errors import InvalidArgumentError, UnavailableError

@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl
 import h11
 
 from swarmd import logs
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from workers.budgets import OverBudgetError
 from workers.web.http.callers import Caller
 from workers.web.http.limits import Account

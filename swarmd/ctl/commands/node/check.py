@@ -26,7 +26,7 @@ from swarmd.api import tasks
 from swarmd.api.networks import CARRIER, NODES, OVERLAY, overlay_drivers
 from swarmd.api.nodes import is_ready, why_unavailable
 from swarmd.api.scheduling import node_problems
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control

@@ -9,7 +9,8 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import defaults, tasks
 from swarmd.api.protos.exec_pb2 import ExecRequest
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.task_dirs import TaskDirs

@@ -28,7 +28,8 @@ from docker.utils import kwargs_from_env
 from requests import HTTPError, Response
 
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, run_in_task, time_limit, wait_event
+from swarmd.clock import Clock
+from swarmd.concurrency import run_in_task, time_limit, wait_event
 from swarmd.https_adapter import HttpsAdapter
 from swarmd.logs import fields, get_logger
 from workers.agent.executors.docker import lifetime, state, stream

@@ -12,7 +12,7 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api.protos.exec_pb2 import ExecOutput, ExecRequest
 from swarmd.api.runtime import exec_requests
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.system import archives, libc
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.output import FrameDecoder

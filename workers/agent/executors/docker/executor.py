@@ -12,7 +12,8 @@ from urllib.parse import urlsplit
 from swarmd import api
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError
 from swarmd.logs import fields, get_logger

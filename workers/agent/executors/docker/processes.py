@@ -15,7 +15,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from swarmd.clock import Clock, wait_readable
+from swarmd.clock import Clock
+from swarmd.concurrency import wait_readable
 from swarmd.state.mirror import MirroredFile
 from swarmd.state.state_dir import StateDir
 from swarmd.system import libc

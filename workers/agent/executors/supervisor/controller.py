@@ -27,7 +27,8 @@ from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.runtime import confinement
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.settings import options
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import MountedVolume

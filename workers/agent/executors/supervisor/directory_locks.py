@@ -12,7 +12,7 @@ from swarmd import api
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.runtime import data_locks
 from swarmd.api.settings import options
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from workers.agent.executors.errors import GoneError, InProgressError
 from workers.agent.executors.supervisor import program
 from workers.agent.executors.supervisor.link import Link

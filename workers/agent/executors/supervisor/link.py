@@ -15,7 +15,8 @@ from typing import Final
 
 from swarmd.api import tasks
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, sleep_aligned, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import sleep_aligned, time_limit
 from swarmd.logs import fields, get_logger
 from swarmd.system import libc
 from workers.agent.executors.errors import GoneError, TemporaryError

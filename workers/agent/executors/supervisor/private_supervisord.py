@@ -10,7 +10,7 @@ import resource
 from pathlib import Path
 from typing import Final
 
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.launcher import python_command
 from swarmd.state import supervisord_files
 from swarmd.state.state_dir import make_socket_directory, update_file, usual_supervisord_socket

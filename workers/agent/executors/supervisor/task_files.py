@@ -20,7 +20,7 @@ from swarmd.api.releases.artifact_sources import is_inner_directory
 from swarmd.api.releases.artifacts import Release
 from swarmd.api.settings import options
 from swarmd.artifacts.limits import ArtifactError
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.state.artifact_dirs import make_traversable
 from swarmd.state.state_dir import PRIVATE_DIR
 from workers.agent.artifacts.cache import ArtifactCache, Request

@@ -5,7 +5,8 @@ import contextlib
 from collections.abc import Callable, Collection
 from typing import Final
 
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from swarmd.system.commands import CommandError
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress import conntrack, liveness, plan, rollback, routes, virtual_ips

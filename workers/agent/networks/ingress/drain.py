@@ -12,7 +12,8 @@ from typing import Final
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.settings import options
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress import conntrack
 from workers.agent.networks.ingress.listeners import list_listeners, list_task_listeners

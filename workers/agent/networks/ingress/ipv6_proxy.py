@@ -13,7 +13,8 @@ from collections.abc import Coroutine, Iterable
 from typing import Any, Final
 
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.clock import Clock, time_limit, wait_readable
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit, wait_readable
 from swarmd.logs import fields, get_logger
 from workers.agent.networks.ingress.plan import Plan, PortKey
 from workers.agent.networks.ingress.rules import ManagedTable

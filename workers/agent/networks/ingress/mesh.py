@@ -13,7 +13,8 @@ from swarmd.api import networks
 from swarmd.api.networking import endpoints
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.api.tasks import is_wanted_job
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from swarmd.logs import fields, get_logger
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress import (

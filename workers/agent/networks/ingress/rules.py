@@ -11,7 +11,8 @@ import socket
 from collections.abc import Callable
 from typing import Final, NoReturn
 
-from swarmd.clock import Clock, wait_readable
+from swarmd.clock import Clock
+from swarmd.concurrency import wait_readable
 from swarmd.logs import fields, get_logger
 from swarmd.system.commands import CommandError, run_async
 from workers.agent.networks.ingress import tables

@@ -15,7 +15,7 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.networking import endpoints
-from swarmd.clock import time_limit
+from swarmd.concurrency import time_limit
 from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.task_dirs import TaskDirs

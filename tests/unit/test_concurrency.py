@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from swarmd.clock import iter_cooperatively, time_limit, wait_event
+from swarmd.concurrency import iter_cooperatively, time_limit, wait_event
 from tests.fakes.clock import FakeClock
 
 
