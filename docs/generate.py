@@ -23,8 +23,8 @@ from swarmd.ctl.main import main as swarmctl
 from swarmd.store import Store
 from swarmd.store.memory import MemoryBackend
 from swarmd.store.quota import QuotaUsage
+from workers.common.metrics import task_metrics
 from workers.manager.monitoring.metrics import ServiceCounters, StoreCollector
-from workers.metrics import task_metrics
 from workers.simulation.__main__ import main as simulation
 
 REFERENCE_DIR: Final = Path(__file__).parent / "reference"

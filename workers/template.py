@@ -11,7 +11,6 @@ import gc
 import importlib
 import json
 import os
-import signal
 import socket
 import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -19,11 +18,10 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from swarmd.ipc.environment import TEMPLATE_FD
-from swarmd.system.libc import LIBC
+from swarmd.system.libc import kill_on_parent_exit
 
 _MAX_REQUEST_BYTES: Final = 1 << 20
 _MAX_DESCRIPTORS: Final = 64
-_SET_PDEATHSIG: Final = 1  # see prctl(2)
 # Indexes into /proc/self/stat, counted from the field after the command name.
 _ARGV: Final = 45  # arg_start, followed by arg_end
 ENVIRONMENT: Final = 47  # env_start, followed by env_end
@@ -83,7 +81,7 @@ def _run_child(
     _renumber(descriptors, request["descriptors"])
     set_process_title(sys.executable, "-P", "-m", request["module"])
     gc.enable()
-    from workers.program import run_worker  # noqa: PLC0415 - already loaded by now
+    from workers.common.program import run_worker  # noqa: PLC0415 - already loaded by now
 
     run_worker(request["module"].rpartition(".")[2], main)
 
@@ -114,7 +112,7 @@ def overwrite_strings(field_index: int, strings: Sequence[str]) -> None:
 
 def exit_with_parent() -> None:
     """Request SIGKILL from the kernel when the parent exits."""
-    LIBC.prctl(_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+    kill_on_parent_exit()
 
 
 if __name__ == "__main__":

@@ -21,10 +21,10 @@ from swarmd.cli.options import (
     source_warnings,
     with_live_changes,
 )
+from swarmd.command_line.masked_group import MaskedGroup
+from swarmd.command_line.shell_completion import completion_command
 from swarmd.config import NodeConfig
 from swarmd.errors import InvalidArgumentError
-from swarmd.masked_group import MaskedGroup
-from swarmd.shell_completion import completion_command
 from swarmd.state.state_dir import StateDir
 from swarmd.system.stdio import guard_stdio
 

@@ -8,7 +8,7 @@ import click
 
 from swarmd.cli import lifecycle
 from swarmd.cli.options import is_explicit
-from swarmd.timeouts import Timeout
+from swarmd.command_line.timeouts import Timeout
 
 
 def shutdown_deadline(timeout: float) -> float:

@@ -13,8 +13,8 @@ from typing import Any, Final, NamedTuple
 import click
 from click.shell_completion import CompletionItem
 
+from swarmd.command_line.masked_group import MaskedGroup
 from swarmd.ctl import ignored_flags
-from swarmd.masked_group import MaskedGroup
 from swarmd.system.stdio import guard_stdio
 
 _DEFAULT_SECTION: Final = "Commands"

@@ -5,9 +5,9 @@ from typing import Final
 import click
 
 from swarmd import __version__
+from swarmd.command_line.shell_completion import completion_command
 from swarmd.ctl.click_extensions import PROCESS_MANAGER_COMMANDS, AliasedGroup, LazyCommand
 from swarmd.ctl.settings import DEFAULT_SOCKET, read_settings
-from swarmd.shell_completion import completion_command
 
 _PACKAGE: Final = "swarmd.ctl.commands"
 _WORKLOADS: Final = "Workloads"

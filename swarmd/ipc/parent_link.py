@@ -25,7 +25,7 @@ class ParentLink:
     async def updates(self) -> AsyncIterator[Down]:
         """Yield the messages that follow Configure, until the parent exits.
 
-        Only one consumer is supported. workers.program handles LogLevel and UnlockKey itself.
+        Only one consumer is supported. The worker runtime handles LogLevel and UnlockKey itself.
         """
         while (message := await self._updates.get()) is not None:
             yield message

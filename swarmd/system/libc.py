@@ -7,6 +7,7 @@ Builds that target an old glibc, such as conda's, omit `os.pidfd_open`, `os.memf
 import ctypes
 import errno
 import os
+import signal
 from typing import Final
 
 LIBC: Final = ctypes.CDLL(None, use_errno=True)
@@ -16,6 +17,7 @@ _SYS_PIDFD_SEND_SIGNAL: Final = 424
 _SYS_PIDFD_OPEN: Final = 434
 _SYS_CLOSE_RANGE: Final = 436
 _MFD_CLOEXEC: Final = 1
+_PR_SET_PDEATHSIG: Final = 1
 
 
 def check(result: int) -> int:
@@ -53,3 +55,8 @@ def closerange(first: int, end: int) -> None:
 def memfd_create(name: str) -> int:
     """Create an anonymous in-memory file and return its close-on-exec descriptor."""
     return check(LIBC.memfd_create(name.encode(), _MFD_CLOEXEC))
+
+
+def kill_on_parent_exit() -> None:
+    """Request SIGKILL for when the parent exits. Check afterward that it has not already exited."""
+    LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)

@@ -14,7 +14,7 @@ from pathlib import Path
 from swarmd.errors import CannotBootError, CorruptStateError, SwarmError
 from swarmd.ipc.messages import Managers, NodeChanged, Ready, Status
 from swarmd.ipc.parent_link import ParentLink
-from workers.program import run_worker
+from workers.common.program import run_worker
 
 NAME, *BEHAVIOUR = sys.argv[1:]
 

@@ -1,6 +1,6 @@
 """Fuzz target: netlink framing terminates, and parsed attributes survive re-encoding."""
 
-from workers.agent.networks.ingress import netlink
+from workers.common.nftables import netlink
 
 _ATTRIBUTES = netlink.pack_attribute(1 | netlink.NESTED, netlink.pack_attribute(2, b"abcde"))
 SEEDS = [netlink.pack_message(256, netlink.DUMP, _ATTRIBUTES + netlink.pack_attribute(3, b"")) * 2]

@@ -11,8 +11,8 @@ import pytest
 from tests.integration.test_network_isolation import Cluster, sh
 from tests.support.cluster import wait
 from tests.support.networks import Host, NetNode, lan
+from workers.agent.executors.supervisor.isolation import cgroup_mount
 from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS
-from workers.agent.networks.isolation.processes import cgroup_mount
 
 NODE, NODE_IPV6, SECOND_ADDRESS = "10.0.0.1", "fd77::1", "10.0.0.101"
 SERVER = """

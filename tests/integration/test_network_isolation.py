@@ -19,7 +19,7 @@ from swarmd import api
 from tests.support.cluster import wait
 from tests.support.networks import Host, Lan, NetNode, lan
 from tests.support.paths import ROOT
-from workers.agent.networks.isolation.processes import cgroup_mount
+from workers.agent.executors.supervisor.isolation import cgroup_mount
 from workers.agent.networks.overlay.desired import VXLAN_IDS
 
 DATA_PATH = "10.0.0.102"

@@ -28,8 +28,8 @@ from tests.support import builders
 from tests.support.cluster import wait
 from workers.agent.certificates.enrollment import enroll
 from workers.agent.certificates.renewal import Renewal
-from workers.agent.session.dialer import Dialer
-from workers.agent.session.remotes import Remotes
+from workers.agent.remotes import Remotes
+from workers.common.dialer import Dialer
 from workers.manager.ca.server import CAServer
 from workers.manager.ca.signer import Signer
 from workers.manager.quorum.addresses import AddressBook

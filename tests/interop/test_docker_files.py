@@ -12,11 +12,11 @@ from swarmd.security import key_file, unlock_key
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
 from swarmd.security.key_file import LockedError
+from swarmd.state import task_file
 from swarmd.state.state_dir import StateDir
 from tests.interop.docker_hosts import DockerHost, docker_host
 from tests.support.cluster import wait
 from tests.support.networks import lan
-from workers.agent.tasks import task_file
 
 pytestmark = pytest.mark.interop
 

@@ -11,7 +11,7 @@ from typing import Self
 import psutil
 
 from tests.support.debian import Shell
-from workers.agent.networks.isolation.processes import cgroup_mount
+from workers.agent.executors.supervisor.isolation import cgroup_mount
 
 _COMMAND_TIMEOUT = 900
 _ENVIRONMENT = (

@@ -18,7 +18,7 @@ import pytest
 from tests.support.cluster import wait
 from tests.support.networks import Host, NetNode, lan
 from tests.support.paths import ROOT
-from workers.agent.networks.isolation.processes import cgroup_mount
+from workers.agent.executors.supervisor.isolation import cgroup_mount
 
 STUB = "/run/systemd/resolve/stub-resolv.conf"
 VPN_RULES = {

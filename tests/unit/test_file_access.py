@@ -40,6 +40,7 @@ REVIEWED = {
     # The host's configuration and cgroups.
     "docker/dns/contents.py": "read_bytes read_text",
     "supervisor/cgroup.py": "mkdir open read_text walk write_text",
+    "supervisor/isolation.py": "mkdir",
     "supervisor/plugin/child.py": "open",
     "supervisor/resolver.py": "read_text",
     "supervisor/system_locale.py": "read_bytes",

@@ -6,7 +6,7 @@ import pytest
 
 from tests.fakes.clock import FakeClock
 from tests.support.descriptors import no_descriptors
-from workers.memory_trim import MemoryTrimmer, should_trim
+from workers.common.memory_trim import MemoryTrimmer, should_trim
 
 MEBIBYTE = 1 << 20
 

@@ -7,9 +7,9 @@ import pytest
 
 from swarmd.api.scheduling.node_problems import ProblemKind
 from tests.fakes.clock import FakeClock
-from workers import reconcile
 from workers.agent.problems import Problems
-from workers.reconcile import Failures, ReconcileLoop, reporting_to
+from workers.common import reconcile
+from workers.common.reconcile import Failures, ReconcileLoop, reporting_to
 
 
 class Subject:

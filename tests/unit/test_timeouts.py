@@ -4,8 +4,8 @@ import click
 import pytest
 
 from swarmd.cli.main import main as swarmd
+from swarmd.command_line.timeouts import Timeout
 from swarmd.ctl.main import main as swarmctl
-from swarmd.timeouts import Timeout
 
 
 @pytest.mark.parametrize(

@@ -47,19 +47,19 @@ from workers.agent.certificates.renewal import Renewal
 from workers.agent.executors.choose import Engines, choose_engines
 from workers.agent.offline import run_offline
 from workers.agent.problems import Problems
+from workers.agent.remotes import Remotes
 from workers.agent.runtime import Runtime
 from workers.agent.session import witness
 from workers.agent.session.address_monitor import watch_address
 from workers.agent.session.description import Describer
-from workers.agent.session.dialer import Dialer
 from workers.agent.session.manager_contact import STARTUP_GRACE_SECONDS
 from workers.agent.session.problem_publisher import ProblemPublisher
-from workers.agent.session.remotes import Remotes
 from workers.agent.session.vitals import VitalsSampler
 from workers.agent.task_logs.retained import RetainedLogs
 from workers.agent.tasks.task_db import TaskDb
 from workers.agent.worker_metrics import serve_metrics
-from workers.program import run_worker
+from workers.common.dialer import Dialer
+from workers.common.program import run_worker
 
 log = get_logger(__name__)
 _PEERS: Final = "list of managers"

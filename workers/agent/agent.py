@@ -38,14 +38,15 @@ from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import check_clock
 from swarmd.state import peers_file
 from swarmd.state.peers_file import Remote
+from workers.agent.remotes import BAD, GOOD, Remotes
 from workers.agent.session.address_monitor import AddressChangedError
+from workers.agent.session.description import DescriptionChangedError
 from workers.agent.session.log_publisher import LogPublisher
-from workers.agent.session.remotes import BAD, GOOD, Remotes
 from workers.agent.session.reporter import Reporter
 from workers.agent.session.session import MetadataSource, Session, first_error
 from workers.agent.task_logs.retained import RetainedLogs
 from workers.agent.tasks.task_set import TaskSet
-from workers.reconcile import ReconcileLoop
+from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
 
@@ -67,10 +68,6 @@ _REJECTIONS: Final = {
     ),
     NodeCondition.REMOVED: "this node was removed from the swarm: run `swarmd leave` to clean up",
 }
-
-
-class DescriptionChangedError(SwarmError):
-    """The node description changed, so the agent must register again. Not a failure."""
 
 
 class CertificateExpiringError(SwarmError):

@@ -15,8 +15,8 @@ from swarmd.state.state_dir import StateDir
 from workers.agent.agent import Agent
 from workers.agent.executors.choose import Engines
 from workers.agent.problems import Problems
+from workers.agent.remotes import Remotes
 from workers.agent.runtime import Runtime
-from workers.agent.session.remotes import Remotes
 from workers.agent.tasks.task_db import TaskDb
 
 _REPAIR_SECONDS: Final = 3.0  # for this node's manager to issue a new certificate

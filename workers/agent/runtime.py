@@ -28,6 +28,7 @@ from swarmd.ipc.parent_link import ParentLink
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
+from workers.agent import own_manager
 from workers.agent.agent import Agent
 from workers.agent.artifacts.cache import ArtifactCache
 from workers.agent.artifacts.links import CurrentLinks
@@ -41,18 +42,18 @@ from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress.mesh import RoutingMesh
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.overlay.encryption import Encryption
+from workers.agent.node_shutdown import shut_down
 from workers.agent.problems import Problems
-from workers.agent.session import description, own_manager
-from workers.agent.session.remotes import Remotes
+from workers.agent.remotes import Remotes
+from workers.agent.session import description
 from workers.agent.session.reporter import Reporter
 from workers.agent.status import StatusReporter
 from workers.agent.task_logs.archive import LogArchive
 from workers.agent.tasks.boots import Boot
 from workers.agent.tasks.config_cache import ConfigCache
-from workers.agent.tasks.node_shutdown import shut_down
 from workers.agent.tasks.task_db import TaskDb
 from workers.agent.tasks.task_set import TaskSet
-from workers.reconcile import reporting_to
+from workers.common.reconcile import reporting_to
 
 
 class Runtime:

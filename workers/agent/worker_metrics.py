@@ -9,7 +9,7 @@ from swarmd.clock import Clock
 from swarmd.errors import CannotBootError
 from swarmd.security.identity import MANAGER
 from workers.agent.tasks.task_set import TaskSet
-from workers.reconcile import Failures
+from workers.common.reconcile import Failures
 
 _POLL_SECONDS: Final = 1.0
 
@@ -32,7 +32,7 @@ async def serve_metrics(
 async def _serve_until_promoted(
     address: str, tasks: TaskSet, role: Callable[[], str], clock: Clock
 ) -> None:
-    from workers import metrics, wsgi  # noqa: PLC0415 - most nodes serve no metrics
+    from workers.common import metrics, wsgi  # noqa: PLC0415 - most nodes serve no metrics
 
     app = metrics.create_app(metrics.TaskCollector(tasks.task_statuses, asyncio.get_running_loop()))
     async with AsyncExitStack() as stack:

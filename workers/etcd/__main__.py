@@ -20,6 +20,7 @@ from swarmd.store.etcd import EtcdClient
 from swarmd.store.etcd.lease import GUARD_SOCKET
 from swarmd.store.quota import QuotaUsage
 from swarmd.system.etcd_program import find_etcd
+from workers.common.program import run_worker
 from workers.etcd.command import command_line
 from workers.etcd.force_new_cluster import prepare_quorum
 from workers.etcd.latency import LatencyMonitor
@@ -27,7 +28,6 @@ from workers.etcd.lease_guard import LeaseGuard
 from workers.etcd.member import CLIENT_SOCKET, Member, describe
 from workers.etcd.peer_listener import PeerListener
 from workers.etcd.tunnel import Tunnels
-from workers.program import run_worker
 
 log = get_logger(__name__)
 _POLL_SECONDS: Final = 0.25

@@ -19,6 +19,7 @@ from swarmd.store import Store
 from swarmd.store.etcd import EtcdClient
 from swarmd.store.write_buffer import WriteBuffer
 from swarmd.system.etcd_program import find_etcd
+from workers.common.program import run_worker
 from workers.manager.addresses import AdvertiseAddress
 from workers.manager.manager import Manager
 from workers.manager.quorum.addresses import AddressBook
@@ -29,7 +30,6 @@ from workers.manager.startup.encrypted_store import open_backend
 from workers.manager.startup.locked import wait_unlocked
 from workers.manager.startup.option_warnings import option_status
 from workers.manager.startup.ports import Ports
-from workers.program import run_worker
 
 log = get_logger(__name__)
 

@@ -8,14 +8,14 @@ from swarmd.ipc.parent_link import ParentLink
 from swarmd.logs import fields, get_logger
 from swarmd.state.dynamic_ports import DynamicPorts
 from swarmd.state.state_dir import StateDir
+from workers.common.program import run_worker
+from workers.common.reconcile import reporting_to
 from workers.names import standby
 from workers.names.redirect import Redirect, remove
 from workers.names.server import Server
 from workers.names.setup import create_resolver, load_snapshot
 from workers.names.shared_address import SHARED_ADDRESS, SharedAddress, is_used_by_host
 from workers.names.state_files import watch_file
-from workers.program import run_worker
-from workers.reconcile import reporting_to
 
 log = get_logger(__name__)
 

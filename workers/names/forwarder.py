@@ -20,7 +20,7 @@ from swarmd.clock import Clock
 from swarmd.concurrency import time_limit
 from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import LOOPBACK
-from workers.budgets import Budget, Limit, OverBudgetError
+from workers.common.budgets import Budget, Limit, OverBudgetError
 from workers.names.answers import ZONE
 from workers.names.exchange import has_question, query_tcp, query_udp
 from workers.names.messages import Code, Query, Type, write_error, write_name

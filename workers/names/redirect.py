@@ -18,9 +18,9 @@ from typing import Final
 from swarmd.clock import Clock
 from swarmd.state.dns_clients import LOOPBACK
 from swarmd.state.dynamic_ports import PortMappings
-from workers.agent.networks.ingress.rules import ManagedTable, delete_table
-from workers.agent.networks.ingress.tables import Chain, Elements, Table
-from workers.reconcile import ReconcileLoop
+from workers.common.nftables.rules import ManagedTable, delete_table
+from workers.common.nftables.tables import Chain, Elements, Table
+from workers.common.reconcile import ReconcileLoop
 
 _NAME: Final = "swarmd-names"
 

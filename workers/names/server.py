@@ -13,7 +13,7 @@ from typing import Final, Self
 
 from swarmd.concurrency import time_limit
 from swarmd.logs import fields, get_logger
-from workers.budgets import ConnectionTable, Limit, OverBudgetError, Slot
+from workers.common.budgets import ConnectionTable, Limit, OverBudgetError, Slot
 from workers.names.exchange import LENGTH
 from workers.names.messages import MAX_QUERY_BYTES
 from workers.names.resolver import Resolver

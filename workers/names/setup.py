@@ -7,10 +7,9 @@ from pathlib import Path
 from swarmd import api
 from swarmd.api.protos.discovery_pb2 import FollowResponse
 from swarmd.clock import Clock
-from swarmd.state import mirror
+from swarmd.state import cache_files, mirror
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.state_dir import StateDir
-from workers.agent.networks import cache_files
 from workers.names.forwarder import Forwarder
 from workers.names.resolver import Resolver
 from workers.names.snapshots import Snapshot

@@ -5,9 +5,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from swarmd.api.protos.discovery_pb2 import FollowResponse
-from swarmd.state import mirror
+from swarmd.state import cache_files, mirror
 from swarmd.system.path_events import watch_files
-from workers.agent.networks import cache_files
 
 
 def read_discovery(path: Path) -> FollowResponse | None:

@@ -13,12 +13,12 @@ from random import Random
 from typing import Final, Self
 
 from swarmd.errors import ResourceExhaustedError, UnavailableError
+from swarmd.state import task_file
 from swarmd.state.state_dir import StateDir
+from swarmd.state.task_file import Record
 from swarmd.store import MemoryBackend, Row
 from workers.agent.problems import Problems
-from workers.agent.tasks import task_file
 from workers.agent.tasks.task_db import TaskDb
-from workers.agent.tasks.task_file import Record
 from workers.simulation.clock import SimulatedClock
 
 _SLOW_COMMIT_SECONDS: Final = 0.3

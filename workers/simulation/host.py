@@ -14,10 +14,10 @@ from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.agent import Agent
 from workers.agent.executors.choose import Engines
-from workers.agent.session.remotes import Remotes
+from workers.agent.node_shutdown import shut_down
+from workers.agent.remotes import Remotes
 from workers.agent.session.reporter import Reporter
 from workers.agent.tasks.boots import Boot
-from workers.agent.tasks.node_shutdown import shut_down
 from workers.agent.tasks.task_set import TaskSet
 from workers.simulation import coverage
 from workers.simulation.clock import SimulatedClock

@@ -13,7 +13,7 @@ from swarmd.errors import CannotBootError
 from swarmd.ipc.environment import LISTENERS, USER_LISTENERS
 from swarmd.ipc.messages import Ready
 from swarmd.ipc.parent_link import ParentLink
-from workers.program import run_worker
+from workers.common.program import run_worker
 from workers.web.dashboard.launcher import DashboardLauncher
 from workers.web.engine_api.app import EngineApi
 from workers.web.host import Host

@@ -60,5 +60,10 @@ def addresses(attachments: Iterable[api.NetworkAttachment]) -> dict[str, str]:
     return {
         attachment.network.id: attachment.addresses[0].partition("/")[0]
         for attachment in attachments
-        if attachment.addresses and attachment.network.driver_state.name == networks.NODES
+        if is_managed(attachment)
     }
+
+
+def is_managed(attachment: api.NetworkAttachment) -> bool:
+    """Return whether the attachment has an address on a network that swarmd manages."""
+    return attachment.network.driver_state.name == networks.NODES and bool(attachment.addresses)

@@ -17,6 +17,7 @@ from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.releases import deployments
 from swarmd.api.releases.verdicts import Progress, Verdict
+from swarmd.command_line.timeouts import Timeout
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.deployments import Starter, UnsupportedError, call
 from swarmd.ctl.client.resolve import list_labelled
@@ -28,7 +29,6 @@ from swarmd.ctl.rollout.converge import Advisor, warn_of_node_problems
 from swarmd.ctl.rollout.progress import ProgressDisplay
 from swarmd.ctl.rollout.unclean_stops import UncleanStops
 from swarmd.errors import ExitStatus
-from swarmd.timeouts import Timeout
 
 Command = Callable[..., Any]
 _NO_LIMIT_SECONDS: Final = 1e9

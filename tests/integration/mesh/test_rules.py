@@ -7,9 +7,9 @@ from swarmd.clock import SystemClock
 from swarmd.system.commands import run_async
 from tests.support.namespaces import enter_network_namespace
 from tests.support.networks import lan
-from workers.agent.networks.ingress import rules as module
-from workers.agent.networks.ingress.rules import ManagedTable
-from workers.agent.networks.ingress.tables import Elements, Table
+from workers.common.nftables import rules as module
+from workers.common.nftables.rules import ManagedTable
+from workers.common.nftables.tables import Elements, Table
 
 
 def make_table(ports):

@@ -9,11 +9,11 @@ import pytest
 from swarmd import api
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundNode
 from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.state import cache_files
 from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock
 from workers.agent.executors.choose import choose_engines
 from workers.agent.executors.docker import ownership
-from workers.agent.networks import cache_files
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.isolation.forwarding import Forwarding
 from workers.agent.networks.overlay.driver import OverlayDriver

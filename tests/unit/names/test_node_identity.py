@@ -6,8 +6,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundNode
+from swarmd.state import cache_files
 from swarmd.state.state_dir import StateDir
-from workers.agent.networks import cache_files
 from workers.names.setup import load_snapshot
 
 

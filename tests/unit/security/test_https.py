@@ -20,7 +20,7 @@ from swarmd.artifacts import http_requests
 from swarmd.ctl.client import registry
 from swarmd.security import external_ca, tls
 from workers.agent.executors.docker import engine
-from workers.engine_stream import EngineAddress
+from workers.common.engine_stream import EngineAddress
 from workers.manager.alerts import http_client
 
 PEM = serialization.Encoding.PEM

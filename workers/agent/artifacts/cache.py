@@ -36,7 +36,7 @@ from swarmd.system.libc import LIBC
 from swarmd.system.trees import remove_tree
 from workers.agent.artifacts.links import CurrentLinks
 from workers.agent.artifacts.managers import Managers
-from workers.reconcile import Failures
+from workers.common.reconcile import Failures
 
 log = get_logger(__name__)
 

@@ -19,7 +19,7 @@ from typing import Any, Final
 from swarmd.artifacts import limits, unpack
 from swarmd.errors import SwarmError
 from swarmd.state.state_dir import PRIVATE_DIR
-from workers.agent.executors.supervisor.plugin.child import die_with_parent
+from swarmd.system.libc import kill_on_parent_exit
 
 _MAX_DATA_BYTES: Final = 512 << 20  # an archive chooses the size of its headers and dictionary
 _REPORT_SECONDS: Final = 0.5
@@ -71,7 +71,9 @@ def _print(line: str) -> None:
 
 def main() -> int:
     request = json.load(sys.stdin)
-    die_with_parent(request["parent"])
+    kill_on_parent_exit()
+    if os.getppid() != request["parent"]:
+        return 1
     _, hard = resource.getrlimit(resource.RLIMIT_DATA)
     if hard == resource.RLIM_INFINITY or hard > _MAX_DATA_BYTES:
         resource.setrlimit(resource.RLIMIT_DATA, (_MAX_DATA_BYTES, hard))

@@ -24,7 +24,7 @@ from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.state.artifact_dirs import ArtifactDirs, make_traversable
 from swarmd.state.state_dir import fsync_path
-from workers.reconcile import Failures
+from workers.common.reconcile import Failures
 
 log = get_logger(__name__)
 

@@ -15,7 +15,7 @@ from swarmd.clock import Clock
 from swarmd.errors import Status, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.node_calls import NodeStream
-from workers.reconcile import Failures
+from workers.common.reconcile import Failures
 
 log = get_logger(__name__)
 

@@ -31,9 +31,9 @@ from workers.agent.certificates.enrollment import (
     replace_misdated,
     wait_issued,
 )
-from workers.agent.session.dialer import Dialer
-from workers.agent.session.remotes import BAD, Remotes
-from workers.reconcile import Failures
+from workers.agent.remotes import BAD, Remotes
+from workers.common.dialer import Dialer
+from workers.common.reconcile import Failures
 
 log = get_logger(__name__)
 

@@ -17,11 +17,11 @@ from swarmd.errors import SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
 from workers.agent.csi import records
 from workers.agent.csi.node_plugin import NodePlugin
-from workers.agent.csi.reports import VolumeReports
 from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.session.assignments import VolumeChanges
-from workers.reconcile import Failures
+from workers.agent.session.volume_reports import VolumeReports
+from workers.common.reconcile import Failures
 
 log = get_logger(__name__)
 

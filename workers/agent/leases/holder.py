@@ -28,7 +28,7 @@ from workers.agent.executors.errors import (
     RejectedError,
     TemporaryError,
 )
-from workers.reconcile import Failures
+from workers.common.reconcile import Failures
 
 log = get_logger(__name__)
 

@@ -28,10 +28,11 @@ from swarmd.clock import Clock
 from swarmd.errors import SwarmError, UnimplementedError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.errors import from_rpc_error
+from swarmd.state import cache_files
 from swarmd.state.mirror import MirroredFile
 from swarmd.state.state_dir import swap_file
-from workers.agent.networks import cache_files, node_addresses
-from workers.reconcile import Failures
+from workers.agent.networks import node_addresses
+from workers.common.reconcile import Failures
 
 log = get_logger(__name__)
 _FIRST_RETRY_SECONDS: Final = 0.1

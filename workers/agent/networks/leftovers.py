@@ -11,9 +11,8 @@ from pathlib import Path
 
 from swarmd import api
 from swarmd.errors import SwarmError
-from swarmd.state import mirror
+from swarmd.state import cache_files, mirror
 from swarmd.state.state_dir import StateDir
-from workers.agent.networks import cache_files
 from workers.agent.networks.ingress import routes
 from workers.agent.networks.isolation import bound_ports, packet_filter
 from workers.agent.networks.overlay import firewall, plan

@@ -10,14 +10,15 @@ from collections.abc import Iterator
 from ipaddress import IPv4Interface
 
 from swarmd.system import sample_node as sample
-from workers.agent.networks.ingress import ipv6_proxy, tables, virtual_ips
+from workers.agent.networks.ingress import ipv6_proxy, virtual_ips
 from workers.agent.networks.ingress import ruleset as mesh
 from workers.agent.networks.ingress.plan import Attachment, Peer, Plan, PublishedPort
-from workers.agent.networks.ingress.tables import Table
 from workers.agent.networks.isolation import bound_ports, processes, ruleset
 from workers.agent.networks.isolation.process_table import is_old_host
 from workers.agent.networks.overlay import firewall
 from workers.agent.networks.overlay.desired import HostNetwork
+from workers.common.nftables import tables
+from workers.common.nftables.tables import Table
 from workers.names import redirect
 
 

@@ -14,7 +14,7 @@ from swarmd.api.nodes import QUORUM_PLUGIN
 from swarmd.api.scheduling import resources
 from swarmd.api.settings import kinds
 from swarmd.config import NodeConfig
-from swarmd.errors import CannotBootError, InvalidArgumentError
+from swarmd.errors import CannotBootError, InvalidArgumentError, SwarmError
 from swarmd.system.etcd_program import require_etcd
 
 _NANO: Final = 1_000_000_000
@@ -76,3 +76,7 @@ def _generic(text: str) -> list[api.GenericResource]:
     except InvalidArgumentError as error:
         msg = f"--generic-node-resources {text}: {error}"
         raise CannotBootError(msg) from error
+
+
+class DescriptionChangedError(SwarmError):
+    """The node description changed, so the agent must register again. Not a failure."""

@@ -26,7 +26,7 @@ from workers.agent.executors.errors import GoneError, RejectedError
 from workers.agent.session.session import first_error
 from workers.agent.task_logs.merge import Messages, Source, merge
 from workers.agent.task_logs.retained import RetainedLogs
-from workers.reconcile import Failures
+from workers.common.reconcile import Failures
 
 log = get_logger(__name__)
 

@@ -22,7 +22,7 @@ from swarmd.errors import (
     UnauthenticatedError,
 )
 from swarmd.logs import fields, get_logger
-from workers.reconcile import Failures
+from workers.common.reconcile import Failures
 
 log = get_logger(__name__)
 

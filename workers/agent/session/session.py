@@ -21,9 +21,9 @@ from swarmd.concurrency import time_limit
 from swarmd.errors import FailedPreconditionError, SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.errors import from_rpc_error
-from workers.agent.csi.reports import VolumeReports
 from workers.agent.session.assignments import continues
 from workers.agent.session.reporter import Reporter, Update
+from workers.agent.session.volume_reports import VolumeReports
 
 log = get_logger(__name__)
 MetadataSource = Callable[[], Sequence[tuple[str, str]]]

@@ -13,7 +13,7 @@ from swarmd.clock import Clock
 from swarmd.errors import UnimplementedError
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.system.ping import Pinger
-from workers.reconcile import Failures
+from workers.common.reconcile import Failures
 
 _PROBES: Final = 4
 _INTERVAL_SECONDS: Final = 0.25

@@ -14,7 +14,7 @@ from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import replace_file
-from workers.reconcile import ReconcileLoop
+from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
 

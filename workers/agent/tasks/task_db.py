@@ -19,11 +19,11 @@ from typing import Final, Self, TypeVar
 from swarmd import api
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock
+from swarmd.state import task_file
 from swarmd.state.state_dir import StateDir
+from swarmd.state.task_file import Changes, Record, Row, TaskFile
 from swarmd.state.write_behind import WriteBehind
 from workers.agent.problems import Problems
-from workers.agent.tasks import task_file
-from workers.agent.tasks.task_file import Changes, Record, Row, TaskFile
 
 T = TypeVar("T")
 _DAMAGE_WARNING_SECONDS: Final = 600.0

@@ -40,7 +40,7 @@ from workers.agent.tasks.reloads import mask_error, reload_task, run_command
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.statuses import Statuses
 from workers.agent.tasks.task_steps import Call, Step
-from workers.reconcile import Failures
+from workers.common.reconcile import Failures
 
 log = get_logger(__name__)
 

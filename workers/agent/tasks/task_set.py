@@ -23,6 +23,7 @@ from swarmd.concurrency import wait_event
 from swarmd.csi.driver import Drivers
 from swarmd.logs import fields, get_logger
 from swarmd.state.task_dirs import TaskDirs
+from swarmd.state.task_file import Record
 from workers.agent.artifacts.cache import ArtifactCache
 from workers.agent.csi.volume_set import VolumeSet, tasks_using
 from workers.agent.executors import Controller, Dependencies
@@ -40,7 +41,6 @@ from workers.agent.tasks.local_restarts import LocalRestarts, same_replica
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.statuses import Statuses
 from workers.agent.tasks.task_db import TaskDb
-from workers.agent.tasks.task_file import Record
 from workers.agent.tasks.task_manager import TaskManager, TrafficRouter
 from workers.agent.tasks.task_steps import Call
 

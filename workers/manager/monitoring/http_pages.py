@@ -16,8 +16,8 @@ from typing import Any, Final
 
 from swarmd.config import NodeConfig
 from swarmd.store import Store
+from workers.common.wsgi import App, serve
 from workers.manager.leadership import Component
-from workers.wsgi import App, serve
 
 _PLAIN: Final = [("Content-Type", "text/plain; charset=utf-8")]
 

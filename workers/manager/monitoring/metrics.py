@@ -21,11 +21,11 @@ from swarmd.api.networking import network_addresses
 from swarmd.api.scheduling import node_problems
 from swarmd.concurrency import iter_cooperatively
 from swarmd.store import Created, Deleted, ReadTx, Select, Store, Updated, Watcher, by
+from workers.common.metrics import TaskCollector, create_app
+from workers.common.wsgi import App
 from workers.manager.guard import Guard
 from workers.manager.ipam import address_pool
 from workers.manager.monitoring.job_successes import last_success
-from workers.metrics import TaskCollector, create_app
-from workers.wsgi import App
 
 _KINDS: Final = ("services", "networks", "secrets", "configs")
 _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})

@@ -10,7 +10,7 @@ from urllib.parse import parse_qs
 
 from swarmd import __version__, logs
 from swarmd.errors import Status, SwarmError
-from workers.budgets import OverBudgetError
+from workers.common.budgets import OverBudgetError
 from workers.web.engine_api import passthrough, system
 from workers.web.engine_api.queries import TrackedQuery
 from workers.web.host import Host

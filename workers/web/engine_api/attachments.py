@@ -23,11 +23,11 @@ from swarmd.concurrency import time_limit
 from swarmd.docker_json.tables import JsonObject
 from swarmd.errors import NotFoundError, SwarmError, UnavailableError
 from swarmd.rpc.errors import from_rpc_error
+from swarmd.state import engine_bridges
 from swarmd.state.dns_clients import DOCKER_RESOLVER, DnsClients
+from swarmd.state.dns_scope import dns_client_for
+from swarmd.state.engine_bridges import attachment_address, bridge_name
 from swarmd.state.state_dir import StateDir
-from workers.agent.executors import engine_bridges
-from workers.agent.executors.engine_bridges import attachment_address, bridge_name
-from workers.agent.networks.dns_scope import dns_client_for
 from workers.web.engine_api import local_tasks, passthrough, shadowed_names
 from workers.web.engine_api.engine import EngineClient
 from workers.web.engine_api.overlays import SHORT_ID_LENGTH, Overlays
@@ -198,7 +198,7 @@ class _Attacher:
 
     async def _call(self, method: str, request: Any) -> Any:
         """Call the agent's manager with this node's certificate, which also works on a worker."""
-        from workers.agent.session.dialer import Dialer  # noqa: PLC0415  loads cryptography
+        from workers.common.dialer import Dialer  # noqa: PLC0415  loads cryptography
 
         if not (address := _process(self._host, "agent").get("facts", {}).get("manager")):
             raise UnavailableError("cannot look up swarm networks: no manager is reachable")

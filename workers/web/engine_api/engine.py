@@ -16,7 +16,7 @@ from swarmd.concurrency import time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import UnavailableError
 from swarmd.rpc.unix_http import UnixConnection
-from workers.engine_stream import EngineAddress, EngineStream
+from workers.common.engine_stream import EngineAddress, EngineStream
 from workers.web.http.messages import Hijack, HttpError, RawStream, Request
 
 _SOCKET: Final = Path("/var/run/docker.sock")

@@ -9,9 +9,9 @@ from typing import Final
 from swarmd import api
 from swarmd.api.runtime import images
 from swarmd.errors import UnavailableError
+from swarmd.state import task_file
 from swarmd.state.sqlite_reading import connect_read_only
 from swarmd.state.state_dir import StateDir
-from workers.agent.tasks import task_file
 from workers.web.host import Host
 
 _POLL_SECONDS: Final = 0.1

@@ -16,7 +16,7 @@ from swarmd.api.settings import service_warnings
 from swarmd.docker_json.networks import network_to_json, read_network
 from swarmd.docker_json.tables import lowercase_keys
 from swarmd.errors import NotFoundError, UnavailableError
-from workers.agent.executors.engine_bridges import OWNER_LABEL, bridge_name
+from swarmd.state.engine_bridges import OWNER_LABEL, bridge_name
 from workers.web.cluster import Cluster
 from workers.web.engine_api import local_tasks, queries
 from workers.web.engine_api.host_processes import container_name

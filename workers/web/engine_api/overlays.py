@@ -10,7 +10,7 @@ from typing import Final, Self
 from swarmd import api
 from swarmd.api import networks
 from swarmd.docker_json.tables import JsonObject
-from workers.agent.executors.engine_bridges import OWNER_LABEL, bridge_name
+from swarmd.state.engine_bridges import OWNER_LABEL, bridge_name
 from workers.web.engine_api import local_tasks
 from workers.web.host import Host
 

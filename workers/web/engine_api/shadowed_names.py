@@ -7,9 +7,8 @@ prefers the hostnames of local containers, but forwards a name that is the alias
 from typing import Final
 
 from swarmd.api.protos.discovery_pb2 import FollowResponse
-from swarmd.state import mirror
+from swarmd.state import cache_files, mirror
 from swarmd.state.state_dir import StateDir
-from workers.agent.networks import cache_files
 
 _MISSING_CONTAINER: Final = "swarmd-service.invalid"
 

@@ -12,7 +12,7 @@ import h11
 
 from swarmd import logs
 from swarmd.concurrency import time_limit
-from workers.budgets import OverBudgetError
+from workers.common.budgets import OverBudgetError
 from workers.web.http.callers import Caller
 from workers.web.http.limits import Account
 from workers.web.http.messages import (

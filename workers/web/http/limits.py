@@ -9,7 +9,7 @@ import contextlib
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from workers.budgets import Budget, ConnectionTable, Limit
+from workers.common.budgets import Budget, ConnectionTable, Limit
 
 _MIB: Final = 1 << 20
 _FREE_BYTES: Final = 16 << 10  # small messages are served even if a byte budget is exhausted

@@ -10,6 +10,7 @@ from swarmd.api import nodes
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.condition_pb2 import NodeCondition
 from swarmd.api.scheduling import node_problems
+from swarmd.command_line.timeouts import Timeout
 from swarmd.ctl.click_extensions import AliasedGroup, LazyCommand
 from swarmd.ctl.client.condition import (
     certificate_expiry,
@@ -50,7 +51,6 @@ from swarmd.ctl.values import PairStrings, flatten, parse_options
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.rpc.updates import update_object
-from swarmd.timeouts import Timeout
 
 _Availability = api.NodeSpec.Availability
 _NANO = 10**9

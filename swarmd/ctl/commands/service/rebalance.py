@@ -3,6 +3,7 @@
 import click
 
 from swarmd.api.protos.maintenance_pb2 import RebalanceRequest, RebalanceResponse
+from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client import maintenance
 from swarmd.ctl.client.connection import Control, with_control
@@ -12,7 +13,6 @@ from swarmd.ctl.output import task_changes
 from swarmd.ctl.output.render import echo_untrusted, to_json
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.moves import follow_changes
-from swarmd.timeouts import OPTIONAL_TIMEOUT
 
 
 @click.command(

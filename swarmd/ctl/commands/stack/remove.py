@@ -5,6 +5,7 @@ from typing import Any
 import click
 
 from swarmd.api.lifecycle.dependencies import dependents_first
+from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_stack_objects
@@ -14,7 +15,6 @@ from swarmd.ctl.commands.stack.deploy import (
 )
 from swarmd.ctl.rollout.stopped_tasks import wait_for_tasks_to_stop
 from swarmd.errors import SwarmError
-from swarmd.timeouts import OPTIONAL_TIMEOUT
 
 
 @click.command("remove", cls=SwarmCommand)

@@ -13,9 +13,9 @@ from swarmd.api.protos.discovery_pb2_grpc import (
     add_DiscoveryServicer_to_server,
 )
 from swarmd.clock import SystemClock
-from workers import reconcile
 from workers.agent.networks.discovery import Discovery
 from workers.agent.problems import Problems
+from workers.common import reconcile
 
 
 class FakeManager(DiscoveryServicer):

@@ -17,12 +17,13 @@ from swarmd.api.protos.discovery_pb2 import (
 )
 from tests.fakes.clock import FakeClock
 from workers.agent.networks.discovery import Discovery
-from workers.agent.networks.ingress import plan, readiness, ruleset, tables
+from workers.agent.networks.ingress import plan, readiness, ruleset
 from workers.agent.networks.ingress.drain import stop_delay, wait_dns_expired
 from workers.agent.networks.ingress.listeners import Listener
 from workers.agent.networks.ingress.liveness import LivenessTracker
 from workers.agent.networks.ingress.plan import Attachment, LocalState, Peer, Plan
 from workers.agent.networks.ingress.readiness import ReadinessTracker
+from workers.common.nftables import tables
 
 ADDRESSES = {"n1": "10.1.0.1", "n2": "10.1.0.2", "n3": "10.1.0.3"}
 

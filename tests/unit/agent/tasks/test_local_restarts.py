@@ -17,11 +17,11 @@ from tests.fakes.executor import FakeExecutor, TaskBehaviour
 from tests.support import builders
 from workers.agent.executors.choose import Engines
 from workers.agent.executors.errors import RejectedError, TemporaryError
+from workers.agent.node_shutdown import stop_in_order
 from workers.agent.problems import Problems
 from workers.agent.session.reporter import Reporter
 from workers.agent.tasks.boots import Boot
 from workers.agent.tasks.config_cache import ConfigCache
-from workers.agent.tasks.node_shutdown import stop_in_order
 from workers.agent.tasks.task_db import TaskDb
 from workers.agent.tasks.task_set import TaskSet
 from workers.simulation.clock import SimulatedClock

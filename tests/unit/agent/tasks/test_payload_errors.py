@@ -6,7 +6,7 @@ from swarmd import api
 from tests.support import builders
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import RejectedError
-from workers.agent.tasks.payloads import Payloads
+from workers.agent.executors.payloads import Payloads
 
 SECRET_VALUE = "correct-horse"
 GOLANG = api.Driver(name="golang")

@@ -6,7 +6,7 @@ from swarmd import api
 from tests.support import builders
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import RejectedError
-from workers.agent.tasks.payloads import Payloads
+from workers.agent.executors.payloads import Payloads
 
 KEY = builders.secret("key", data=b"hush")
 PLAIN = builders.config("plain", data=b"{{.Service.Name}}")

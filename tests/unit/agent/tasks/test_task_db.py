@@ -16,13 +16,13 @@ import pytest
 from swarmd import api
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.errors import CannotBootError
+from swarmd.state import task_file
 from swarmd.state.state_dir import StateDir
+from swarmd.state.task_file import TaskFile
 from tests.fakes.clock import FakeClock
 from tests.support import builders
 from workers.agent.problems import Problems
-from workers.agent.tasks import task_file
 from workers.agent.tasks.task_db import TaskDb
-from workers.agent.tasks.task_file import TaskFile
 
 State = api.TaskState
 

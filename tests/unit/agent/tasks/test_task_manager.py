@@ -21,7 +21,7 @@ from workers.agent.executors.errors import (
 from workers.agent.problems import Problems
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.task_manager import TaskManager
-from workers.reconcile import reporting_to
+from workers.common.reconcile import reporting_to
 
 State = api.TaskState
 

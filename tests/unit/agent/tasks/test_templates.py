@@ -5,7 +5,7 @@ import pytest
 from swarmd import api
 from tests.support import builders
 from workers.agent.executors.errors import RejectedError
-from workers.agent.tasks.templates import expand_spec
+from workers.agent.executors.templates import expand_spec
 
 SERVICE = builders.service("web", labels={"zone": "a", "rack": "b"})
 NODE = builders.node("host-1", id="n1")

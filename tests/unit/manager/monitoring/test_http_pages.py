@@ -10,8 +10,8 @@ from swarmd.config import NodeConfig
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.ports import free_port
+from workers.common.wsgi import serve
 from workers.manager.monitoring.http_pages import serve_pages
-from workers.wsgi import serve
 
 IDLE_CONNECTIONS = 100
 

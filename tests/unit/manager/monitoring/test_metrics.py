@@ -13,8 +13,8 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders, store_helpers
+from workers.common.wsgi import with_head
 from workers.manager.monitoring.metrics import ServiceCounters, metrics_app
-from workers.wsgi import with_head
 
 State = api.TaskState
 

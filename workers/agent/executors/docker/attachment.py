@@ -12,10 +12,11 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from workers.agent.executors import Dependencies, engine_bridges
+from swarmd.state import engine_bridges
+from swarmd.state.dns_scope import dns_client_for
+from workers.agent.executors import Dependencies
 from workers.agent.executors.docker.controller import ControllerContext
 from workers.agent.executors.errors import ExecutorError, RejectedError, TemporaryError
-from workers.agent.networks.dns_scope import dns_client_for
 
 _POLL_SECONDS: Final = 1.0
 _UNUSED_TIMEOUT: Final = 1000.0  # longer than the Engine API waits for a container's creation

@@ -14,10 +14,11 @@ from swarmd import api
 from swarmd.api import defaults, networks, tasks, times
 from swarmd.api.enums import enum_name
 from swarmd.api.scheduling import resources
-from workers.agent.executors import AttachedNetwork, MountedVolume, engine_bridges
+from swarmd.state import engine_bridges
+from swarmd.state.engine_bridges import container_mac
+from workers.agent.executors import AttachedNetwork, MountedVolume
 from workers.agent.executors.docker import mounts, ports
 from workers.agent.executors.errors import RejectedError
-from workers.agent.networks.overlay.desired import container_mac
 
 OWNER_LABEL: Final = engine_bridges.OWNER_LABEL
 TASK_LABEL: Final = "com.docker.swarm.task"

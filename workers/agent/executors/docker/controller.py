@@ -46,8 +46,8 @@ from workers.agent.executors.errors import (
     TemporaryError,
 )
 from workers.agent.executors.exec import ExecProcess
-from workers.agent.tasks.payloads import Payloads
-from workers.agent.tasks.templates import expand_spec
+from workers.agent.executors.payloads import Payloads
+from workers.agent.executors.templates import expand_spec
 
 log = get_logger(__name__)
 

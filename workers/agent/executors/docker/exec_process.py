@@ -18,7 +18,7 @@ from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.output import FrameDecoder
 from workers.agent.executors.errors import ExecutorError, TemporaryError
 from workers.agent.executors.exec import HANGUP_GRACE_SECONDS
-from workers.engine_stream import EngineAddress, EngineStream
+from workers.common.engine_stream import EngineAddress, EngineStream
 
 _POLL_SECONDS: Final = 0.02
 _MAX_POLL_SECONDS: Final = 1.0

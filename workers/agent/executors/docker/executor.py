@@ -35,7 +35,7 @@ from workers.agent.executors.docker.requirements import EngineFeatures
 from workers.agent.executors.docker.restart_guard import RestartGuard
 from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
 from workers.agent.problems import Problems
-from workers.reconcile import ReconcileLoop
+from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
 

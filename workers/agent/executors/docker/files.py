@@ -18,7 +18,7 @@ from swarmd.system.memory_directory import MemoryDirectory, NoTmpfsError
 from swarmd.system.trees import remove_tree
 from workers.agent.executors.docker import mounts
 from workers.agent.executors.errors import RejectedError
-from workers.agent.tasks.payloads import Payloads
+from workers.agent.executors.payloads import Payloads
 
 _TMPFS_PATHS: Final = (Path("/run"), Path("/dev/shm"))  # noqa: S108 - private subdirectory
 _PRIVATE_MODE: Final = 0o700

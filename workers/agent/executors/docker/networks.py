@@ -17,14 +17,14 @@ from docker.types import IPAMConfig, IPAMPool
 from swarmd import api
 from swarmd.api.scheduling import pairs
 from swarmd.logs import fields, get_logger
-from swarmd.system.commands import CommandError
-from workers.agent.executors import AttachedNetwork, engine_bridges
+from swarmd.state import engine_bridges
+from swarmd.state.engine_bridges import container_mac
+from swarmd.system.commands import CommandError, parse_json, run
+from workers.agent.executors import AttachedNetwork
 from workers.agent.executors.docker.container import OWNER_LABEL, network_name
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import ConflictError
 from workers.agent.executors.errors import ExecutorError, GoneError, InProgressError, TemporaryError
-from workers.agent.networks.overlay.desired import container_mac
-from workers.agent.networks.overlay.kernel import remove_unmarked
 
 log = get_logger(__name__)
 _BRIDGE: Final = "com.docker.network.bridge.name"
@@ -170,7 +170,7 @@ def remove(client: APIClient, network: Mapping[str, Any]) -> None:
     removed here. This call blocks and may raise CommandError.
     """
     if bridge := (network.get("Options") or {}).get(_BRIDGE):
-        remove_unmarked(bridge)
+        _remove_unmarked(bridge)
     client.remove_network(network["Name"])
 
 
@@ -182,3 +182,13 @@ def _matches(inspected: Mapping[str, Any], network: AttachedNetwork) -> bool:
         and pools[0].get("Gateway") == network.gateway
         and inspected["Internal"] == network.is_internal
     )
+
+
+def _remove_unmarked(bridge: str) -> None:
+    """Delete a bridge if it exists and no node has marked it with an alias.
+
+    This function blocks. Raises CommandError.
+    """
+    for link in parse_json(run("ip", "-json", "link", "show", "type", "bridge")):
+        if link.get("ifname") == bridge and not link.get("ifalias"):
+            run("ip", "link", "del", "dev", bridge)

@@ -16,7 +16,7 @@ from swarmd.state.mirror import MirroredFile
 from workers.agent.executors.docker.container import TASK_ID_LABEL
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.errors import ExecutorError
-from workers.reconcile import ReconcileLoop
+from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
 

@@ -70,7 +70,7 @@ from workers.agent.executors.supervisor.plugin.child import Child
 from workers.agent.executors.supervisor.sandbox_host import SandboxHost
 from workers.agent.executors.supervisor.task_files import TaskFiles
 from workers.agent.executors.supervisor.task_network import TaskNetwork
-from workers.reconcile import Failures
+from workers.common.reconcile import Failures
 
 _CHECK_RETRY_SECONDS: Final = 1.0
 _STOP_STATES: Final = ("STOPPING", "STOPPED")

@@ -25,9 +25,9 @@ from swarmd.system import trusted_paths
 from swarmd.system.memory_directory import MemoryDirectory, NoTmpfsError
 from swarmd.system.trees import remove_tree
 from workers.agent.executors.errors import RejectedError
+from workers.agent.executors.payloads import Payloads
 from workers.agent.executors.supervisor.account import Account
 from workers.agent.executors.supervisor.program import CREDENTIALS
-from workers.agent.tasks.payloads import Payloads
 
 _TMPFS_PATHS: Final = ("/run", f"/run/user/{os.getuid()}", "/dev/shm")  # noqa: S108 - needs a tmpfs
 _TRAVERSE_MODE: Final = 0o711

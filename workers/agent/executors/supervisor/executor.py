@@ -27,6 +27,7 @@ from swarmd.state.state_dir import (
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import ExecutorError, TemporaryError
+from workers.agent.executors.payloads import Payloads
 from workers.agent.executors.supervisor import log_targets, private_supervisord, program, task_files
 from workers.agent.executors.supervisor.checks import Checks
 from workers.agent.executors.supervisor.controller import SupervisorController
@@ -42,9 +43,8 @@ from workers.agent.executors.supervisor.rpc import (
 )
 from workers.agent.executors.supervisor.sandbox_host import SandboxHost
 from workers.agent.executors.supervisor.task_network import TaskNetwork, maintain_resolvers
+from workers.agent.executors.templates import expand_spec
 from workers.agent.problems import Problems
-from workers.agent.tasks.payloads import Payloads
-from workers.agent.tasks.templates import expand_spec
 
 log = get_logger(__name__)
 

@@ -18,7 +18,7 @@ from workers.agent.executors.supervisor.messages import PathRule, RuleKind
 from workers.agent.executors.supervisor.plugin import mounts
 from workers.agent.executors.supervisor.plugin.child import Child
 from workers.agent.executors.supervisor.plugin.mount_plan import MountError
-from workers.reconcile import Failures
+from workers.common.reconcile import Failures
 
 _POLL_SECONDS: Final = 1.0
 

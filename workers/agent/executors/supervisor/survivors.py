@@ -16,7 +16,7 @@ from swarmd.api import tasks
 from swarmd.api.runtime import data_locks
 from swarmd.api.settings import options
 from swarmd.api.settings.option_types import NodeLoss
-from workers.agent.networks.isolation.processes import is_isolated
+from workers.agent.executors.supervisor.isolation import is_isolated
 
 WAIT_SECONDS: Final = 1.0
 """How long every replacement waits for them."""

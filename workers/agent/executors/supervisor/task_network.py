@@ -14,18 +14,18 @@ from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClients
+from swarmd.state.dns_scope import dns_client_for
 from swarmd.state.dynamic_ports import DynamicPorts
 from swarmd.state.task_dirs import TaskDirs
 from swarmd.system.path_events import watch_files
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.supervisor import resolver
+from workers.agent.executors.supervisor.isolation import create_cgroup, is_isolated
 from workers.agent.executors.supervisor.leftovers import instance_id
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.plugin.mount_plan import MountError
 from workers.agent.executors.supervisor.port_allocator import PortAllocator
-from workers.agent.networks.dns_scope import dns_client_for
-from workers.agent.networks.isolation import processes
-from workers.reconcile import ReconcileLoop
+from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
 _RETRY_SECONDS: Final = 1.0
@@ -89,9 +89,9 @@ class TaskNetwork:
 
     async def isolate(self, supervisord_url: str) -> None:
         """Restrict the task to its networks and bind addresses, or raise TemporaryError."""
-        if self._update_filter and (self._task.endpoint.ports or processes.is_isolated(self._task)):
+        if self._update_filter and (self._task.endpoint.ports or is_isolated(self._task)):
             instance = instance_id(supervisord_url)
-            await asyncio.to_thread(processes.create_cgroup, instance, self._task.id)
+            await asyncio.to_thread(create_cgroup, instance, self._task.id)
             await self._update_filter()
 
     def release(self) -> None:

@@ -11,9 +11,9 @@ from swarmd.system.commands import CommandError
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress import conntrack, liveness, plan, rollback, routes, virtual_ips
 from workers.agent.networks.ingress.plan import Attachment, LocalState, Peer
-from workers.agent.networks.ingress.rules import ManagedTable
 from workers.agent.networks.ingress.virtual_ips import VirtualIP
-from workers.reconcile import ReconcileLoop
+from workers.common.nftables.rules import ManagedTable
+from workers.common.reconcile import ReconcileLoop
 
 _RESYNC_INTERVAL: Final = 5.0
 _RETRY_INTERVAL: Final = 0.5

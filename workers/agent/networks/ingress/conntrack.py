@@ -16,7 +16,10 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from workers.agent.networks.ingress.netlink import (
+from workers.agent.networks.ingress.plan import Backend
+from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS, address_mark
+from workers.agent.networks.ingress.virtual_ips import VirtualIP
+from workers.common.nftables.netlink import (
     ACKNOWLEDGE,
     DONE,
     DUMP,
@@ -30,9 +33,6 @@ from workers.agent.networks.ingress.netlink import (
     parse_attributes,
     parse_messages,
 )
-from workers.agent.networks.ingress.plan import Backend
-from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS, address_mark
-from workers.agent.networks.ingress.virtual_ips import VirtualIP
 
 _GET, _DELETE = (1 << 8) | 1, (1 << 8) | 2
 _ORIGINAL, _REPLY, _STATUS, _PROTOCOL_INFO, _MARK, _ID, _FILTER = 1, 2, 3, 4, 8, 12, 25

@@ -17,9 +17,9 @@ from swarmd.clock import Clock
 from swarmd.concurrency import time_limit, wait_readable
 from swarmd.logs import fields, get_logger
 from workers.agent.networks.ingress.plan import Plan, PortKey
-from workers.agent.networks.ingress.rules import ManagedTable
-from workers.agent.networks.ingress.tables import Chain, Elements, Table
-from workers.reconcile import ReconcileLoop
+from workers.common.nftables.rules import ManagedTable
+from workers.common.nftables.tables import Chain, Elements, Table
+from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
 TABLE: Final = "swarmd-ipv6"

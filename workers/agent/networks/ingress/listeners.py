@@ -13,7 +13,7 @@ from typing import Final
 import psutil
 
 from swarmd import api
-from workers.task_usage import UsageReader
+from workers.common.task_usage import UsageReader
 
 _PROC: Final = Path("/proc")
 _LISTEN: Final = "0A"

@@ -15,7 +15,7 @@ from swarmd.clock import Clock
 from workers.agent.networks.ingress.plan import Attachment, Peer
 from workers.agent.networks.ingress.ruleset import mac
 from workers.agent.networks.overlay import arp
-from workers.reconcile import Failures
+from workers.common.reconcile import Failures
 
 PROBE_INTERVAL: Final = 0.2
 _MAX_MISSED: Final = 3

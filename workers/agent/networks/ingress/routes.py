@@ -15,9 +15,9 @@ from swarmd.system.commands import CommandError, run_async, run_json
 from workers.agent.networks import routing_rules
 from workers.agent.networks.ingress import ipv6_proxy, virtual_ips
 from workers.agent.networks.ingress.plan import Plan
-from workers.agent.networks.ingress.rules import delete_table
 from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS, NAME, mark
 from workers.agent.networks.routing_rules import Group
+from workers.common.nftables.rules import delete_table
 
 log = get_logger(__name__)
 _SYSCTL_DIR: Final = Path("/proc/sys/net/ipv4")

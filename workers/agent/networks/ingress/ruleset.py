@@ -21,8 +21,8 @@ from typing import Final
 from workers.agent.networks.ingress import plan
 from workers.agent.networks.ingress.listeners import ANY_ADDRESS
 from workers.agent.networks.ingress.plan import Peer, Plan, PublishedPort
-from workers.agent.networks.ingress.tables import Chain, Elements, Table, round_robin
 from workers.agent.networks.overlay import desired
+from workers.common.nftables.tables import Chain, Elements, Table, round_robin
 
 NAME: Final = "swarmd"
 MARK: Final = 0x5D000000

@@ -15,7 +15,7 @@ from typing import Final
 from swarmd.api.protos.discovery_pb2 import FoundService, FoundTask
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress.plan import Attachment, LocalState, Peer
-from workers.agent.networks.ingress.tables import Chain, Elements, Table, round_robin
+from workers.common.nftables.tables import Chain, Elements, Table, round_robin
 
 TABLE: Final = "swarmd-vip"
 ARP_TABLE: Final = "swarmd-vip-arp"

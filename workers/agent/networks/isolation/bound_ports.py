@@ -19,11 +19,11 @@ from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from workers.agent.executors.supervisor.port_allocator import PORT_RANGE
 from workers.agent.networks.ingress import rollback
-from workers.agent.networks.ingress.rules import delete_table
-from workers.agent.networks.ingress.tables import Chain, Table
 from workers.agent.networks.isolation import processes, ruleset
 from workers.agent.networks.isolation.process_table import ProcessTable
 from workers.agent.networks.overlay import desired
+from workers.common.nftables.rules import delete_table
+from workers.common.nftables.tables import Chain, Table
 
 log = get_logger(__name__)
 _NAME: Final = "swarmd-ports"

@@ -9,12 +9,13 @@ from swarmd import api
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.system.commands import CommandError, run_async
+from workers.agent.executors.supervisor.isolation import is_isolated
 from workers.agent.networks.ingress import rollback
-from workers.agent.networks.ingress.rules import ManagedTable, delete_table
-from workers.agent.networks.isolation import processes, ruleset
+from workers.agent.networks.isolation import ruleset
 from workers.agent.networks.isolation.forwarding import Forwarding
 from workers.agent.networks.isolation.process_table import ProcessTable
 from workers.agent.networks.isolation.ruleset import Policy
+from workers.common.nftables.rules import ManagedTable, delete_table
 
 log = get_logger(__name__)
 
@@ -33,7 +34,7 @@ class PacketFilter:
 
     async def apply(self, policy: Policy, tasks: Iterable[api.Task]) -> None:
         """Bring the rules up to date, one call at a time. Raises CommandError or OSError."""
-        isolated = list(filter(processes.is_isolated, tasks))
+        isolated = list(filter(is_isolated, tasks))
         if policy.networks:
             interfaces = await asyncio.to_thread(self._forwarding.interfaces)
             policy = replace(policy, restricted_interfaces=interfaces)

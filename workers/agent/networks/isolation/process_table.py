@@ -8,10 +8,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.system.commands import CommandError, run
-from workers.agent.networks.ingress.rules import ManagedTable
-from workers.agent.networks.ingress.tables import Table
+from workers.agent.executors.supervisor.isolation import cgroup_mount
 from workers.agent.networks.isolation import processes
 from workers.agent.networks.isolation.processes import Process
+from workers.common.nftables.rules import ManagedTable
+from workers.common.nftables.tables import Table
 
 _MIN_KERNEL: Final = (5, 15)
 _MIN_NFT: Final = (0, 9, 9)
@@ -23,7 +24,7 @@ class ProcessTable(ManagedTable):
     def __init__(self, name: str) -> None:
         super().__init__(name, "inet")
         self._finder = processes.ProcessFinder()
-        self.unsupported = "" if processes.cgroup_mount() else "cgroup v2 is not mounted"
+        self.unsupported = "" if cgroup_mount() else "cgroup v2 is not mounted"
         """The reason why the rules of processes are omitted, or empty."""
         self._has_worked = False
 

@@ -1,7 +1,6 @@
 """Find the cgroups and network attachments of the host processes to isolate."""
 
 import contextlib
-import functools
 import os
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
@@ -9,12 +8,15 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, networks
-from swarmd.api.scheduling.engines import EngineKind, engine_of
+from swarmd.api import networks
+from swarmd.api.networking.endpoints import is_managed
 from swarmd.api.settings import options
-from workers.agent.executors.supervisor import cgroup
+from workers.agent.executors.supervisor.isolation import (
+    attached_network_ids,
+    cgroup_mount,
+    cgroup_roots,
+)
 from workers.agent.executors.supervisor.port_allocator import PORT_RANGE
-from workers.agent.networks.overlay.desired import is_managed
 
 _NFT_CGROUP_ROOT: Final = "/sys/fs/cgroup"  # even if cgroup v2 is mounted elsewhere
 
@@ -36,31 +38,6 @@ class Process:
     """The protocol and number or range of each port that is published in host mode."""
 
 
-def is_isolated(task: api.Task) -> bool:
-    """Return whether the task is a host process that is restricted to its networks."""
-    network_ids = _network_ids(task)
-    if not network_ids or engine_of(task) is not EngineKind.SUPERVISOR:
-        return False
-    if (isolate := options.of_task(task).isolate) is not None:
-        return isolate
-    # A stack attaches its default network implicitly. Programs that were converted from
-    # supervisord or systemd publish no ports, and must stay reachable on the host's addresses.
-    stack = task.service_annotations.labels.get(labels.STACK)
-    return not stack or any(
-        attachment.network.spec.annotations.name != f"{stack}_default"
-        for attachment in task.networks
-        if attachment.network.id in network_ids
-    )
-
-
-def create_cgroup(instance: str, task_id: str) -> None:
-    """Create a task's cgroup ahead of supervisord, so that rules can exist before it starts."""
-    for root in _roots():
-        with contextlib.suppress(OSError):
-            (root / instance / task_id).mkdir(exist_ok=True)
-            return
-
-
 class ProcessFinder:
     """Locates the cgroups of tasks. Its methods block."""
 
@@ -72,7 +49,7 @@ class ProcessFinder:
         mount, processes = cgroup_mount(), []
         known, self._paths = self._paths, {}
         for task in tasks:
-            matches = (path for root in _roots() for path in root.glob(f"*/{task.id}"))
+            matches = (path for root in cgroup_roots() for path in root.glob(f"*/{task.id}"))
             with contextlib.suppress(OSError):
                 if mount and (path := known.get(task.id) or next(matches, None)):
                     processes.append(_describe(task, path, mount))
@@ -86,28 +63,6 @@ def sample() -> tuple[Process, ...]:
     return (replace(_describe(api.Task(), mount, mount), level=1),) if mount else ()
 
 
-@functools.cache
-def cgroup_mount() -> Path | None:
-    """Return the mount point of cgroup v2, or None if the host has only cgroup v1."""
-    mounts = cgroup.parse_mounts(Path("/proc/mounts").read_text())
-    return next((mount.path for mount in mounts if mount.version == cgroup.V2), None)
-
-
-def _roots() -> Iterator[Path]:
-    """Yield the possible parents of supervisord's cgroup tree: in a systemd unit, or at the top."""
-    if mount := cgroup_mount():
-        own = cgroup.parse_own(Path("/proc/self/cgroup").read_text())
-        if unit := cgroup.find_delegated(mount, own):
-            yield unit / "swarmd"
-        yield from mount.glob("system.slice/*/swarmd")
-        yield mount / "swarmd"
-
-
-def _network_ids(task: api.Task) -> frozenset[str]:
-    attached = (attachment.network for attachment in filter(is_managed, task.networks))
-    return frozenset(network.id for network in attached if not networks.is_ingress(network))
-
-
 def _describe(task: api.Task, path: Path, mount: Path) -> Process:
     ingress_addresses = (
         attachment.addresses[0].partition("/")[0]
@@ -119,7 +74,7 @@ def _describe(task: api.Task, path: Path, mount: Path) -> Process:
         cgroup=os.path.relpath(path, _NFT_CGROUP_ROOT),
         level=len(path.relative_to(mount).parts),
         cgroup_id=path.stat().st_ino,
-        networks=_network_ids(task),
+        networks=attached_network_ids(task),
         ingress_address=next(ingress_addresses, ""),
         host_ports=frozenset(_host_ports(task)),
     )

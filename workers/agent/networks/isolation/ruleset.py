@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd.api.protos.discovery_pb2 import FoundNode
-from workers.agent.networks.ingress.tables import Chain, Table
 from workers.agent.networks.isolation.processes import Process
 from workers.agent.networks.overlay.desired import HostNetwork
+from workers.common.nftables.tables import Chain, Table
 
 NAME: Final = "swarmd-filter"
 _MARK: Final = 0x5E000000  # identifies the networks of a local sender

@@ -2,11 +2,12 @@
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from ipaddress import IPv4Address, IPv4Interface
+from ipaddress import IPv4Interface
 from typing import Final
 
 from swarmd import api
 from swarmd.api import networks
+from swarmd.api.networking.endpoints import is_managed
 from swarmd.api.protos.discovery_pb2 import FoundNode, FoundService
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.config import DEFAULT_DATA_PATH_PORT
@@ -68,11 +69,6 @@ def mac(address: bytes) -> str:
     return ":".join(f"{byte:02x}" for byte in b"\x02\x53" + address)
 
 
-def container_mac(address: str) -> str:
-    """Return the MAC address that Docker Engine derives from a container's IP address."""
-    return ":".join(f"{byte:02x}" for byte in b"\x02\x42" + IPv4Address(address).packed)
-
-
 def desired_networks(
     node: api.Node,
     tasks: Iterable[api.Task],
@@ -125,11 +121,6 @@ def task_bridges(task: api.Task) -> list[str]:
 
 def _vxlan_id(network: api.Network) -> int:
     return int(network.driver_state.options[VXLAN_IDS].partition(",")[0])
-
-
-def is_managed(attachment: api.NetworkAttachment) -> bool:
-    """Return whether the attachment has an address on a network that swarmd manages."""
-    return attachment.network.driver_state.name == networks.NODES and bool(attachment.addresses)
 
 
 def _build_network(

@@ -15,20 +15,22 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import networks
+from swarmd.api.networking.endpoints import is_managed
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.clock import Clock
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
+from swarmd.state.engine_bridges import container_mac
 from workers.agent.executors import AttachedNetwork
 from workers.agent.executors.errors import NotReadyError, RejectedError, TemporaryError
+from workers.agent.executors.supervisor.isolation import is_isolated
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.isolation.bound_ports import BoundPorts, task_rules
 from workers.agent.networks.isolation.packet_filter import PacketFilter
-from workers.agent.networks.isolation.processes import is_isolated
 from workers.agent.networks.isolation.ruleset import Policy, node_sources
 from workers.agent.networks.overlay import arp, desired, firewall, host_description, plan, wireguard
-from workers.agent.networks.overlay.desired import HostNetwork, is_managed
+from workers.agent.networks.overlay.desired import HostNetwork
 from workers.agent.networks.overlay.encryption import Encryption
 from workers.agent.networks.overlay.keeper import ConnectionKeeper
 from workers.agent.networks.overlay.kernel import Kernel
@@ -38,7 +40,7 @@ from workers.agent.networks.overlay.peer_addresses import resolve_peers
 from workers.agent.networks.overlay.recent_tasks import LINGER_SECONDS, RecentTasks
 from workers.agent.networks.overlay.saved_node import SavedNode
 from workers.agent.networks.overlay.wireguard import Tunnel
-from workers.reconcile import ReconcileLoop
+from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
 _RESYNC_INTERVAL: Final = 15.0
@@ -285,7 +287,7 @@ class OverlayDriver:
         if not is_host_process:
             # Neighbours may have cached a previous location of this address.
             with contextlib.suppress(OSError):
-                arp.announce(network.bridge, desired.container_mac(address), [address])
+                arp.announce(network.bridge, container_mac(address), [address])
         return AttachedNetwork(
             id=network.id,
             name=name,

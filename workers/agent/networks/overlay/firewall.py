@@ -11,9 +11,9 @@ from typing import Final
 
 from swarmd.clock import Clock
 from swarmd.system.commands import CommandError, run
-from workers.agent.networks.ingress.rules import TableEvents
 from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS
-from workers.reconcile import ReconcileLoop
+from workers.common.nftables.rules import TableEvents
+from workers.common.reconcile import ReconcileLoop
 
 _CHAIN: Final = "DOCKER-USER"
 _POLL_SECONDS: Final = 15.0  # iptables-legacy sends no notifications

@@ -52,16 +52,6 @@ class Kernel:
                 )
 
 
-def remove_unmarked(bridge: str) -> None:
-    """Delete a bridge if it exists and no node has marked it with an alias.
-
-    This function blocks. Raises CommandError.
-    """
-    for link in parse_json(run("ip", "-json", "link", "show", "type", "bridge")):
-        if link.get("ifname") == bridge and not link.get("ifalias"):
-            run("ip", "link", "del", "dev", bridge)
-
-
 def _check_support() -> str:
     """Test for support by creating devices in a temporary network namespace."""
     if os.getuid() != 0:

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
+from swarmd.state import cache_files
 from swarmd.state.mirror import MirroredFile
-from workers.agent.networks import cache_files
 
 _JOINED: Final = "networks-without-route-check"  # a label with network IDs, oldest first
 _MAX_JOINED: Final = 1000

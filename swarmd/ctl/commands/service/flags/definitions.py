@@ -11,10 +11,10 @@ from typing import Any, Final
 import click
 
 from swarmd.api.settings.options import OPTIONS, Option, Scope
+from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
 from swarmd.ctl.click_extensions import option_group
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.values import PairStrings, Strings
-from swarmd.timeouts import OPTIONAL_TIMEOUT
 
 Command = Callable[..., Any]
 _Ratio: Final = click.FloatRange(min=0, max=1)

@@ -7,7 +7,7 @@ from tests.fakes.clock import FakeClock
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.restart_guard import RestartGuard
 from workers.agent.executors.errors import ExecutorError
-from workers.reconcile import reporting_to
+from workers.common.reconcile import reporting_to
 
 
 class RefusingEngine(Engine):

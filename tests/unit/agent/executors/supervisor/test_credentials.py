@@ -11,10 +11,10 @@ from swarmd.system import memory_directory as memory
 from tests.support import builders
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import RejectedError
+from workers.agent.executors.payloads import Payloads
 from workers.agent.executors.supervisor import credentials
 from workers.agent.executors.supervisor.account import Account
 from workers.agent.executors.supervisor.credentials import Credential, CredentialStore
-from workers.agent.tasks.payloads import Payloads
 
 ACCOUNT = Account(uid=os.getuid(), gid=os.getgid(), groups=(), name="me", home="/")
 FILE = Credential("key", b"data", 0o400, os.getuid(), os.getgid())

@@ -17,17 +17,17 @@ from swarmd.api import networks
 from swarmd.api.networking import endpoints
 from swarmd.concurrency import time_limit
 from swarmd.logs import fields, get_logger
+from swarmd.state import engine_bridges
 from swarmd.state.dns_clients import DnsClients
+from swarmd.state.dns_scope import container_dns_client
 from swarmd.state.task_dirs import TaskDirs
 from swarmd.system.commands import CommandError
-from workers.agent.executors import engine_bridges
 from workers.agent.executors.docker import container, processes, state
 from workers.agent.executors.docker.dns import contents, redirect
 from workers.agent.executors.docker.dns.files import ResolverFiles
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.requirements import EngineFeatures
 from workers.agent.executors.errors import ExecutorError, TemporaryError
-from workers.agent.networks.dns_scope import container_dns_client
 
 log = get_logger(__name__)
 _RESOLV_CONF: Final = "/etc/resolv.conf"

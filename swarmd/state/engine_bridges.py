@@ -1,6 +1,7 @@
 """Conventions for overlay networks in a Docker Engine, shared by the agent and the Engine API."""
 
 from collections.abc import Mapping
+from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Any, Final
 
@@ -42,3 +43,8 @@ def read_container(task_dir: Path) -> str:
         return (task_dir / _CONTAINER_FILE).read_text(errors="replace")
     except OSError:
         return ""
+
+
+def container_mac(address: str) -> str:
+    """Return the MAC address that Docker Engine derives from a container's IP address."""
+    return ":".join(f"{byte:02x}" for byte in b"\x02\x42" + IPv4Address(address).packed)

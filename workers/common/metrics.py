@@ -10,8 +10,8 @@ from prometheus_client.exposition import make_wsgi_app
 from prometheus_client.registry import Collector
 
 from swarmd import api
-from workers.task_usage import Sample, read_tasks
-from workers.wsgi import App
+from workers.common.task_usage import Sample, read_tasks
+from workers.common.wsgi import App
 
 LocalTasks = Callable[[], Iterable[tuple[api.Task, api.TaskStatus]]]
 _PATHS: Final = frozenset({"/metrics", "/metrics/", "/", ""})  # existing scripts scrape the root

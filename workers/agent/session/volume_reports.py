@@ -8,7 +8,7 @@ from typing import Final, NoReturn
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError, NotFoundError, SwarmError, UnauthenticatedError
-from workers.reconcile import Failures
+from workers.common.reconcile import Failures
 
 _MIN_RETRY_SECONDS: Final = 0.1
 _MAX_RETRY_SECONDS: Final = 8.0

@@ -17,7 +17,7 @@ from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
 
 from swarmd.errors import CannotBootError
 from swarmd.logs import fields, get_logger
-from workers.budgets import Budget, ConnectionTable, Limit, OverBudgetError, Slot
+from workers.common.budgets import Budget, ConnectionTable, Limit, OverBudgetError, Slot
 
 log = get_logger(__name__)
 

@@ -15,14 +15,14 @@ from swarmd.clock import Clock
 from swarmd.concurrency import wait_readable
 from swarmd.logs import fields, get_logger
 from swarmd.system.commands import CommandError, run_async
-from workers.agent.networks.ingress import tables
-from workers.agent.networks.ingress.netlink import (
+from workers.common.nftables import tables
+from workers.common.nftables.netlink import (
     FAMILY_LENGTH,
     NETFILTER,
     parse_attributes,
     parse_messages,
 )
-from workers.agent.networks.ingress.tables import Table
+from workers.common.nftables.tables import Table
 
 log = get_logger(__name__)
 _GROUP: Final = 1 << 6  # NFNLGRP_NFTABLES

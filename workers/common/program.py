@@ -51,7 +51,7 @@ from swarmd.state.state_dir import StateDir
 from swarmd.system.disks import DISK_ERRORS
 from swarmd.system.process import configure_process
 from swarmd.system.shortages import ThreadPool, is_shortage
-from workers.memory_trim import MemoryTrimmer
+from workers.common.memory_trim import MemoryTrimmer
 
 Main = Callable[[ParentLink], Awaitable[None]]
 log = logs.get_logger(__name__)

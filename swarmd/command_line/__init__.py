@@ -1,0 +1,1 @@
+"""The Click extensions that the swarmd and swarmctl commands share."""

@@ -1,0 +1,60 @@
+"""Which host processes are restricted to their networks, and the cgroups that identify them."""
+
+import contextlib
+import functools
+from collections.abc import Iterator
+from pathlib import Path
+
+from swarmd import api
+from swarmd.api import labels, networks
+from swarmd.api.networking.endpoints import is_managed
+from swarmd.api.scheduling.engines import EngineKind, engine_of
+from swarmd.api.settings import options
+from workers.agent.executors.supervisor import cgroup
+
+
+def is_isolated(task: api.Task) -> bool:
+    """Return whether the task is a host process that is restricted to its networks."""
+    network_ids = attached_network_ids(task)
+    if not network_ids or engine_of(task) is not EngineKind.SUPERVISOR:
+        return False
+    if (isolate := options.of_task(task).isolate) is not None:
+        return isolate
+    # A stack attaches its default network implicitly. Programs that were converted from
+    # supervisord or systemd publish no ports, and must stay reachable on the host's addresses.
+    stack = task.service_annotations.labels.get(labels.STACK)
+    return not stack or any(
+        attachment.network.spec.annotations.name != f"{stack}_default"
+        for attachment in task.networks
+        if attachment.network.id in network_ids
+    )
+
+
+def attached_network_ids(task: api.Task) -> frozenset[str]:
+    attached = (attachment.network for attachment in filter(is_managed, task.networks))
+    return frozenset(network.id for network in attached if not networks.is_ingress(network))
+
+
+def create_cgroup(instance: str, task_id: str) -> None:
+    """Create a task's cgroup ahead of supervisord, so that rules can exist before it starts."""
+    for root in cgroup_roots():
+        with contextlib.suppress(OSError):
+            (root / instance / task_id).mkdir(exist_ok=True)
+            return
+
+
+@functools.cache
+def cgroup_mount() -> Path | None:
+    """Return the mount point of cgroup v2, or None if the host has only cgroup v1."""
+    mounts = cgroup.parse_mounts(Path("/proc/mounts").read_text())
+    return next((mount.path for mount in mounts if mount.version == cgroup.V2), None)
+
+
+def cgroup_roots() -> Iterator[Path]:
+    """Yield the possible parents of supervisord's cgroup tree: in a systemd unit, or at the top."""
+    if mount := cgroup_mount():
+        own = cgroup.parse_own(Path("/proc/self/cgroup").read_text())
+        if unit := cgroup.find_delegated(mount, own):
+            yield unit / "swarmd"
+        yield from mount.glob("system.slice/*/swarmd")
+        yield mount / "swarmd"

@@ -1,0 +1,1 @@
+"""Libraries that several subprocesses use. They import no subprocess."""

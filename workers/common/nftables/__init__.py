@@ -1,0 +1,1 @@
+"""The nftables tables that the agent and the DNS server maintain."""
