@@ -35,6 +35,7 @@ from workers.agent.executors.errors import (
     TemporaryError,
     killed_message,
 )
+from workers.agent.networks.router import TrafficRouter
 from workers.agent.tasks import memory_watch, task_steps
 from workers.agent.tasks.reloads import mask_error, reload_task, run_command
 from workers.agent.tasks.start_limit import StartLimit
@@ -46,25 +47,6 @@ log = get_logger(__name__)
 
 Resolve = Callable[[api.Task, Call], Controller]
 """Creates a task's controller, given the first call to be made. Raises ExecutorError."""
-
-
-class TrafficRouter:
-    """Hooks for the component that routes traffic to local tasks. The defaults do nothing."""
-
-    async def prepare(self, task: api.Task) -> None:
-        """Return when a task that is about to start can reach other services."""
-
-    async def wait_listening(self, task: api.Task) -> None:
-        """Return when a started task can take over the connections of the task it replaces."""
-
-    async def watch_ports(self, task: api.Task, report: Callable[[str], None]) -> None:
-        """Report why the published ports cannot reach a running task, or "", until they can."""
-
-    async def drain(self, task: api.Task) -> None:
-        """Stop sending new connections to the task, and return when it is safe to stop it."""
-
-    def refresh(self) -> None:
-        """Update the routes after a task has exited or restarted."""
 
 
 _MIN_RETRY_SECONDS: Final = 1.0

@@ -31,6 +31,7 @@ from workers.agent.executors.choose import Engines
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.leases.holder import Guard, LeaseHolder
 from workers.agent.networks.overlay.driver import OverlayDriver
+from workers.agent.networks.router import TrafficRouter
 from workers.agent.session.assignments import changes
 from workers.agent.session.manager_contact import ManagerContact
 from workers.agent.session.reporter import Reporter
@@ -41,7 +42,7 @@ from workers.agent.tasks.local_restarts import LocalRestarts, same_replica
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.statuses import Statuses
 from workers.agent.tasks.task_db import TaskDb
-from workers.agent.tasks.task_manager import TaskManager, TrafficRouter
+from workers.agent.tasks.task_manager import TaskManager
 from workers.agent.tasks.task_steps import Call
 
 log = get_logger(__name__)

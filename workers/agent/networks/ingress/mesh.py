@@ -47,8 +47,8 @@ from workers.agent.networks.ingress.plan import (
 from workers.agent.networks.ingress.port_conflicts import ConflictDetector
 from workers.agent.networks.ingress.readiness import ReadinessTracker, TaskPort
 from workers.agent.networks.overlay.link_monitor import RULES, watch_links
+from workers.agent.networks.router import TrafficRouter
 from workers.agent.tasks import task_steps
-from workers.agent.tasks.task_manager import TrafficRouter
 from workers.common.nftables.rules import ManagedTable
 from workers.common.reconcile import ReconcileLoop
 

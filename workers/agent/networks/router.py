@@ -1,0 +1,24 @@
+"""The interface between a task's life cycle and the routing of its traffic."""
+
+from collections.abc import Callable
+
+from swarmd import api
+
+
+class TrafficRouter:
+    """Hooks for the component that routes traffic to local tasks. The defaults do nothing."""
+
+    async def prepare(self, task: api.Task) -> None:
+        """Return when a task that is about to start can reach other services."""
+
+    async def wait_listening(self, task: api.Task) -> None:
+        """Return when a started task can take over the connections of the task it replaces."""
+
+    async def watch_ports(self, task: api.Task, report: Callable[[str], None]) -> None:
+        """Report why the published ports cannot reach a running task, or "", until they can."""
+
+    async def drain(self, task: api.Task) -> None:
+        """Stop sending new connections to the task, and return when it is safe to stop it."""
+
+    def refresh(self) -> None:
+        """Update the routes after a task has exited or restarted."""
