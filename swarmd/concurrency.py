@@ -1,8 +1,7 @@
 """Structured concurrency: every task has an owner that cancels it and waits for it.
 
 Use `asyncio.TaskGroup` to wait for all tasks, `first_of` to wait for the first, `background` to run
-one during a block, and `OwnedTasks` for tasks that outlive the call that starts them. Lint bans the
-calls that create a task without an owner.
+one during a block, and `OwnedTasks` for tasks that outlive the call that starts them.
 """
 
 import asyncio

@@ -4,7 +4,15 @@ import asyncio
 
 import pytest
 
-from swarmd.concurrency import iter_cooperatively, time_limit, wait_event
+from swarmd.concurrency import (
+    OwnedTasks,
+    Watched,
+    background,
+    first_of,
+    iter_cooperatively,
+    time_limit,
+    wait_event,
+)
 from tests.fakes.clock import FakeClock
 
 
@@ -89,3 +97,58 @@ async def test_time_limit_propagates_cancellation(seconds):
     task.cancel()
     await asyncio.wait([task])
     assert task.cancelled()
+
+
+async def run_forever(cleanups):
+    try:
+        await asyncio.Event().wait()
+    finally:
+        await asyncio.sleep(0)
+        cleanups.append("finished")
+
+
+async def fail():
+    raise ValueError("broken")
+
+
+async def test_first_of_returns_after_the_others_have_cleaned_up():
+    cleanups = []
+    assert 7 == await first_of(run_forever(cleanups), asyncio.sleep(0, 7))
+    assert ["finished"] == cleanups
+
+
+async def test_first_of_raises_the_first_error():
+    with pytest.raises(ValueError, match="broken"):
+        await first_of(run_forever([]), fail())
+
+
+async def test_background_error_interrupts_the_block():
+    with pytest.raises(ValueError, match="broken"):
+        async with background(fail()):
+            await asyncio.Event().wait()
+    assert 0 == asyncio.current_task().cancelling()
+
+
+async def test_background_passes_on_the_cancellation_of_its_owner():
+    cleanups = []
+    with pytest.raises(TimeoutError):
+        async with time_limit(0), background(run_forever(cleanups)):
+            await asyncio.Event().wait()
+    assert ["finished"] == cleanups
+
+
+async def test_owned_tasks_end_with_their_block():
+    cleanups = []
+    async with OwnedTasks() as tasks:
+        tasks.start(run_forever(cleanups))
+        assert 7 == await tasks.start(asyncio.sleep(0, 7))
+    assert (["finished"], 0) == (cleanups, len(tasks))
+
+
+def test_watched_value_notifies_only_if_it_differs():
+    watched = Watched(1)
+    changed = watched.next
+    watched.set(1)
+    assert not changed.is_set()
+    watched.set(2)
+    assert (2, True, False) == (watched.value, changed.is_set(), watched.next.is_set())
