@@ -12,6 +12,7 @@ import xmlrpc.client
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from itertools import islice
 from typing import Any, Final, NoReturn
 
 from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
@@ -136,32 +137,34 @@ class _Batch:
         self._send = send
         self._send_lock = asyncio.Lock()
         # Errors are results, because asyncio logs an exception that a cancelled caller never reads.
-        self._pending: list[tuple[Any, asyncio.Future[ExecutorError | None]]] = []
+        self._pending: dict[asyncio.Future[ExecutorError | None], Any] = {}
 
     async def submit(self, item: Any) -> None:
         future: asyncio.Future[ExecutorError | None] = asyncio.get_running_loop().create_future()
-        self._pending.append((item, future))
-        async with self._send_lock:
-            while not future.done():
-                await self._send_batch()
+        self._pending[future] = item
+        try:
+            async with self._send_lock:
+                while not future.done():
+                    await self._send_batch()
+        finally:  # Sent later, a cancelled request could affect another run with the same task ID.
+            self._pending.pop(future, None)
         if error := future.result():
             raise error
 
     async def _send_batch(self) -> None:
-        batch = self._pending[:_MAX_BATCH_SIZE]
-        del self._pending[:_MAX_BATCH_SIZE]
+        """Send the oldest requests. If this is cancelled, the next caller sends them again."""
+        batch = dict(islice(self._pending.items(), _MAX_BATCH_SIZE))
         try:
-            failed = await self._send([item for item, _ in batch])
+            failed = await self._send(list(batch.values()))
         except ExecutorError as error:
-            for _, future in batch:
+            for future in batch:
                 future.set_result(type(error)(str(error)))
-        except BaseException:
-            self._pending[:0] = batch  # Cancelled, so the next caller resends the batch.
-            raise
         else:
-            for item, future in batch:
+            for future, item in batch.items():
                 failure = failed.get(item if isinstance(item, str) else item["id"])
                 future.set_result(None if failure is None else GoneError(f"supervisord: {failure}"))
+        for future in batch:
+            self._pending.pop(future, None)
 
 
 def _raise_for_fault(fault: xmlrpc.client.Fault, url: str) -> NoReturn:

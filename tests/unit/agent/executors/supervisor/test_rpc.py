@@ -61,15 +61,27 @@ async def test_call_failure_affects_the_whole_batch(supervisord: Supervisord) ->
             await request
 
 
-async def test_next_caller_resends_after_a_cancellation(
-    supervisord: Supervisord,
-) -> None:
+@pytest.mark.parametrize("cancelled", [0, 1], ids=["sending", "queued"])
+async def test_cancelled_request_is_not_sent_later(supervisord, cancelled) -> None:
+    """By then, a local restart may have given the task's ID to another process."""
     batch = _Batch(supervisord.send)
-    first, second = await submit(batch, "a") + await submit(batch, "b")
-    first.cancel()
+    requests = await submit(batch, "a", "b")
+    requests[cancelled].cancel()
     supervisord.unblocked.set()
-    await second
-    assert "a" in supervisord.calls[-1]  # It may not have arrived, and resending is harmless.
+    await asyncio.gather(*requests, return_exceptions=True)
+    await batch.submit("c")
+    assert ([["a"], ["c"]] if cancelled else [["a"], ["b"], ["c"]]) == supervisord.calls
+
+
+async def test_other_requests_are_resent_if_their_sender_is_cancelled(supervisord) -> None:
+    batch = _Batch(supervisord.send)
+    *senders, last = await submit(batch, "a", "b", "c")
+    for sender in senders:
+        sender.cancel()
+        await submit(batch)
+    supervisord.unblocked.set()
+    await last
+    assert [["a"], ["b", "c"], ["c"]] == supervisord.calls
 
 
 async def test_failure_of_a_cancelled_request_is_not_logged(supervisord, caplog) -> None:
