@@ -95,6 +95,10 @@ class TaskCondition(_Condition):
     """The task has the secrets and configs of this spec version."""
     STOPPING = "message", "stopping for node shutdown"
     """The task still runs, but must no longer receive requests."""
+    TERMINATING = "message", "terminating ({})", r"terminating \(([^)]*)\)"
+    """Like STOPPING, for any other `StopReason`. Older agents read STOPPING as a node shutdown."""
+    UNHEALTHY = "message", "{} (unhealthy)"
+    """The task fails its health check, and keeps running because its health action is withdraw."""
     STOPPED_BY_SHUTDOWN = "message", "stopped by node shutdown"
     BEFORE_BOOT = "message", "{} (before the last boot)"
     """The task has `swarmd.run-at-boot`, and its node has booted since it exited."""
@@ -137,6 +141,54 @@ class NodeCondition(_Condition):
     """Another host already runs as this node."""
     REMOVED = "message", "{}removed{}"
     """The node was removed from the cluster. This also matches Docker's response."""
+
+
+class StopReason(Enum):
+    """Why a task is stopping. The agent saves it first, and it decides the task's final state."""
+
+    REQUESTED = "requested"
+    """A manager stopped or removed the task, as for a scale-down, an update or a job's timeout."""
+    NODE_SHUTDOWN = "node shutdown"
+    UNHEALTHY = "health check failed"
+    WATCHDOG = "watchdog timeout"
+    LEASE_EXPIRED = "lease expired"
+    LOST = "lost"
+    """A part of the node that the task needs has exited."""
+    EXTERNAL = "stopped externally"
+    """A client of the engine, such as supervisorctl, is stopping or restarting the task."""
+    EXITED = "main process exited"
+    """Only child processes remain."""
+
+
+_STOP_REASONS: Final = {reason.value: reason for reason in StopReason}
+
+
+def stop_reason(status: api.TaskStatus) -> StopReason | None:
+    """Return why the task is stopping, or None if it is not stopping or has already stopped."""
+    if status.state > api.TaskState.RUNNING:
+        return None
+    if text := TaskCondition.TERMINATING.detail(status):
+        return _STOP_REASONS.get(text, StopReason.LOST)  # a reason from a later release
+    return StopReason.NODE_SHUTDOWN if TaskCondition.STOPPING.holds(status) else None
+
+
+def set_stop_reason(status: api.TaskStatus, reason: StopReason) -> None:
+    if reason is StopReason.NODE_SHUTDOWN:
+        TaskCondition.STOPPING.write(status)
+    else:
+        TaskCondition.TERMINATING.write(status, reason.value)
+
+
+def is_unhealthy(status: api.TaskStatus) -> bool:
+    """Return whether a running task is withdrawn from traffic until its health check passes."""
+    return status.state == api.TaskState.RUNNING and TaskCondition.UNHEALTHY.holds(status)
+
+
+def set_unhealthy(status: api.TaskStatus, unhealthy: bool) -> None:
+    """Add or remove the UNHEALTHY condition, and keep the rest of the message."""
+    suffix, count = TaskCondition.UNHEALTHY.text(""), local_restarts(status)
+    status.message = status.message.replace(suffix, "") + (suffix if unhealthy else "")
+    set_local_restarts(status, count)
 
 
 def waits_for_node(status: api.TaskStatus) -> bool:

@@ -71,7 +71,9 @@ def lost_engine(task: api.Task) -> bool:
 
 def is_unreachable(task: api.Task) -> bool:
     """Return whether a running task is about to stop, or waits for a node that is down."""
-    return TaskCondition.STOPPING.holds(task.status) or conditions.waits_for_node(task.status)
+    status = task.status
+    is_stopping = TaskCondition.TERMINATING.holds(status) or TaskCondition.STOPPING.holds(status)
+    return is_stopping or conditions.waits_for_node(status)
 
 
 def mark_stopped_by_shutdown(status: api.TaskStatus, task_id: str) -> None:

@@ -35,6 +35,13 @@ class NodeLoss(StrEnum):
     AT_MOST_ONE = "at-most-one"
 
 
+class HealthAction(StrEnum):
+    """The action taken if a running task fails its health check."""
+
+    RESTART = "restart"
+    WITHDRAW = "withdraw"
+
+
 class Overlap(StrEnum):
     """The action taken if a run is due while the previous run is still active."""
 

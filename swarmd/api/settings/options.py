@@ -21,7 +21,14 @@ from swarmd.api.networking import listening
 from swarmd.api.releases.artifact_sources import Source, is_inner_directory
 from swarmd.api.runtime import images
 from swarmd.api.settings import kinds, option_types
-from swarmd.api.settings.option_types import Condition, Missed, NodeLoss, OptionType, Overlap
+from swarmd.api.settings.option_types import (
+    Condition,
+    HealthAction,
+    Missed,
+    NodeLoss,
+    OptionType,
+    Overlap,
+)
 from swarmd.errors import InvalidArgumentError
 
 PREFIX: Final = "swarmd."
@@ -31,8 +38,11 @@ _SETUP: Final = "service.artifact-setup"
 _DIRECTORIES: Final = "service.directories"
 SANDBOX_FEATURE: Final = "service.sandbox"
 LIFECYCLE_FEATURE: Final = "service.lifecycle"
+_HEALTH: Final = "service.health"
 _MAX_QUOTED_CHARS: Final = 200
-_FIXED_AT_START: Final = ("restart_memory", "docker_socket", "node_loss", "node_loss_lease")
+# The agent applies these to containers as well as host processes.
+_MONITORING: Final = ("restart_memory", "health_action")
+_FIXED_AT_START: Final = (*_MONITORING, "docker_socket", "node_loss", "node_loss_lease")
 
 
 class Scope(Enum):
@@ -244,6 +254,15 @@ class ServiceOptions:
         " the files and send it instead of restarting the tasks",
         example="HUP",
         feature=_SINCE_0_3,
+    )
+    health_action: HealthAction = _option(
+        "swarmd.health-action",
+        option_types.choice(HealthAction),
+        Scope.SERVICE,
+        "Restart an unhealthy task, or only withdraw it from traffic until it recovers",
+        default="restart",
+        example="withdraw",
+        feature=_HEALTH,
     )
     restart_memory: int | None = _option(
         "swarmd.restart-memory",
@@ -861,8 +880,7 @@ def node_requirements(task: api.Task) -> list[Option]:
     """Return the options of a task that the agent of an older release would ignore."""
     values = of_task(task)
     required = [OPTIONS["node_loss"]] if values.node_loss is NodeLoss.AT_MOST_ONE else []
-    if values.restart_memory:
-        required.append(OPTIONS["restart_memory"])
+    required += [option for option in values.used if option.name in _MONITORING]
     container = task.spec.container
     used = with_features(values, container) if images.is_host(container.image) else []
     return required + [option for option in used if option.scope is Scope.PROCESS]
@@ -878,8 +896,9 @@ def task_settings(spec: api.ServiceSpec) -> dict[str, object]:
     values, settings = of_service(spec), _engine_settings(spec)
     if values.node_loss is NodeLoss.AT_MOST_ONE:
         settings["node_loss_lease"] = values.node_loss_lease
-    if values.restart_memory:
-        settings["restart_memory"] = values.restart_memory
+    for name in _MONITORING:
+        if (value := getattr(values, name)) != DEFAULTS[name]:
+            settings[name] = value
     return settings
 
 

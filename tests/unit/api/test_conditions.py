@@ -45,6 +45,8 @@ MESSAGES = {
     "stopping for node shutdown": TaskCondition.STOPPING,
     "stopped by node shutdown: restart held (exit code 1)": TaskCondition.STOPPED_BY_SHUTDOWN,
     "finished (before the last boot)": TaskCondition.BEFORE_BOOT,
+    "terminating (health check failed) (local restarts: 1)": TaskCondition.TERMINATING,
+    "started (unhealthy)": TaskCondition.UNHEALTHY,
     "started": None,
 }
 FAILURE = "due to failure or early termination of task t1"

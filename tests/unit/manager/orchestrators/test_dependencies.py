@@ -137,7 +137,8 @@ async def deploy_with_failing_migration(cluster, labels):
     [
         option
         for option in options.OPTIONS.values()
-        if option.scope is options.Scope.PROCESS or option.name == "restart_memory"
+        if option.scope is options.Scope.PROCESS
+        or option.name.startswith(("restart_mem", "health"))
     ],
     ids=lambda option: option.name,
 )
