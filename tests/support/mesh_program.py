@@ -16,13 +16,14 @@ from swarmd.api.protos.discovery_pb2 import FollowResponse
 from swarmd.clock import SystemClock
 from swarmd.logs import set_up
 from workers.agent.networks.discovery import Discovery
+from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress.mesh import RoutingMesh
 
 
 async def main(node_id: str, directory: str) -> None:
     clock = SystemClock()
-    discovery = Discovery(Path(directory) / "discovery", clock, Random(1))
-    mesh = RoutingMesh(node_id, discovery, clock)
+    discovery = Discovery(NetworkHost().file(Path(directory) / "discovery"), clock, Random(1))
+    mesh = RoutingMesh(node_id, discovery, NetworkHost(), clock)
     running: list[api.Task] = []
     reader = asyncio.StreamReader()
     loop = asyncio.get_running_loop()

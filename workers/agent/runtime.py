@@ -39,6 +39,7 @@ from workers.agent.executors.choose import Engines
 from workers.agent.leases.guard_client import GuardClient
 from workers.agent.networks import local_endpoints
 from workers.agent.networks.discovery import Discovery
+from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress.mesh import RoutingMesh
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.overlay.encryption import Encryption
@@ -86,17 +87,21 @@ class Runtime:
         self._artifacts = ArtifactCache(
             ArtifactDirs(state_dir), Managers(dial, remotes, clock), clock
         )
-        self.discovery = Discovery(state_dir.discovery, clock, rng, remotes.address_of)
+        network_host = NetworkHost()
+        self.discovery = Discovery(
+            network_host.file(state_dir.discovery), clock, rng, remotes.address_of
+        )
         self._networks = OverlayDriver(
             node_id,
             self.discovery,
             state_dir.attachments,
             clock,
+            host=network_host,
             encryption=Encryption(node_id, state_dir.wireguard_key),
             disabled=config.networks == "off",
             data_path=config.data_path_addr,
         )
-        self._mesh = RoutingMesh(node_id, self.discovery, clock)
+        self._mesh = RoutingMesh(node_id, self.discovery, network_host, clock)
         self._disk_monitor = DiskMonitor(state_dir, problems, clock)
         self.log_archive = LogArchive(state_dir.retained_logs, config.max_retained_log_bytes, clock)
         self.reporter = Reporter(clock, rng)

@@ -15,6 +15,7 @@ from tests.fakes.clock import FakeClock
 from workers.agent.executors.choose import choose_engines
 from workers.agent.executors.docker import ownership
 from workers.agent.networks.discovery import Discovery
+from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.isolation.forwarding import Forwarding
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.overlay.encryption import Encryption
@@ -51,9 +52,11 @@ def test_components_start_and_keep_their_identity(state_dir, name, damage):
     assert owner == state_dir.container_owner.read_text()
     assert ENGINE in ownership.engines(state_dir)
     assert {} == problems.current
-    discovery = Discovery(state_dir.discovery, clock, Random(0))
+    discovery = Discovery(NetworkHost().file(state_dir.discovery), clock, Random(0))
     encryption = Encryption("n1", state_dir.wireguard_key)
-    driver = OverlayDriver("n1", discovery, state_dir.attachments, clock, encryption=encryption)
+    driver = OverlayDriver(
+        "n1", discovery, state_dir.attachments, clock, host=NetworkHost(), encryption=encryption
+    )
     assert "n1" == driver.node.id
     assert FollowResponse() == load_snapshot(state_dir).discovery
     assert "lo" not in Forwarding(state_dir.attachments.parent).interfaces()

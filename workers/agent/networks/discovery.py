@@ -8,9 +8,8 @@ one is treated as empty.
 import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from pathlib import Path
 from random import Random
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from grpc import aio
 
@@ -29,10 +28,11 @@ from swarmd.errors import SwarmError, UnimplementedError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.state import cache_files
-from swarmd.state.mirror import MirroredFile
-from swarmd.state.state_dir import swap_file
 from workers.agent.networks import node_addresses
 from workers.common.reconcile import Failures
+
+if TYPE_CHECKING:
+    from workers.agent.networks.host import CacheFile
 
 log = get_logger(__name__)
 _FIRST_RETRY_SECONDS: Final = 0.1
@@ -44,7 +44,7 @@ class Discovery:
 
     def __init__(
         self,
-        path: Path,
+        file: "CacheFile",
         clock: Clock,
         rng: Random,
         manager_address: Callable[[str], str] = lambda _: "",
@@ -57,12 +57,12 @@ class Discovery:
         self.tasks: dict[str, FoundTask] = {}
         self.starting_tasks: dict[str, FoundTask] = {}
         self._tasks_by_service: dict[str, dict[str, FoundTask]] = defaultdict(dict)
-        self._file = MirroredFile(path, swap_file)
+        self._file = file
         self._clock = clock
         self._rng = rng
         self._changed = asyncio.Event()
         self._save_lock = asyncio.Lock()
-        self._merge([cache_files.load(FollowResponse, path, self._file.load) or FollowResponse()])
+        self._merge([cache_files.load(FollowResponse, file.path, file.load) or FollowResponse()])
 
     def service_tasks(self, service_id: str) -> Sequence[FoundTask]:
         """Return the tasks of a service that accept connections, ordered by slot."""
@@ -115,7 +115,7 @@ class Discovery:
             starting_tasks=self.starting_tasks.values(),
         )
         async with self._save_lock:
-            await asyncio.to_thread(lambda: self._file.write(cache_files.encode(snapshot)))
+            await self._file.save(cache_files.encode(snapshot))
         self._changed.set()
         self._changed = asyncio.Event()
 

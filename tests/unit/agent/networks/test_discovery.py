@@ -14,6 +14,7 @@ from swarmd.api.protos.discovery_pb2_grpc import (
 )
 from swarmd.clock import SystemClock
 from workers.agent.networks.discovery import Discovery
+from workers.agent.networks.host import NetworkHost
 from workers.agent.problems import Problems
 from workers.common import reconcile
 
@@ -45,7 +46,7 @@ def manager() -> FakeManager:
 
 
 def make_discovery(directory: Path) -> Discovery:
-    return Discovery(directory / "discovery", SystemClock(), Random(1))
+    return Discovery(NetworkHost().file(directory / "discovery"), SystemClock(), Random(1))
 
 
 async def test_updates_are_applied_and_cached(tmp_path, channel, manager):

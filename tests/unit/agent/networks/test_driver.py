@@ -15,8 +15,9 @@ from tests.fakes.clock import FakeClock
 from tests.unit.agent.networks.test_desired import NODE, attachment, task
 from workers.agent.executors.errors import NotReadyError, RejectedError, TemporaryError
 from workers.agent.networks.discovery import Discovery
+from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.isolation.packet_filter import PacketFilter
-from workers.agent.networks.overlay import driver, kernel
+from workers.agent.networks.overlay import driver, firewall, keeper, kernel
 from workers.agent.networks.overlay.desired import VXLAN_IDS
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.overlay.encryption import Encryption
@@ -38,6 +39,9 @@ class FakeKernel(Kernel):
         self.commands: list[str] = []
         self.inspections = 0
         self.state = HostState()
+
+    def lock(self) -> str:
+        return ""
 
     async def check_support(self) -> str:
         return ""
@@ -83,17 +87,18 @@ class FakeEncryption(Encryption):
 
 @pytest.fixture
 def make_driver(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(driver.arp, "announce", lambda *_: None)
-    monkeypatch.setattr(driver.firewall.DockerFirewall, "set_needed", AsyncMock())
-    monkeypatch.setattr(driver.ConnectionKeeper, "apply", AsyncMock())
+    monkeypatch.setattr(kernel.arp, "announce", lambda *_: None)
+    monkeypatch.setattr(firewall.DockerFirewall, "set_needed", AsyncMock())
+    monkeypatch.setattr(keeper.ConnectionKeeper, "apply", AsyncMock())
 
     def make(host: FakeKernel, **options) -> OverlayDriver:
-        discovery = Discovery(tmp_path / "discovery", FakeClock(), Random(1))
+        discovery = Discovery(NetworkHost().file(tmp_path / "discovery"), FakeClock(), Random(1))
         options.setdefault("encryption", FakeEncryption())
-        overlay = OverlayDriver("n1", discovery, tmp_path / "attachments", FakeClock(), **options)
+        overlay = OverlayDriver(
+            "n1", discovery, tmp_path / "attachments", FakeClock(), host=NetworkHost(), **options
+        )
         overlay._kernel = host
         overlay._filter = FakeFilter(tmp_path)
-        overlay._acquire_host_lock = lambda: ""
         return overlay
 
     return make
@@ -321,7 +326,7 @@ async def test_host_is_not_inspected_if_desired_state_is_unchanged(make_driver):
 
 
 async def test_network_is_removed_when_last_task_exits(make_driver, monkeypatch):
-    monkeypatch.setattr(driver, "watch_links", lambda _: contextlib.nullcontext())
+    monkeypatch.setattr(NetworkHost, "watch_links", lambda *_: contextlib.nullcontext())
     overlay, active, changed = make_driver(FakeKernel()), [STOPPING], asyncio.Event()
     await overlay.configure(NODE)
     running = asyncio.create_task(overlay.run(lambda: active, changed.set))

@@ -17,9 +17,9 @@ from swarmd.api.protos.discovery_pb2 import (
 )
 from tests.fakes.clock import FakeClock
 from workers.agent.networks.discovery import Discovery
-from workers.agent.networks.ingress import plan, readiness, ruleset
+from workers.agent.networks.host import NetworkHost
+from workers.agent.networks.ingress import plan, ruleset
 from workers.agent.networks.ingress.drain import stop_delay, wait_dns_expired
-from workers.agent.networks.ingress.listeners import Listener
 from workers.agent.networks.ingress.liveness import LivenessTracker
 from workers.agent.networks.ingress.plan import Attachment, LocalState, Peer, Plan
 from workers.agent.networks.ingress.readiness import ReadinessTracker
@@ -30,7 +30,7 @@ ADDRESSES = {"n1": "10.1.0.1", "n2": "10.1.0.2", "n3": "10.1.0.3"}
 
 def make_discovery(*tasks: tuple[str, str], listen: str = "") -> Discovery:
     """Return discovery data for a service on port 8080 with these (task ID, node ID) pairs."""
-    discovery = Discovery(Path("/nonexistent"), FakeClock(), Random(1))
+    discovery = Discovery(NetworkHost().file(Path("/nonexistent")), FakeClock(), Random(1))
     port = api.PortConfig(target_port=80, published_port=8080)
     web = FoundService(
         id="web",
@@ -96,11 +96,9 @@ def test_unready_port_is_forwarded_to_other_nodes():
 
 
 def test_readiness_check_times_out_after_30_seconds(monkeypatch):
-    monkeypatch.setattr(
-        readiness, "list_listeners", lambda *_: [Listener("tcp", "0.0.0.0", 80, "1")]
-    )
+    monkeypatch.setattr(NetworkHost, "listening_ports", lambda *_: {80})
     clock = FakeClock()
-    tracker, ports = ReadinessTracker(clock), {"a": {80, 443}}
+    tracker, ports = ReadinessTracker(NetworkHost(), clock), {"a": {80, 443}}
     assert {("a", 443)} == tracker.unready_ports([("a", 7)], ports)
     assert set() == tracker.unready_ports([("b", 0)], {"b": {80}}), (
         "a task without a PID is skipped"

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from swarmd import api
+from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress.drain import can_have_clients
 from workers.agent.networks.ingress.listeners import list_task_listeners
 from workers.agent.networks.ingress.loopback import check_port
@@ -32,19 +33,19 @@ def running_task(address: str | None) -> Iterator[tuple[api.Task, int]]:
 )
 async def test_only_a_listening_task_can_have_clients(address, expected):
     with running_task(address) as (task, _):
-        assert expected == await can_have_clients(task)
+        assert expected == await can_have_clients(task, NetworkHost())
 
 
 async def test_explicit_stop_delay_applies_without_a_listener():
     with running_task(None) as (task, _):
         task.service_annotations.labels["swarmd.stop-delay"] = "5s"
-        assert await can_have_clients(task)
+        assert await can_have_clients(task, NetworkHost())
 
 
 async def test_container_that_is_not_visible_can_have_clients():
     with running_task(None) as (task, _):
         task.spec.container.image, task.status.container.container_id = "nginx", "elsewhere"
-        assert await can_have_clients(task)
+        assert await can_have_clients(task, NetworkHost())
 
 
 @pytest.mark.parametrize(

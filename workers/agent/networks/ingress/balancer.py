@@ -9,10 +9,10 @@ from swarmd.clock import Clock
 from swarmd.concurrency import time_limit
 from swarmd.system.commands import CommandError
 from workers.agent.networks.discovery import Discovery
-from workers.agent.networks.ingress import conntrack, liveness, plan, rollback, routes, virtual_ips
+from workers.agent.networks.host import NetworkHost
+from workers.agent.networks.ingress import plan, rollback, routes, virtual_ips
 from workers.agent.networks.ingress.plan import Attachment, LocalState, Peer
 from workers.agent.networks.ingress.virtual_ips import VirtualIP
-from workers.common.nftables.rules import ManagedTable
 from workers.common.reconcile import ReconcileLoop
 
 _RESYNC_INTERVAL: Final = 5.0
@@ -28,8 +28,10 @@ class Balancer:
         node_id: str,
         discovery: Discovery,
         local_state: Callable[[], LocalState],
+        host: NetworkHost,
         clock: Clock,
     ) -> None:
+        self._host = host
         self._node_id = node_id
         self._discovery = discovery
         self._local_state = local_state
@@ -37,8 +39,8 @@ class Balancer:
         self.loop = ReconcileLoop(
             "configure virtual IPs", self._reconcile, clock, resync_seconds=_RESYNC_INTERVAL
         )
-        self._table = ManagedTable(virtual_ips.TABLE)
-        self._arp_table = ManagedTable(virtual_ips.ARP_TABLE, "bridge")
+        self._table = host.table(virtual_ips.TABLE)
+        self._arp_table = host.table(virtual_ips.ARP_TABLE, "bridge")
         self._attachments: dict[str, Attachment] = {}
         self._installed: dict[str, VirtualIP] | None = None  # unknown after a restart
         self._containers: set[str] = set()
@@ -76,7 +78,7 @@ class Balancer:
 
     async def _find_attachments(self) -> dict[str, Attachment]:
         expected = virtual_ips.node_addresses(self._discovery, self._node_id)
-        addresses = await routes.read_addresses() if expected else {}
+        addresses = await self._host.read_addresses() if expected else {}
         return {
             network_id: attachment
             for network_id, address in expected.items()
@@ -102,7 +104,7 @@ class Balancer:
         await self._enable_hairpin(local, is_resync=is_resync)
         if not vips:
             if old != new:
-                await routes.set_virtual_ips(())
+                await self._host.set_virtual_ips(())
             await self._table.apply(None)
             with contextlib.suppress(CommandError):  # the kernel may lack bridge filtering
                 await self._arp_table.apply(None)
@@ -113,9 +115,9 @@ class Balancer:
             await self._arp_table.apply(virtual_ips.build_arp_table(vips))
         finally:  # host processes and single nodes work without that table
             if is_resync or old is None or old.keys() != new.keys():
-                await routes.set_virtual_ips(vips)
+                await self._host.set_virtual_ips(vips)
             if changed := [vip for vip in vips if old is None or vip != old.get(vip.address)]:
-                await asyncio.to_thread(conntrack.delete_misdirected, changed)
+                await self._host.delete_misdirected_flows(changed)
             self._installed = new
 
     def _process_addresses(self, local: LocalState) -> dict[str, str]:
@@ -132,7 +134,7 @@ class Balancer:
         }
         containers = tasks - local.processes
         if containers - self._containers or (containers and is_resync):
-            await routes.enable_hairpin()
+            await self._host.enable_hairpin()
         self._containers = containers
 
     def _update_probes(self) -> None:
@@ -157,4 +159,4 @@ class Balancer:
         def peers() -> list[Peer]:
             return virtual_ips.list_peers(self._discovery, self._node_id, network_id)
 
-        await liveness.follow(attachment, peers, on_change, self.loop.resync, self._clock)
+        await self._host.probe_peers(attachment, peers, on_change, self.loop.resync, self._clock)

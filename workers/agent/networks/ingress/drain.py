@@ -5,7 +5,6 @@ be in a TCP handshake with it, or be waiting in its accept queue. These connecti
 if the task stopped immediately.
 """
 
-import asyncio
 import contextlib
 from typing import Final
 
@@ -15,8 +14,7 @@ from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.concurrency import time_limit
 from workers.agent.networks.discovery import Discovery
-from workers.agent.networks.ingress import conntrack
-from workers.agent.networks.ingress.listeners import list_listeners, list_task_listeners
+from workers.agent.networks.host import NetworkHost
 
 _DISCOVERY_TIMEOUT: Final = 1.0
 # By default, Traefik lists the tasks every 15 s and applies changes up to 2 s later.
@@ -24,13 +22,13 @@ _TRAEFIK_REFRESH_SECONDS: Final = 20.0
 _TRAEFIK_USES_VIRTUAL_IP: Final = ("traefik.swarm.lbswarm", "traefik.docker.lbswarm")
 
 
-async def can_have_clients(task: api.Task) -> bool:
+async def can_have_clients(task: api.Task, host: NetworkHost) -> bool:
     """Return whether connections may be on their way to a task. If in doubt, they may."""
     if task.endpoint.ports or options.of_task(task).stop_delay:
         return True
     if not task.networks:
         return False
-    listeners = await asyncio.to_thread(list_task_listeners, task)
+    listeners = await host.task_listeners(task)
     return listeners is None or not all(listener.is_loopback for listener in listeners)
 
 
@@ -89,16 +87,9 @@ _POLL_INTERVAL: Final = 0.02
 _IDLE_POLLS: Final = 2  # a packet may have matched the old rules while they were being replaced
 
 
-async def wait_drained(address: str, pid: int, clock: Clock) -> None:
+async def wait_drained(address: str, pid: int, host: NetworkHost, clock: Clock) -> None:
     """Wait until no handshake with `address` is in progress and the accept queues are empty."""
     idle_polls = 0
     while idle_polls < _IDLE_POLLS:
         await clock.sleep(_POLL_INTERVAL)
-        idle_polls = (
-            0 if await asyncio.to_thread(_has_pending_connections, address, pid) else idle_polls + 1
-        )
-
-
-def _has_pending_connections(address: str, pid: int) -> bool:
-    has_backlog = pid and any(listener.backlog for listener in list_listeners("tcp", str(pid)))
-    return bool(has_backlog) or conntrack.count_handshakes(address) > 0
+        idle_polls = 0 if await host.has_pending_connections(address, pid) else idle_polls + 1

@@ -3,7 +3,6 @@
 Connections are not forwarded there, because such a program may trust all of its clients.
 """
 
-import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -13,7 +12,8 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.api.networking import listening
 from swarmd.clock import Clock
 from workers.agent.networks.discovery import Discovery
-from workers.agent.networks.ingress.listeners import ANY_ADDRESS, Listener, list_task_listeners
+from workers.agent.networks.host import NetworkHost
+from workers.agent.networks.ingress.listeners import ANY_ADDRESS, Listener
 from workers.agent.networks.isolation.bound_ports import bind_address
 
 _MIN_INTERVAL: Final = 0.1
@@ -22,12 +22,16 @@ _BACKOFF_FACTOR: Final = 1.2
 
 
 async def watch(
-    task: api.Task, discovery: Discovery, report: Callable[[str], None], clock: Clock
+    task: api.Task,
+    discovery: Discovery,
+    report: Callable[[str], None],
+    host: NetworkHost,
+    clock: Clock,
 ) -> None:
     """Report the task's error, or "", repeatedly until all of its ports are reachable."""
     interval = _MIN_INTERVAL
     while True:
-        listeners = await asyncio.to_thread(list_task_listeners, task)
+        listeners = await host.task_listeners(task)
         service = discovery.services.get(task.service_id)
         errors = [
             check_port(task, port, bind_address(task, port, service), listeners or ())

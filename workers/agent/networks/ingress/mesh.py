@@ -17,13 +17,11 @@ from swarmd.clock import Clock
 from swarmd.concurrency import time_limit
 from swarmd.logs import fields, get_logger
 from workers.agent.networks.discovery import Discovery
+from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress import (
-    conntrack,
-    liveness,
     loopback,
     plan,
     readiness,
-    routes,
     ruleset,
 )
 from workers.agent.networks.ingress.balancer import Balancer
@@ -34,7 +32,6 @@ from workers.agent.networks.ingress.drain import (
     wait_drained,
     wait_replacement_listed,
 )
-from workers.agent.networks.ingress.ipv6_proxy import IPv6Proxy
 from workers.agent.networks.ingress.plan import (
     Attachment,
     Backend,
@@ -44,12 +41,10 @@ from workers.agent.networks.ingress.plan import (
     Plan,
     PublishedPort,
 )
-from workers.agent.networks.ingress.port_conflicts import ConflictDetector
 from workers.agent.networks.ingress.readiness import ReadinessTracker, TaskPort
-from workers.agent.networks.overlay.link_monitor import RULES, watch_links
+from workers.agent.networks.overlay.link_monitor import RULES
 from workers.agent.networks.router import TrafficRouter
 from workers.agent.tasks import task_steps
-from workers.common.nftables.rules import ManagedTable
 from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
@@ -64,17 +59,17 @@ LocalTasks = Callable[[], Iterable[tuple[api.Task, api.TaskStatus]]]
 class RoutingMesh(TrafficRouter):
     """This node's published ports and virtual IPs. They stay installed if `run` is cancelled."""
 
-    def __init__(self, node_id: str, discovery: Discovery, clock: Clock) -> None:
+    def __init__(self, node_id: str, discovery: Discovery, host: NetworkHost, clock: Clock) -> None:
+        self._host = host
         self._node_id = node_id
         self._discovery = discovery
         self._tasks: LocalTasks = tuple
         self._clock = clock
-        self._conflict_detector = ConflictDetector()
-        self._readiness = ReadinessTracker(clock)
+        self._readiness = ReadinessTracker(host, clock)
         self._unready: set[TaskPort] = set()
-        self._balancer = Balancer(node_id, discovery, self._local_state, clock)
-        self._ipv6_proxy = IPv6Proxy(clock)
-        self._table = ManagedTable(ruleset.NAME)
+        self._balancer = Balancer(node_id, discovery, self._local_state, host, clock)
+        self._ipv6_proxy = host.ipv6_proxy(clock)
+        self._table = host.table(ruleset.NAME)
         self._loop = ReconcileLoop(
             "configure the routing mesh", self._reconcile, clock, resync_seconds=_RESYNC_INTERVAL
         )
@@ -99,7 +94,7 @@ class RoutingMesh(TrafficRouter):
     @property
     def port_conflicts(self) -> str:
         """A description of the published ports that other programs on this host are using."""
-        return self._conflict_detector.summary
+        return self._conflicts.summary
 
     def changes(self) -> AsyncIterator[None]:
         """Yield immediately, and then after each attempt to install the rules."""
@@ -111,7 +106,7 @@ class RoutingMesh(TrafficRouter):
             self._group.create_task(self._balancer.run())
             self._group.create_task(self._watch_discovery())
             self._group.create_task(self._table.watch(self._loop.wake, self._clock))
-            with watch_links(self._loop.resync, RULES):
+            with self._host.watch_links(self._loop.resync, RULES):
                 await self._loop.run()
 
     def refresh(self) -> None:
@@ -124,10 +119,10 @@ class RoutingMesh(TrafficRouter):
             await self._balancer.wait_installed(network_ids)
 
     async def wait_listening(self, task: api.Task) -> None:
-        await readiness.wait_listening(task, self._discovery, self._clock)
+        await readiness.wait_listening(task, self._discovery, self._host, self._clock)
 
     async def watch_ports(self, task: api.Task, report: Callable[[str], None]) -> None:
-        await loopback.watch(task, self._discovery, report, self._clock)
+        await loopback.watch(task, self._discovery, report, self._host, self._clock)
 
     async def drain(self, task: api.Task) -> None:
         """Stop routing new connections to a task, and wait for pending ones to be accepted.
@@ -135,7 +130,7 @@ class RoutingMesh(TrafficRouter):
         Returns immediately if the task cannot have clients.
         """
         address = _ingress_address(task) if self._is_installed else ""
-        if not (address or await can_have_clients(task)):
+        if not (address or await can_have_clients(task, self._host)):
             return
         await wait_replacement_listed(task, self._discovery)
         if address or task.id in self._discovery.tasks:
@@ -149,7 +144,7 @@ class RoutingMesh(TrafficRouter):
         with contextlib.suppress(TimeoutError):
             async with time_limit(_DRAIN_TIMEOUT):
                 await self._loop.sync()
-                await wait_drained(address, task.status.container.pid, self._clock)
+                await wait_drained(address, task.status.container.pid, self._host, self._clock)
 
     async def _watch_discovery(self) -> None:
         async for _ in self._discovery.changes():
@@ -160,14 +155,14 @@ class RoutingMesh(TrafficRouter):
         node = plan.list_peers(self._discovery).get(self._node_id)
         is_expected = node is not None and plan.is_used(self._discovery)
         if is_resync := is_resync or is_expected != (self._attachment is not None):
-            self._addresses = await routes.read_addresses() if node else {}
+            self._addresses = await self._host.read_addresses() if node else {}
             await self._attach(plan.find_attachment(node, self._addresses) if node else None)
         if self._attachment is not None:
             await self._install(self._attachment, is_resync=is_resync)
             return _READINESS_POLL_INTERVAL if self._unready else _RESYNC_INTERVAL
         if self._is_installed:
             await self._table.apply(None)
-            await routes.remove_mesh()
+            await self._host.set_mesh_routes(None)
             self._ports, self._is_installed = (), False
         # The overlay driver may be about to create the ingress bridge.
         return _DEVICE_POLL_INTERVAL if is_expected else None
@@ -202,13 +197,17 @@ class RoutingMesh(TrafficRouter):
             conflicts=self._conflicts,
         )
         if peers != self._peers or is_resync:
-            await routes.install(desired)
+            await self._host.set_mesh_routes(desired)
             self._peers = peers
         await self._table.apply(ruleset.build_table(desired))
         self._ipv6_proxy.update(desired)
         self._is_installed = True
         old_ports, self._ports = self._ports, ports
-        await asyncio.to_thread(_flush_conntrack, old_ports, ports, self._find_newly_dead(peers))
+        dead = {Backend("tcp", node=node, is_dead=True) for node in self._find_newly_dead(peers)}
+        await self._host.delete_stale_flows(
+            plan.removed_backends(old_ports, ports) | dead,
+            [port for protocol, port in _served(ports) - _served(old_ports) if protocol == "udp"],
+        )
 
     async def _list_ports(self, *, is_resync: bool) -> tuple[PublishedPort, ...]:
         """Return the ports that need rules. Scan for conflicts if one has opened or closed."""
@@ -216,8 +215,8 @@ class RoutingMesh(TrafficRouter):
         ports = plan.list_published_ports(self._discovery, local, contested)
         if not is_resync and _served(ports) == _served(self._ports):
             return ports
-        self._conflicts = await asyncio.to_thread(
-            self._conflict_detector.scan, plan.port_owners(self._discovery), list(self._processes())
+        self._conflicts = await self._host.find_conflicts(
+            plan.port_owners(self._discovery), list(self._processes())
         )
         return plan.list_published_ports(self._discovery, local, self._conflicts.contested)
 
@@ -272,7 +271,7 @@ class RoutingMesh(TrafficRouter):
             self._unreachable = unreachable
             self.refresh()
 
-        await liveness.follow(
+        await self._host.probe_peers(
             attachment, lambda: self._probe_targets, on_change, self._loop.resync, self._clock
         )
 
@@ -289,16 +288,3 @@ def _ingress_address(task: api.Task) -> str:
 
 def _served(ports: Iterable[PublishedPort]) -> set[plan.PortKey]:
     return {port.key for port in ports if port.has_backend}
-
-
-def _flush_conntrack(
-    old: Iterable[PublishedPort], new: Iterable[PublishedPort], dead: Iterable[str]
-) -> None:
-    """Delete stale conntrack entries, so that the new rules apply to those flows."""
-    removed = plan.removed_backends(old, new)
-    removed |= {Backend("tcp", node=address, is_dead=True) for address in dead}
-    if removed:
-        conntrack.delete_stale(removed)
-    opened = [port for protocol, port in _served(new) - _served(old) if protocol == "udp"]
-    if opened:
-        conntrack.delete_untranslated("udp", opened)

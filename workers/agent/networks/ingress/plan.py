@@ -93,6 +93,8 @@ class Conflicts:
     """The ports whose listeners may accept IPv6 clients themselves."""
     contested: frozenset[PortKey] = frozenset()
     """The ports on which another service's task listens."""
+    summary: str = ""
+    """A description of the `foreign` ports and their programs."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,12 +23,6 @@ class ConflictDetector:
         self._reported: dict[PortKey, str] = {}
         self._contested: set[PortKey] = set()
 
-    @property
-    def summary(self) -> str:
-        return ", ".join(
-            f"{port}/{protocol}: {program}" for (protocol, port), program in self._reported.items()
-        )
-
     def scan(
         self, published: Mapping[PortKey, str], tasks: Sequence[tuple[api.Task, int]]
     ) -> Conflicts:
@@ -62,6 +56,7 @@ class ConflictDetector:
             frozenset(programs),
             frozenset(direct - (contested - programs.keys())),
             frozenset(contested),
+            ", ".join(f"{port}/{protocol}: {name}" for (protocol, port), name in programs.items()),
         )
 
     def _update_owners(self, published: Iterable[PortKey]) -> None:

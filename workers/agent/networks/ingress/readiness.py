@@ -5,14 +5,13 @@ anyway, because it may be listening in a namespace that is not visible from here
 """
 
 from collections.abc import Iterable, Mapping
-from pathlib import Path
 from typing import Final
 
 from swarmd import api
 from swarmd.api.networking import endpoints
 from swarmd.clock import Clock
 from workers.agent.networks.discovery import Discovery
-from workers.agent.networks.ingress.listeners import list_listeners
+from workers.agent.networks.host import NetworkHost
 
 _TIMEOUT: Final = 30.0
 _POLL_INTERVAL: Final = 0.1
@@ -24,7 +23,8 @@ TaskPort = tuple[str, int]
 class ReadinessTracker:
     """The readiness of each local task's ports."""
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, host: NetworkHost, clock: Clock) -> None:
+        self._host = host
         self._clock = clock
         self._first_seen: dict[TaskPort, float] = {}
 
@@ -43,7 +43,7 @@ class ReadinessTracker:
             expected = ((task_id, port) for port in ports.get(task_id, ()) if pid)
             starts = {key: self._first_seen.get(key, now) for key in expected}
             pending = {key for key, start in starts.items() if now - start < _TIMEOUT}
-            listening = _listening_ports(pid) if pending else frozenset()
+            listening = (self._host.listening_ports(pid) if pending else None) or ()
             ready = {key for key in pending if key[1] in listening}
             unready |= pending - ready
             # Mark ready ports as timed out, so that they are not checked again.
@@ -52,7 +52,9 @@ class ReadinessTracker:
         return unready
 
 
-async def wait_listening(task: api.Task, discovery: Discovery, clock: Clock) -> None:
+async def wait_listening(
+    task: api.Task, discovery: Discovery, host: NetworkHost, clock: Clock
+) -> None:
     """Wait until a start-first replacement listens on one of its published TCP ports.
 
     The old task is stopped as soon as the new one is reported as running.
@@ -67,7 +69,7 @@ async def wait_listening(task: api.Task, discovery: Discovery, clock: Clock) -> 
     }
     deadline = clock.monotonic() + _TIMEOUT
     while ports and _has_predecessor(task, discovery) and clock.monotonic() < deadline:
-        if not _is_alive(pid) or ports & _listening_ports(pid):
+        if (listening := host.listening_ports(pid)) is None or ports & listening:
             return
         await clock.sleep(_POLL_INTERVAL)
 
@@ -78,13 +80,3 @@ def _has_predecessor(task: api.Task, discovery: Discovery) -> bool:
         other.id != task.id and (other.slot or other.node_id) == (task.slot or task.node_id)
         for other in discovery.service_tasks(task.service_id)
     )
-
-
-def _is_alive(pid: int) -> bool:
-    return Path(f"/proc/{pid}").exists()
-
-
-def _listening_ports(pid: int) -> frozenset[int]:
-    """Include loopback listeners, so that the task's error is reported without a delay."""
-    listeners = list_listeners("tcp", str(pid))
-    return frozenset(item.port for item in listeners if item.address or item.is_loopback)

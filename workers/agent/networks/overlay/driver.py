@@ -8,7 +8,6 @@ import asyncio
 import contextlib
 import errno
 import os
-import socket
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Final
@@ -26,15 +25,12 @@ from workers.agent.executors import AttachedNetwork
 from workers.agent.executors.errors import NotReadyError, RejectedError, TemporaryError
 from workers.agent.executors.supervisor.isolation import is_isolated
 from workers.agent.networks.discovery import Discovery
-from workers.agent.networks.isolation.bound_ports import BoundPorts, task_rules
-from workers.agent.networks.isolation.packet_filter import PacketFilter
+from workers.agent.networks.host import NetworkHost
+from workers.agent.networks.isolation.bound_ports import task_rules
 from workers.agent.networks.isolation.ruleset import Policy, node_sources
-from workers.agent.networks.overlay import arp, desired, firewall, host_description, plan, wireguard
+from workers.agent.networks.overlay import desired, host_description, plan, wireguard
 from workers.agent.networks.overlay.desired import HostNetwork
 from workers.agent.networks.overlay.encryption import Encryption
-from workers.agent.networks.overlay.keeper import ConnectionKeeper
-from workers.agent.networks.overlay.kernel import Kernel
-from workers.agent.networks.overlay.link_monitor import watch_links
 from workers.agent.networks.overlay.observed import HostState
 from workers.agent.networks.overlay.peer_addresses import resolve_peers
 from workers.agent.networks.overlay.recent_tasks import LINGER_SECONDS, RecentTasks
@@ -45,8 +41,6 @@ from workers.common.reconcile import ReconcileLoop
 log = get_logger(__name__)
 _RESYNC_INTERVAL: Final = 15.0
 _DEBOUNCE_SECONDS: Final = 0.02  # combines a burst of changes into one pass
-_LOCK: Final = "\0swarmd-networks"
-"""An abstract socket name, which only one process per network namespace can bind."""
 _DISABLED_REASON: Final = "--networks off"
 
 
@@ -60,6 +54,7 @@ class OverlayDriver:
         path: Path,
         clock: Clock,
         *,
+        host: NetworkHost,
         encryption: Encryption,
         disabled: bool = False,
         data_path: str = "",
@@ -72,18 +67,18 @@ class OverlayDriver:
         self._data_path = data_path
         self._host_plugins: list[tuple[str, str]] = []
         self._data_path_address = ""
-        self._filter = PacketFilter(path.parent)
+        self._filter = host.packet_filter(path.parent)
         self._policy = Policy()
         self._filtered: frozenset[str] = frozenset()  # the networks whose rules are installed
         self._reconciling = asyncio.Lock()
-        self._saved = SavedNode(node_id, path)
-        self._docker_firewall = firewall.DockerFirewall(clock)
-        self._keeper = ConnectionKeeper()
+        self._saved = SavedNode(node_id, host.file(path, is_durable=True))
+        self._docker_firewall = host.docker_firewall(clock)
+        self._keeper = host.connection_keeper
         self._discovery = discovery
         self._clock = clock
-        self._kernel = Kernel()
+        self._kernel = host.kernel
+        self._host = host
         self._encryption = encryption
-        self._lock: socket.socket | None = None
         self._loop = ReconcileLoop(
             "set up overlay networks",
             self._reconcile,
@@ -96,7 +91,7 @@ class OverlayDriver:
         self._host_error = ""  # affects all networks
         self._members: Mapping[str, frozenset[str]] = {}
         self._has_state = self._saved.was_attached  # a previous agent may have left devices behind
-        self._bound_ports = BoundPorts(may_have_table=self._saved.was_attached)
+        self._bound_ports = host.bound_ports(may_have_table=self._saved.was_attached)
         self._links_changed = False
         self._applied: tuple[dict[str, HostNetwork], set[str], Tunnel | None] | None = (
             {},
@@ -144,9 +139,7 @@ class OverlayDriver:
         async with self._checking:
             if self._is_checked:
                 return
-            self.unavailable_reason = (
-                await self._kernel.check_support() or self._acquire_host_lock()
-            )
+            self.unavailable_reason = await self._kernel.check_support() or self._kernel.lock()
             self._is_checked = True
         if reason := self.unavailable_reason:
             log.info("overlay networking is unavailable", extra=fields(reason=reason))
@@ -231,11 +224,10 @@ class OverlayDriver:
                 group.create_task(self._filter.watch(self._on_link_change, self._clock))
                 group.create_task(self._bound_ports.watch(self.wake, self._clock))
                 group.create_task(self._docker_firewall.run())
-                with watch_links(self._on_link_change):
+                with self._host.watch_links(self._on_link_change):
                     await self._loop.run()
         finally:
-            if self._lock is not None:
-                self._lock.close()  # so that the next agent can acquire it
+            self._kernel.unlock()  # so that the next agent can acquire it
             await self._keeper.apply(())
 
     def wake(self) -> None:
@@ -252,20 +244,6 @@ class OverlayDriver:
         if self._installed:
             self._links_changed = True
             self._loop.wake()
-
-    def _acquire_host_lock(self) -> str:
-        """Lock the host's overlay devices, and return an error message or "".
-
-        Two nodes on one host would use the same device names, so only one may manage them.
-        """
-        lock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        try:
-            lock.bind(_LOCK)
-        except OSError:
-            lock.close()
-            return "another swarmd node on this host manages overlay networks"
-        self._lock = lock
-        return ""
 
     def _join(self, task: api.Task, attachment: api.NetworkAttachment) -> AttachedNetwork:
         name, address = (
@@ -287,7 +265,7 @@ class OverlayDriver:
         if not is_host_process:
             # Neighbours may have cached a previous location of this address.
             with contextlib.suppress(OSError):
-                arp.announce(network.bridge, container_mac(address), [address])
+                self._kernel.announce(network.bridge, container_mac(address), address)
         return AttachedNetwork(
             id=network.id,
             name=name,
@@ -401,9 +379,7 @@ class OverlayDriver:
             await self._kernel.delete_stale(changes.stale)  # while their peers are still listed
             await self._kernel.change_peers(changes.peers)
             if changes.announcements:
-                await asyncio.to_thread(
-                    arp.announce, network.bridge, network.mac, changes.announcements
-                )
+                await self._kernel.announce_all(network.bridge, network.mac, changes.announcements)
         except (SwarmError, OSError) as error:
             is_taken = str(error).endswith(os.strerror(errno.EADDRINUSE))
             hint = f"; move the other program or VXLAN device off UDP port {network.port}"

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import os
 import shutil
+import socket
 from collections.abc import Iterable, Sequence
 from ipaddress import IPv4Network
 from typing import Final
@@ -11,15 +12,45 @@ from typing import Final
 from swarmd.system.commands import CommandError, parse_json, run
 from swarmd.system.host_network import read_name_servers, read_routes
 from workers.agent.networks import routing_rules
+from workers.agent.networks.overlay import arp
 from workers.agent.networks.overlay.observed import HostState, parse_host_state
 from workers.agent.networks.routing_rules import Group
 
 _TOOLS: Final = ("ip", "bridge", "nft", "unshare")
+_LOCK: Final = "\0swarmd-networks"
+"""An abstract socket name, which only one process per network namespace can bind."""
 _PROBE_COMMANDS: Final = "link add vx0 type vxlan id 1 dstport 4789\nlink add sw0 type bridge\n"
 
 
 class Kernel:
     """Asynchronous access to the host's devices. Commands run in a thread."""
+
+    _lock: socket.socket | None = None
+
+    def lock(self) -> str:
+        """Lock the host's overlay devices, and return an error message or "".
+
+        Two nodes on one host would use the same device names, so only one may manage them.
+        """
+        lock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        try:
+            lock.bind(_LOCK)
+        except OSError:
+            lock.close()
+            return "another swarmd node on this host manages overlay networks"
+        self._lock = lock
+        return ""
+
+    def unlock(self) -> None:
+        if self._lock is not None:
+            self._lock.close()
+
+    def announce(self, bridge: str, mac: str, address: str) -> None:
+        """Send a gratuitous ARP request for an address. Raises OSError."""
+        arp.announce(bridge, mac, [address])
+
+    async def announce_all(self, bridge: str, mac: str, addresses: Sequence[str]) -> None:
+        await asyncio.to_thread(arp.announce, bridge, mac, addresses)
 
     async def check_support(self) -> str:
         """Return the reason why the host cannot use overlay networks, or "" if it can."""

@@ -1,13 +1,11 @@
 """This node's network attachments, which are saved for starts without a manager."""
 
 import asyncio
-import os
-from pathlib import Path
 from typing import Final
 
 from swarmd import api
 from swarmd.state import cache_files
-from swarmd.state.mirror import MirroredFile
+from workers.agent.networks.host import CacheFile
 
 _JOINED: Final = "networks-without-route-check"  # a label with network IDs, oldest first
 _MAX_JOINED: Final = 1000
@@ -16,12 +14,12 @@ _MAX_JOINED: Final = 1000
 class SavedNode:
     """The last attachments from a manager, and the networks that the node has joined before."""
 
-    def __init__(self, node_id: str, path: Path) -> None:
-        self._file = MirroredFile(path)
+    def __init__(self, node_id: str, file: CacheFile) -> None:
+        self._file = file
         self._saving = asyncio.Lock()
-        saved = cache_files.load(api.Node, path, self._file.load)
+        saved = cache_files.load(api.Node, file.path, file.load)
         self.node = saved if saved is not None and saved.id == node_id else api.Node(id=node_id)
-        self.was_attached = bool(self.node.attachments) or os.path.exists(path)  # noqa: PTH110 - never raises
+        self.was_attached = bool(self.node.attachments) or file.exists()
         labels = self.node.spec.annotations.labels
         if _JOINED not in labels:  # 0.2.0 joined every network
             labels[_JOINED] = " ".join(item.network.id for item in self.node.attachments)
@@ -47,4 +45,4 @@ class SavedNode:
         self.was_attached |= bool(self.node.attachments)
         if self.was_attached:
             async with self._saving:
-                await asyncio.to_thread(self._file.write, cache_files.encode(self.node))
+                await self._file.save(cache_files.encode(self.node))
