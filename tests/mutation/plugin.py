@@ -16,7 +16,7 @@ from random import Random
 import pytest
 from _pytest.runner import runtestprotocol
 
-from tests.mutation.mutants import Mutant, find_mutants, install, install_probes
+from tests.mutation.mutants import OPERATORS, Mutant, find_mutants, install, install_probes
 
 Tests = dict[int, float]  # CPU seconds, by index in the session
 _ALL_PASSED = -1
@@ -26,6 +26,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--mutants", type=int, default=300, help="the size of the sample")
     parser.addoption("--seed", type=int, default=1, help="the seed of the sample")
     parser.addoption("--mutate", action="append", default=[], metavar="PATH[:LINE]")
+    kinds = sorted({kind for _, kind, _ in OPERATORS})
+    parser.addoption("--kind", action="append", default=[], choices=kinds)
     parser.addoption("--budget", type=float, default=10, help="CPU seconds of tests per mutant")
     parser.addoption("--show-caught", action="store_true", help="also list the caught mutants")
 
@@ -35,7 +37,7 @@ def pytest_runtestloop(session: pytest.Session) -> bool:
         raise session.Interrupted("errors during collection")
     options = session.config.option
     write = session.config.get_terminal_writer().line
-    population = list(find_mutants(options.mutate))
+    population = list(find_mutants(options.mutate, options.kind))
     sample = Random(options.seed).sample(population, min(options.mutants, len(population)))
     write(f"Testing {len(sample)} of {len(population)} mutants with seed {options.seed}")
     coverage = _in_child(_find_covering_tests, session.items, sample)
