@@ -70,6 +70,8 @@ class TaskCondition(_Condition):
     WAITING = "err", "waiting for {}"
     """The task is held up briefly by an obstacle that needs no action."""
     DATA_LOCKED = "err", "waiting for task {} to stop: it has locked the data directory"
+    HUNG_PATH = "err", "no response from {}: check its file system or server"
+    """The task waits for a path, user or host that its spec names."""
     NO_NETWORK_SUPPORT = "err", "network support is unavailable: {}"
     MISSING_PREREQUISITE = "err", "{}: {}", f"({'|'.join(_PREREQUISITES)}): (.*)"
     """The node lacks a file, user or group of a host process."""

@@ -27,7 +27,7 @@ REVIEWED = {
     "docker/pair_socket.py": "unlink",
     "docker/run_markers.py": "mkdir read_bytes",
     "engine_bridges.py": "read_text",
-    "supervisor/controller.py": "mkdir",
+    "supervisor/planner.py": "mkdir",
     "supervisor/credentials.py": "chmod chown mkdir open walk",
     "supervisor/line_times.py": "open unlink",
     "supervisor/link.py": "unlink",

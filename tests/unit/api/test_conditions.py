@@ -18,6 +18,7 @@ ERRORS = {
     "pinned to db1 (down)": TaskCondition.PINNED,
     "kept on db1 (down) for 15s": TaskCondition.KEPT,
     "waiting for db1 to reconnect": TaskCondition.WAITING,
+    "no response from /mnt/a: check its file system or server": TaskCondition.HUNG_PATH,
     "network support is unavailable: no driver": TaskCondition.NO_NETWORK_SUPPORT,
     "command: /bin/web does not exist": TaskCondition.MISSING_PREREQUISITE,
     "dir: /srv does not exist": TaskCondition.MISSING_PREREQUISITE,

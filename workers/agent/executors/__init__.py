@@ -61,6 +61,8 @@ class Dependencies:
     """Installs the network isolation rules of a host process, once its cgroup exists."""
     find_task: Callable[[str], api.Task | None] = field(default=lambda _: None, compare=False)
     """Returns another task of this node by its ID."""
+    report_delay: Callable[[str], None] = field(default=lambda _: None, compare=False)
+    """Shows in the task's status why a call has not returned. An empty string clears it."""
 
 
 class Controller(Protocol):

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from workers.agent.executors.errors import RejectedError
+from workers.agent.executors.path_calls import accessing
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,6 +21,7 @@ class Account:
     home: str
 
 
+@accessing("the user database")
 def resolve(user: str, groups: Sequence[str], supervisor_uid: int) -> Account:
     """Resolve `user` or `user:group`. An empty value means the user that runs supervisord.
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from workers.agent.executors.errors import RejectedError
+from workers.agent.executors.path_calls import accessing
 from workers.agent.executors.supervisor.messages import PathRule, RuleKind
 from workers.agent.executors.supervisor.plugin.mount_plan import host_path
 
@@ -26,8 +27,9 @@ def find(
     if not argv:
         raise RejectedError("command: a host process needs a command or args")
     is_tmpfs = any(rule.kind == RuleKind.TMPFS and rule.target == directory for rule in rules)
-    if must_exist and not is_tmpfs and not Path(host_path(rules, directory)).is_dir():
-        raise RejectedError(f"dir: {directory} is not a directory on this host")
+    with accessing(path := host_path(rules, directory)):
+        if must_exist and not is_tmpfs and not Path(path).is_dir():
+            raise RejectedError(f"dir: {directory} is not a directory on this host")
     name = argv[0]
     if "/" in name:
         file = os.path.normpath(os.path.join(directory, name))  # noqa: PTH118
@@ -53,7 +55,8 @@ def _quoting_hint(name: str) -> str:
 
 def _executable_error(file: str) -> str:
     try:
-        mode = os.stat(file).st_mode  # noqa: PTH116 - avoids a Path object per PATH entry
+        with accessing(file):
+            mode = os.stat(file).st_mode  # noqa: PTH116 - avoids a Path object per PATH entry
     except OSError as error:
         return f"cannot be run: {error.strerror}"
     if not stat.S_ISREG(mode):

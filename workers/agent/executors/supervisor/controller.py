@@ -10,11 +10,8 @@ from collections.abc import (
     Callable,
     Collection,
     Coroutine,
-    Iterator,
-    Sequence,
 )
 from contextlib import aclosing
-from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -24,14 +21,11 @@ from swarmd.api import conditions, tasks, times
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import node_loss, reloads
 from swarmd.api.protos.exec_pb2 import ExecRequest
-from swarmd.api.runtime import confinement
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.settings import options
 from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
-from swarmd.state.state_dir import PRIVATE_DIR
+from swarmd.concurrency import background, time_limit
 from swarmd.state.task_dirs import TaskDirs
-from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import (
     AlreadyStartedError,
     ExecutorError,
@@ -43,48 +37,28 @@ from workers.agent.executors.errors import (
     TemporaryError,
 )
 from workers.agent.executors.exec import ExecProcess
+from workers.agent.executors.path_calls import HungPathError
 from workers.agent.executors.supervisor import (
-    command,
-    directories,
-    exec_process,
     health,
-    lookup,
     main_process,
     output,
     program,
-    replaced_paths,
-    sandbox,
     survivors,
 )
-from workers.agent.executors.supervisor.checks import Checks, build_child, in_task
+from workers.agent.executors.supervisor.checks import Checks
 from workers.agent.executors.supervisor.credentials import TaskCredentials
 from workers.agent.executors.supervisor.health import Health, HealthCheck, HealthState
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.messages import (
-    HostInfo,
-    LogTarget,
-    ProgramSettings,
     ProgramStatus,
 )
-from workers.agent.executors.supervisor.plugin.child import Child
-from workers.agent.executors.supervisor.sandbox_host import SandboxHost
+from workers.agent.executors.supervisor.planner import Plan, Planner
 from workers.agent.executors.supervisor.task_files import TaskFiles
 from workers.agent.executors.supervisor.task_network import TaskNetwork
 from workers.common.reconcile import Failures
 
 _CHECK_RETRY_SECONDS: Final = 1.0
 _STOP_STATES: Final = ("STOPPING", "STOPPED")
-
-Expand = Callable[[api.Task, int], api.ContainerSpec]
-
-
-@dataclass(frozen=True, slots=True)
-class _Plan:
-    """A task's spec, resolved against this host."""
-
-    container: api.ContainerSpec
-    settings: ProgramSettings
-    context: lookup.TaskContext
 
 
 class SupervisorController:
@@ -97,38 +71,31 @@ class SupervisorController:
         link: Link,
         clock: Clock,
         *,
-        expand: Expand,
-        log_targets: Callable[[api.Task], list[LogTarget]],
+        planner: Planner,
         dirs: TaskDirs,
         credentials: TaskCredentials,
         checks: Checks,
         network: TaskNetwork,
-        sandbox_host: SandboxHost,
         lock_directories: Callable[[], Awaitable[None]],
-        volumes: Sequence[MountedVolume] = (),
         files: TaskFiles | None = None,
     ) -> None:
         self._task = task
         self._directory = directory
         self._dirs = dirs
-        self._started_mark = dirs.volatile.tasks / task.id / program.STARTED_MARKER
         self._link = link
         self._clock = clock
-        self._expand = expand if files is None else files.wrap(expand)
+        self._planner = planner
         self._files = files
         self._credentials = credentials
         self._checks = checks
-        self._log_targets = log_targets
         self._network = network
-        self._sandbox_host = sandbox_host
         self._lock_directories = lock_directories
-        self._volumes = volumes
-        self._plan: _Plan | None = None  # None if an earlier agent prepared the task
         self._stop_requested = False
         self._prepares_at_start = False
 
     async def update(self, task: api.Task) -> None:
         self._task = task
+        self._planner.update(task)
 
     async def prepare(self) -> None:
         """Validate the spec against this host, create the task directory, and add the program."""
@@ -148,7 +115,7 @@ class SupervisorController:
         was_started = (await self._require_status()).started
         service = options.of_task(self._task)
         if not was_started:
-            if service.node_env_file and self._plan:
+            if service.node_env_file and self._planner.current:
                 await self._reload_env_files()
             await self._lock_directories()
             client = await self._link.wait_connected()
@@ -166,7 +133,7 @@ class SupervisorController:
 
     async def wait(self) -> None:
         """Wait for the process to exit. Stop it and raise if it becomes unhealthy."""
-        with self._following_paths():
+        async with background(self._planner.follow_paths(self._clock)):
             if not (await self._require_status()).ended:
                 await self._watch_health(Health(HealthState.HEALTHY), {HealthState.UNHEALTHY})
             await self._raise_for_exit(await self._wait_replaceable())
@@ -190,7 +157,7 @@ class SupervisorController:
 
     async def run_reload_command(self) -> None:
         status, text = await self._require_running(), options.of_task(self._task).reload_command
-        child = main_process.shell_command(text, await self._context(status), status)
+        child = main_process.shell_command(text, await self._planner.context(status), status)
         failure, printed = await self._checks.run_command(child, reloads.COMMAND_TIMEOUT)
         if failure:
             raise ExecutorError(conditions.with_output(f"the reload command {failure}", printed))
@@ -200,21 +167,18 @@ class SupervisorController:
         return status.stop_problem if status else ""
 
     async def replace_files(self) -> None:
-        status, host = await self._require_status(), await self._host()
-        plan = await asyncio.to_thread(self._adopt, host, status.pid)
+        plan = await self._planner.adopt(await self._require_status())
         await self._credentials.replace(plan.container, plan.context.account)
 
     async def exec(self, request: ExecRequest) -> ExecProcess:
-        status, host = await self._require_status(), await self._host()
-        return await exec_process.start(await self._context(status), request, status.pid, host.uid)
+        return await self._planner.exec(request, await self._require_status())
 
     async def reset(self) -> None:
         """Discard the last run so that the task can run again, with the same logs and port."""
         await self.terminate()
         await self._link.release_id(self._task.id)
-        with contextlib.suppress(OSError):
-            await asyncio.to_thread(self._started_mark.unlink)
-        self._plan, self._stop_requested = None, False
+        await self._planner.reset()
+        self._stop_requested = False
 
     async def remove(self) -> None:
         status = await self._link.status(self._task.id)
@@ -251,36 +215,19 @@ class SupervisorController:
                 data=line.data,
             )
 
-    async def _host(self) -> HostInfo:
-        await self._link.wait_connected()
-        assert self._link.info is not None
-        return self._link.info
-
     async def _prepare(self) -> None:
         if not await self._link.status(self._task.id):
-            if self._files is not None:
-                await self._install_files(self._files)
-            plan = await asyncio.to_thread(self._prepare_files, await self._host())
-            await self._add_program(plan)
-
-    async def _install_files(self, files: TaskFiles) -> None:
-        plan = await asyncio.to_thread(self._resolve, await self._host())
-        await asyncio.to_thread(self._make_directories)
-        container, settings, account = plan.container, plan.settings, plan.context.account
-        if (inputs := files.setup_inputs(container)) is not None:
-            container, context = inputs, lookup.TaskContext(account)
-            environment = program.environment(self._task, container, context, settings.credentials)
-            settings = replace(settings, environment=environment)
-        await files.prepare(settings, partial(self._credentials.write, container, account))
+            await self._planner.install_files()
+            await self._add_program(await self._planner.plan())
 
     async def _reload_env_files(self) -> None:
         """Replace the prepared program: its files may have changed while it waited to start."""
         try:
-            plan = await asyncio.to_thread(self._prepare_files, await self._host())
+            plan = await self._planner.plan()
         except RejectedError:
             await self.terminate()
             raise
-        if plan != self._plan:
+        if plan != self._planner.current:
             await self._link.release_id(self._task.id)
             await self._add_program(plan)
             self._require_lease_check()
@@ -293,89 +240,10 @@ class SupervisorController:
         if node_loss.lease_seconds(self._task):
             raise InProgressError("checking the task's lease")
 
-    async def _add_program(self, plan: _Plan) -> None:
+    async def _add_program(self, plan: Plan) -> None:
         await self._credentials.write(plan.container, plan.context.account)
         await self._link.add(plan.settings)
-        self._plan = plan
-
-    def _resolve(self, host: HostInfo) -> _Plan:
-        """Resolve the spec against this host, except for its command and mounts. Blocks."""
-        self._network.allocate_port()
-        container = self._expand(self._task, self._network.port)
-        program.check(self._task, container)
-        if level := confinement.level_of(self._task):
-            self._sandbox_host.prepare(level)
-        context = lookup.for_new_task(container, options.of_task(self._task), host)
-        settings = self._settings(container, context, host.unavailable)
-        directories.prepare(container, options.of_task(self._task), settings)
-        if targets := self._log_targets(self._task):
-            settings = replace(settings, log_targets=targets)
-        return _Plan(container, settings, context)
-
-    def _prepare_files(self, host: HostInfo) -> _Plan:
-        """Resolve the spec against this host and create the task's directory. Blocks."""
-        plan = self._resolve(host)
-        container, settings, context = plan.container, plan.settings, plan.context
-        file = command.find(
-            settings.argv,
-            settings.environment.get("PATH", program.DEFAULT_PATH),
-            settings.directory,
-            must_exist=not context.creates(settings.directory),
-            rules=settings.path_rules,
-        )
-        mounts = program.mounts(container, self._volumes, host.uid)
-        self._make_directories()
-        mounts += self._network.mounts(host.uid)
-        return _Plan(container, replace(settings, file=file, mounts=mounts), context)
-
-    def _adopt(self, host: HostInfo, pid: int) -> _Plan:
-        """Rebuild the plan of a running task, without checking that it could start now. Blocks."""
-        container = self._expand(self._task, self._network.port)
-        try:
-            context = lookup.for_running_task(container, options.of_task(self._task), host, pid)
-        except OSError as error:
-            raise TemporaryError(f"cannot inspect process {pid}: {error.strerror}") from error
-        return _Plan(container, self._settings(container, context, {}), context)
-
-    def _settings(
-        self, container: api.ContainerSpec, context: lookup.TaskContext, unavailable: dict[str, str]
-    ) -> ProgramSettings:
-        settings = program.settings(
-            self._task,
-            container,
-            context,
-            directory=self._directory,
-            started_mark=self._started_mark,
-            credentials=self._credentials.directory(),
-            unavailable=unavailable,
-            port=self._network.port,
-        )
-        if stop_command := options.of_task(self._task).stop_command:
-            settings = replace(settings, stop_command=stop_command)
-        if variables := self._network.environment():
-            settings = replace(settings, environment=variables | settings.environment)
-        return self._confine(settings, container) if confinement.level_of(self._task) else settings
-
-    def _confine(self, settings: ProgramSettings, container: api.ContainerSpec) -> ProgramSettings:
-        service, files = options.of_task(self._task), self._files
-        writable = [directory.path for directory in directories.of_service(service)]
-        paths = replace(
-            self._sandbox_host.paths(),
-            release=files.release_path if files else "",
-            writable=[*writable, files.data_path] if files else writable,
-        )
-        return sandbox.confine(settings, container, service, paths)
-
-    @contextlib.contextmanager
-    def _following_paths(self) -> Iterator[None]:
-        async def describe() -> Child:
-            return await self._context(await self._require_status())
-
-        with contextlib.ExitStack() as stack:
-            if options.of_task(self._task).sandbox:
-                follower = asyncio.create_task(replaced_paths.follow(describe, self._clock))
-                stack.callback(follower.cancel)
-            yield
+        self._planner.current = plan
 
     async def _raise_for_exit(self, status: ProgramStatus) -> None:
         """Raise unless the process finished successfully. An interrupted process never has."""
@@ -435,39 +303,15 @@ class SupervisorController:
             while True:
                 status = await self._require_status()
                 try:
-                    child = await asyncio.to_thread(build_child, check, await self._context(status))
+                    child = await self._planner.check_child(check, status)
                     return await self._checks.run(check, child)
-                except RejectedError as error:
+                except (RejectedError, HungPathError) as error:
                     return health.Result(passed=False, output=str(error))
                 except (
                     TemporaryError
                 ) as error:  # Not the task's fault, so it is not a failed check.
                     failures.add(error)
                     await self._clock.sleep(_CHECK_RETRY_SECONDS)
-
-    async def _context(self, status: ProgramStatus) -> Child:
-        """Describe another process in the running task, for a health check or exec."""
-        client, host = await self._link.wait_connected(), await self._host()
-        if self._plan is None:
-            self._plan = await asyncio.to_thread(self._adopt, host, status.pid)
-        plan = self._plan
-        has_mounts = program.has_volumes(plan.container) or self._network.uses_service_dns
-        return await asyncio.to_thread(
-            in_task,
-            plan.settings,
-            status,
-            supervisord=client.url,
-            has_mounts=has_mounts and not host.uid,
-        )
-
-    def _make_directories(self) -> None:
-        """Create the task's directories if possible. A task can run without them."""
-        if os.path.exists(self._started_mark):  # noqa: PTH110 - never raises
-            raise _gone_error(self._task.id)  # Never run twice, even on a new supervisord.
-        with contextlib.suppress(OSError):
-            self._started_mark.parent.mkdir(PRIVATE_DIR, exist_ok=True)
-            if not self._link.creates_log_directories:
-                self._directory.mkdir(PRIVATE_DIR, exist_ok=True)
 
     async def _stop(self, request_stop: Callable[[str], Coroutine[Any, Any, None]]) -> None:
         if self._files is not None:

@@ -10,6 +10,7 @@ from swarmd import api
 from swarmd.api.settings.options import ServiceOptions
 from swarmd.system import trusted_paths
 from workers.agent.executors.errors import RejectedError
+from workers.agent.executors.path_calls import accessing
 from workers.agent.executors.supervisor.messages import ProgramSettings, RuleKind
 from workers.agent.executors.supervisor.plugin import mount_plan
 
@@ -58,7 +59,7 @@ def prepare(
         field, owner = f"{kind}-directory", (settings.uid, settings.gid)
         provide(field, path, owner, mode, resets_mode=mode != _DEFAULT_MODE)
     for mount in container.mounts:
-        if mount.bind_options.createmountpoint and not os.path.lexists(mount.source):
+        if mount.bind_options.createmountpoint and not _exists(mount.source):
             provide("mounts", mount.source, (0, 0), _DEFAULT_MODE)
     _require_paths(settings)
 
@@ -72,7 +73,7 @@ def provide(
     """
     uid, gid = owner
     try:
-        with contextlib.ExitStack() as stack:
+        with accessing(path), contextlib.ExitStack() as stack:
             is_new = not Path(path).exists()  # On a stalled disk, mkdir blocks even if it exists.
             parent, name = trusted_paths.open_parent(path, create=is_new)
             stack.callback(os.close, parent)
@@ -106,11 +107,16 @@ def _require_paths(settings: ProgramSettings) -> None:
     rules = settings.path_rules
     volumes = [rule for rule in rules if rule.kind == RuleKind.VOLUME]
     for rule in rules:
-        if rule.optional or rule.kind not in (RuleKind.HOST, RuleKind.BIND, RuleKind.HIDDEN):
+        if rule.kind not in (RuleKind.HOST, RuleKind.BIND, RuleKind.HIDDEN):
             continue
         path = rule.source or mount_plan.host_path(rules, rule.target)
-        if os.path.lexists(path) or mount_plan.enclosing(volumes, path):
+        if _exists(path) or rule.optional or mount_plan.enclosing(volumes, path):
             continue
         if os.path.realpath(path) not in settings.runtime_directories:
             fix = "" if rule.source else ', or prefix the path with "-" to make it optional'
             raise RejectedError(f"path: {path} does not exist; create it on this node{fix}")
+
+
+def _exists(path: str) -> bool:
+    with accessing(path):
+        return os.path.exists(path) or os.path.lexists(path)  # noqa: PTH110 - a link's target may hang

@@ -38,12 +38,11 @@ _INHERITED: Final = re.compile(
 )
 
 
-async def start(task: Child, request: ExecRequest, main_pid: int, host_uid: int) -> "HostCommand":
-    """Start the request in the context of `task`. It is killed when `main_pid` exits."""
-    mode, child = await asyncio.to_thread(_apply_request, task, request, host_uid)
+async def start(mode: str, child: Child, request: ExecRequest, main_pid: int) -> "HostCommand":
+    """Start the result of `apply_request`. It is killed when `main_pid` exits."""
     command = HostCommand()
     try:
-        if not task.settings.wait_for_children:  # Otherwise the main process may exit early.
+        if not child.settings.wait_for_children:  # Otherwise the main process may exit early.
             command.watch_task(main_pid)
         await command.spawn(mode, child, request)
     except BaseException as error:
@@ -56,7 +55,7 @@ async def start(task: Child, request: ExecRequest, main_pid: int, host_uid: int)
     return command
 
 
-def _apply_request(task: Child, request: ExecRequest, host_uid: int) -> tuple[str, Child]:
+def apply_request(task: Child, request: ExecRequest, host_uid: int) -> tuple[str, Child]:
     """Return the runner's mode and the process to start. Blocks."""
     if request.download_path:
         mode, argv = exec_runner.DOWNLOAD, [exec_runner.DOWNLOAD, request.download_path]

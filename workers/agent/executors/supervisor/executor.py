@@ -27,6 +27,7 @@ from swarmd.state.state_dir import (
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import ExecutorError, TemporaryError
+from workers.agent.executors.path_calls import PathCalls, TaskCalls
 from workers.agent.executors.payloads import Payloads
 from workers.agent.executors.supervisor import log_targets, private_supervisord, program, task_files
 from workers.agent.executors.supervisor.checks import Checks
@@ -35,6 +36,7 @@ from workers.agent.executors.supervisor.credentials import CredentialStore, Task
 from workers.agent.executors.supervisor.directory_locks import DirectoryLocks
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.messages import ProgramStatus
+from workers.agent.executors.supervisor.planner import Planner
 from workers.agent.executors.supervisor.port_allocator import PortAllocator
 from workers.agent.executors.supervisor.rpc import (
     NoPluginError,
@@ -69,6 +71,7 @@ class SupervisorExecutor:
         problems: Problems | None = None,
         *,
         config: NodeConfig | None = None,
+        path_calls: PathCalls | None = None,
     ) -> None:
         """Initialize the executor. Raise CannotBootError if the address is invalid or too long."""
         self.address = address
@@ -78,6 +81,7 @@ class SupervisorExecutor:
         self._is_private = self._url == self._private_url()
         self._credentials = CredentialStore(state_dir.root)
         self._checks = Checks()
+        self._path_calls = path_calls or PathCalls(clock)
         self._dirs = TaskDirs(state_dir)
         self._ports = PortAllocator(self._dirs, rng)
         self._dns_clients = DnsClients(state_dir)
@@ -139,28 +143,43 @@ class SupervisorExecutor:
         def payloads(container: api.ContainerSpec) -> Payloads:
             return Payloads(task, container, self._node, dependencies)
 
+        calls = TaskCalls(self._path_calls, task, dependencies.report_delay)
+        credentials = TaskCredentials(self._credentials, task, payloads)
+        files = task_files.for_task(task, dependencies, self._link, calls)
+        network = TaskNetwork(
+            task,
+            self._dirs,
+            self._ports,
+            self._dns_clients,
+            self._dynamic_ports,
+            update_filter=dependencies.update_filter,
+        )
+        planner = Planner(
+            task,
+            directory,
+            self._link,
+            calls,
+            expand=self._expand,
+            log_targets=lambda task: log_targets.resolve(task, self._node),
+            dirs=self._dirs,
+            credentials=credentials,
+            network=network,
+            sandbox_host=self._sandbox_host,
+            volumes=dependencies.volumes,
+            files=files,
+        )
         return SupervisorController(
             task,
             directory,
             self._link,
             self._clock,
-            expand=self._expand,
-            log_targets=lambda task: log_targets.resolve(task, self._node),
+            planner=planner,
             dirs=self._dirs,
-            credentials=TaskCredentials(self._credentials, task, payloads),
+            credentials=credentials,
             checks=self._checks,
-            network=TaskNetwork(
-                task,
-                self._dirs,
-                self._ports,
-                self._dns_clients,
-                self._dynamic_ports,
-                update_filter=dependencies.update_filter,
-            ),
-            sandbox_host=self._sandbox_host,
+            network=network,
             lock_directories=partial(self._locks.acquire, task, dependencies.find_task),
-            volumes=dependencies.volumes,
-            files=task_files.for_task(task, dependencies, self._link),
+            files=files,
         )
 
     def adopt(self, task_ids: Iterable[str]) -> None:

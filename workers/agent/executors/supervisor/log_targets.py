@@ -12,6 +12,7 @@ from swarmd.api.runtime import host_tasks, log_drivers
 from swarmd.errors import InvalidArgumentError
 from swarmd.system import trusted_paths
 from workers.agent.executors.errors import RejectedError
+from workers.agent.executors.path_calls import accessing
 from workers.agent.executors.supervisor import log_paths, program
 from workers.agent.executors.supervisor.messages import LogTarget
 
@@ -79,7 +80,8 @@ def _sockets(driver: api.Driver, task: api.Task, node: api.Node) -> list[LogTarg
 
 def _ip_address(host: str) -> str:
     try:
-        addresses = socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
+        with accessing(f"the DNS server for {host}"):
+            addresses = socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
     except (OSError, UnicodeError) as error:
         raise RejectedError(f"log_driver: cannot resolve syslog host {host}: {error}") from error
     # Prefer IPv4, because only one address is tried and many servers do not listen on IPv6.

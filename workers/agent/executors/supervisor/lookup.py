@@ -19,6 +19,7 @@ from swarmd.api.runtime.capabilities import Capabilities
 from swarmd.api.settings.options import ServiceOptions
 from swarmd.errors import InvalidArgumentError
 from workers.agent.executors.errors import RejectedError
+from workers.agent.executors.path_calls import accessing
 from workers.agent.executors.supervisor import account, system_locale
 from workers.agent.executors.supervisor.account import Account
 from workers.agent.executors.supervisor.messages import HostInfo
@@ -39,7 +40,8 @@ class TaskContext:
     def creates(self, directory: str) -> bool:
         """Return whether the directory is created when the task starts."""
         created = self.runtime_directories
-        return bool(created) and os.path.realpath(directory) in created
+        with accessing(directory):
+            return bool(created) and os.path.realpath(directory) in created
 
 
 def for_new_task(
@@ -49,8 +51,10 @@ def for_new_task(
     user = account.resolve(container.user, container.groups, host.uid)
     if options.sandbox:
         account.reject_root_alias(container.user, user)
+    variables: dict[str, str] = {}
     try:
-        variables = env_files.load(options.node_env_file)
+        for pattern in options.node_env_file:
+            variables |= _load_env_files(pattern)
     except OSError as error:
         raise RejectedError(
             f"env-file: cannot read {error.filename}: {error.strerror}; create it on this node, or"
@@ -83,7 +87,7 @@ def for_running_task(
     variables: dict[str, str] = {}
     for pattern in options.node_env_file:
         try:
-            variables |= env_files.load([pattern])
+            variables |= _load_env_files(pattern)
         except (OSError, InvalidArgumentError):
             variables |= _process_environment(pid, user.uid)
     directories = _runtime_directories(options, host)
@@ -93,11 +97,16 @@ def for_running_task(
 
 def working_directory(configured: str, pid: int) -> str:
     """Return the directory for a running task's health check, even if its own was moved."""
-    if os.path.exists(configured):  # noqa: PTH110 - never raises
-        return configured  # Unresolved, so that a copy as root can check the links in it.
-    with contextlib.suppress(OSError):
+    with accessing(configured), contextlib.suppress(OSError):
+        if os.path.exists(configured):  # noqa: PTH110 - never raises
+            return configured  # Unresolved, so that a copy as root can check the links in it.
         return os.path.realpath(f"/proc/{pid}/cwd", strict=True)
     return "/"
+
+
+def _load_env_files(pattern: str) -> dict[str, str]:
+    with accessing(pattern.removeprefix("-")):
+        return env_files.load([pattern])
 
 
 def _runtime_directories(options: ServiceOptions, host: HostInfo) -> list[str]:

@@ -4,7 +4,6 @@ A server's socket and runtime directory are created again each time it restarts,
 showing the deleted ones. Without this, a sandboxed client could never connect again.
 """
 
-import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
@@ -14,6 +13,7 @@ from typing import Final
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock
 from workers.agent.executors.errors import ExecutorError
+from workers.agent.executors.path_calls import TaskCalls, accessing
 from workers.agent.executors.supervisor.messages import PathRule, RuleKind
 from workers.agent.executors.supervisor.plugin import mounts
 from workers.agent.executors.supervisor.plugin.child import Child
@@ -23,7 +23,9 @@ from workers.common.reconcile import Failures
 _POLL_SECONDS: Final = 1.0
 
 
-async def follow(describe_task: Callable[[], Awaitable[Child]], clock: Clock) -> None:
+async def follow(
+    describe_task: Callable[[], Awaitable[Child]], calls: TaskCalls, clock: Clock
+) -> None:
     """Keep a running task's paths current until cancelled. Return if it has none."""
     rules: list[PathRule] | None = None
     applied, error = None, ""
@@ -32,8 +34,8 @@ async def follow(describe_task: Callable[[], Awaitable[Child]], clock: Clock) ->
             await clock.sleep(_POLL_SECONDS)
             with contextlib.suppress(ExecutorError):  # If supervisord is down, retry later.
                 rules = rules or _added_rules((await describe_task()).settings.path_rules)
-                if rules and (current := await asyncio.to_thread(_identify, rules)) != applied:
-                    error = await asyncio.to_thread(_remount, await describe_task(), rules)
+                if rules and (current := await calls.run(_identify, rules)) != applied:
+                    error = await calls.run(_remount, await describe_task(), rules)
                     applied = current
             if error:
                 failures.add(error)
@@ -54,7 +56,7 @@ def _added_rules(rules: Iterable[PathRule]) -> list[PathRule]:
 def _identify(rules: Iterable[PathRule]) -> set[tuple[str, int, int]]:
     identities = set()
     for rule in rules:
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError), accessing(rule.source or rule.target):
             info = Path(rule.source or rule.target).stat()
             identities.add((rule.target, info.st_dev, info.st_ino))
     return identities

@@ -26,6 +26,7 @@ from swarmd.state.state_dir import PRIVATE_DIR
 from workers.agent.artifacts.cache import ArtifactCache, Request
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import GoneError, InProgressError, RejectedError, TemporaryError
+from workers.agent.executors.path_calls import TaskCalls, accessing
 from workers.agent.executors.supervisor import directories, program, sandbox
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.messages import Limits, ProgramSettings, ProgramStatus
@@ -40,23 +41,28 @@ WriteCredentials = Callable[[], Awaitable[None]]
 _Expand = Callable[[api.Task, int], api.ContainerSpec]
 
 
-def for_task(task: api.Task, dependencies: Dependencies, link: Link) -> "TaskFiles | None":
+def for_task(
+    task: api.Task, dependencies: Dependencies, link: Link, calls: TaskCalls
+) -> "TaskFiles | None":
     """Return the task's files, or None if it has neither an artifact nor a data directory."""
     values = options.of_task(task)
     if values.artifact is None and not values.data_directory:
         return None
-    return TaskFiles(task, dependencies, link)
+    return TaskFiles(task, dependencies, link, calls)
 
 
 class TaskFiles:
     """One task's view of the artifact cache and the data directories."""
 
-    def __init__(self, task: api.Task, dependencies: Dependencies, link: Link) -> None:
+    def __init__(
+        self, task: api.Task, dependencies: Dependencies, link: Link, calls: TaskCalls
+    ) -> None:
         assert dependencies.artifacts is not None
         self._cache: ArtifactCache = dependencies.artifacts
         self._task = task
         self._secrets = dependencies.secrets
         self._link = link
+        self._calls = calls
         self._release = artifacts.of_task(task)
         self._data: Path | None = None
         if options.of_task(task).data_directory:
@@ -109,7 +115,7 @@ class TaskFiles:
         release = self._release
         try:
             if self._installation is None:
-                await asyncio.to_thread(self._make_directories, settings)
+                await self._calls.run(self._make_directories, settings)
             if release is not None:
                 await self._wait_installed(release, settings, write_credentials)
         except ArtifactError as error:
@@ -138,8 +144,9 @@ class TaskFiles:
         try:
             self._cache.dirs.make()
             if self._data is not None:
-                make_traversable(self._data.parent)
-                path, owner = os.path.realpath(self._data), (settings.uid, settings.gid)
+                with accessing(self._data):
+                    make_traversable(self._data.parent)
+                    path, owner = os.path.realpath(self._data), (settings.uid, settings.gid)
                 directories.provide("data-directory", path, owner, PRIVATE_DIR)
         except OSError as error:
             field = "artifact" if self._release else "data-directory"
