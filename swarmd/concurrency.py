@@ -12,6 +12,7 @@ from typing import Any, Final, Generic, Self, TypeVar
 from swarmd.clock import Clock
 
 T = TypeVar("T")
+F = TypeVar("F", bound=asyncio.Future[Any])
 BATCH_SIZE: Final = 200  # at about 20 µs per item, a batch takes a few milliseconds
 
 
@@ -93,9 +94,7 @@ class OwnedTasks:
         await cancel_and_wait(*self._running)
 
 
-async def wait_any(
-    tasks: Collection[asyncio.Future[T]], seconds: float | None = None
-) -> list[asyncio.Future[T]]:
+async def wait_any(tasks: Collection[F], seconds: float | None = None) -> list[F]:
     """Wait until a task has finished, or for at most `seconds`, and return the finished tasks.
 
     No task is cancelled, even if the caller is.

@@ -21,6 +21,7 @@ from typing import Any, Final
 import swarmd
 from swarmd import logs
 from swarmd.clock import Clock, SystemClock
+from swarmd.concurrency import first_of
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.ipc.messages import (
@@ -122,7 +123,7 @@ class Node:
         self._transition(NodeEvent.START)
         self._started_monotonic = self._dependencies.clock.monotonic()
         self._started_at = self._dependencies.clock.now()
-        self._task = asyncio.create_task(self._run(), name="node")
+        self._task = asyncio.create_task(self._run(), name="node")  # noqa: TID251, RUF100 - the root task
 
     async def stop(self) -> None:
         """Stop the node and wait for it to close. Raise the node's error, if any."""
@@ -138,13 +139,7 @@ class Node:
 
         Also raise CannotBootError if damaged state lets it run only its known tasks.
         """
-        events = (self.ready, self.closed, self._is_blocked)
-        waits = [asyncio.ensure_future(event.wait()) for event in events]
-        try:
-            await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            for wait in waits:
-                wait.cancel()
+        await first_of(self.ready.wait(), self.closed.wait(), self._is_blocked.wait())
         if not (self.ready.is_set() or self.closed.is_set()):
             raise WorkerRefusedError(self._obstacle)
         if not self.ready.is_set():

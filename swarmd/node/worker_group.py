@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping
 from types import TracebackType
 from typing import Self
 
+from swarmd.concurrency import wait_any
 from swarmd.errors import SwarmError
 from swarmd.ipc.messages import Down
 from swarmd.node.plan import STOP_ORDER
@@ -75,7 +76,7 @@ class WorkerGroup:
             if name in self._members:
                 supervisor, task = self._members[name]
                 supervisor.stop()
-                await asyncio.wait([task])
+                await wait_any([task])
 
     def kill(self) -> None:
         """Kill all subprocesses."""

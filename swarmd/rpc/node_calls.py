@@ -15,7 +15,7 @@ from grpc import StatusCode, aio
 
 from swarmd.api.protos.node_calls_pb2 import CallFrame
 from swarmd.api.protos.node_calls_pb2_grpc import NodeCallsStub
-from swarmd.concurrency import time_limit
+from swarmd.concurrency import OwnedTasks, time_limit
 from swarmd.errors import (
     InvalidArgumentError,
     Status,
@@ -45,6 +45,7 @@ class NodeStream:
 
     def __init__(self, call: Any) -> None:
         self._call = call
+        self._operations = OwnedTasks()  # They end with the gRPC call.
         self._reading: asyncio.Task[CallFrame | SwarmError] | None = None
         self._writing: asyncio.Task[None] | None = None
         self._has_ended = False
@@ -77,7 +78,7 @@ class NodeStream:
     async def read_frame(self) -> CallFrame:
         """Return the next frame. Raise SwarmError if the gRPC call has ended."""
         if self._reading is None:
-            self._reading = asyncio.create_task(self._read())
+            self._reading = self._operations.start(self._read())
         frame = await asyncio.shield(self._reading)
         self._reading = None
         if isinstance(frame, SwarmError):
@@ -88,7 +89,7 @@ class NodeStream:
         """Send a frame, or discard it if the gRPC call has ended."""
         while self._writing is not None and not self._writing.done():
             await asyncio.shield(self._writing)
-        self._writing = asyncio.create_task(_ignore_failure(self._call.write(frame)))
+        self._writing = self._operations.start(_ignore_failure(self._call.write(frame)))
         await asyncio.shield(self._writing)
 
     async def _read(self) -> CallFrame | SwarmError:

@@ -23,10 +23,9 @@ from swarmd.rpc.channel_options import OPTIONS
 from swarmd.security.identity import MANAGER
 from swarmd.security.tls import manager_context
 from swarmd.system.escaping import grpc_target
+from swarmd.system.streams import Streams, relay
 
 _CONNECT_TIMEOUT_SECONDS: Final = 10.0
-_CHUNK_BYTES: Final = 64 * 1024
-_Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class Tunnels:
@@ -73,7 +72,7 @@ async def control_tunnel(path: str, certificate_pem: bytes) -> AsyncIterator[aio
 
 
 @contextlib.asynccontextmanager
-async def _connect_tls(address: str, context: ssl.SSLContext) -> AsyncIterator[_Streams]:
+async def _connect_tls(address: str, context: ssl.SSLContext) -> AsyncIterator[Streams]:
     """Open a TLS connection to HOST:PORT or a socket path.
 
     Raises UnavailableError if the server is unreachable or untrusted.
@@ -102,14 +101,14 @@ def _offers_http2(writer: asyncio.StreamWriter) -> bool:
 
 
 @contextlib.asynccontextmanager
-async def _serve_proxy(upstream: _Streams) -> AsyncIterator[str]:
+async def _serve_proxy(upstream: Streams) -> AsyncIterator[str]:
     """Yield a gRPC target whose first connection is relayed to `upstream`."""
     unused = [upstream]
 
-    async def on_connect(*client: *_Streams) -> None:
+    async def on_connect(*client: *Streams) -> None:
         with contextlib.closing(client[1]):
             if unused:
-                await _relay(client, unused.pop())
+                await relay(client, unused.pop())
 
     with tempfile.TemporaryDirectory(prefix="swarmd-") as directory:
         path = Path(directory) / "tunnel"
@@ -118,24 +117,3 @@ async def _serve_proxy(upstream: _Streams) -> AsyncIterator[str]:
             yield grpc_target(path)
         finally:
             server.close()
-
-
-async def _relay(client: _Streams, upstream: _Streams) -> None:
-    """Copy data in both directions until either side closes."""
-    tasks = [
-        asyncio.create_task(_copy(client[0], upstream[1])),
-        asyncio.create_task(_copy(upstream[0], client[1])),
-    ]
-    try:
-        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        upstream[1].close()
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)  # treat errors as a normal close
-
-
-async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    while data := await reader.read(_CHUNK_BYTES):
-        writer.write(data)
-        await writer.drain()

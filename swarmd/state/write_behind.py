@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, Generic, Protocol, TypeVar
 
 from swarmd.clock import Clock
-from swarmd.concurrency import time_limit, wait_event
+from swarmd.concurrency import Changes, background, time_limit, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 
@@ -66,7 +66,7 @@ class WriteBehind(Generic[V]):
         self._saving = asyncio.Event()
         self._wake = asyncio.Event()
         self._retry = asyncio.Event()
-        self._progress = asyncio.Event()  # replaced each time it is set
+        self._progress = Changes()
         self.error: SwarmError | None = None
         """The error of the last attempt to save."""
         self.problem = ""
@@ -93,12 +93,14 @@ class WriteBehind(Generic[V]):
     async def flush(self) -> None:
         """Wait until the changes so far are saved, or the disk turns out to fail or be slow."""
         puts = self._puts
-        await self._wait(lambda: self._saved_puts >= puts or self._is_slow or bool(self.error))
+        await self._progress.wait_until(
+            lambda: self._saved_puts >= puts or self._is_slow or bool(self.error)
+        )
 
     async def wait_saved(self, *, unless_problem: bool = False) -> None:
         """Wait until the changes so far are on disk."""
         puts = self._puts
-        await self._wait(
+        await self._progress.wait_until(
             lambda: self._saved_puts >= puts or (unless_problem and bool(self.problem))
         )
 
@@ -107,12 +109,11 @@ class WriteBehind(Generic[V]):
         attempts = self._attempts
         if self.error:
             self._retry.set()
-            await self._wait(lambda: self._attempts > attempts or self._is_slow)
+            await self._progress.wait_until(lambda: self._attempts > attempts or self._is_slow)
 
     async def run(self) -> None:
         """Save changes until cancelled."""
-        monitor = asyncio.create_task(self._monitor())
-        try:
+        async with background(self._monitor()):
             while True:
                 await self._wake.wait()
                 self._wake.clear()
@@ -121,8 +122,6 @@ class WriteBehind(Generic[V]):
                     await wait_event(self._retry, self._clock, RETRY_SECONDS)
                     self._retry.clear()
                     self._wake.set()
-        finally:
-            monitor.cancel()
 
     async def close(self) -> None:
         """Make a last attempt to save, after `run` has been cancelled."""
@@ -158,7 +157,7 @@ class WriteBehind(Generic[V]):
         self._attempts += 1
         if self.error or seconds < STALL_SECONDS:
             self._set_problem(str(self.error or ""))
-        self._notify()
+        self._progress.notify()
 
     async def _monitor(self) -> None:
         """Detect slow attempts. One timer serves all attempts that start while it runs."""
@@ -173,14 +172,14 @@ class WriteBehind(Generic[V]):
         attempts = self._attempts
         self._is_slow = True
         self._write_spill()
-        self._notify()
-        await wait_event(self._progress, self._clock, STALL_SECONDS - SLOW_SECONDS)
+        self._progress.notify()
+        await wait_event(self._progress.next, self._clock, STALL_SECONDS - SLOW_SECONDS)
         if self._attempts > attempts:
             return
         seconds = f"{STALL_SECONDS:g} s"
         self._set_problem(f"a write to {self._location} takes more than {seconds}: check the disk")
-        self._notify()
-        await self._progress.wait()
+        self._progress.notify()
+        await self._progress.next.wait()
 
     def _write_spill(self) -> None:
         if self._unspilled is None:
@@ -202,11 +201,3 @@ class WriteBehind(Generic[V]):
         if problem != self.problem:
             self.problem = problem
             self._on_problem(problem)
-
-    def _notify(self) -> None:
-        self._progress.set()
-        self._progress = asyncio.Event()
-
-    async def _wait(self, condition: Callable[[], bool]) -> None:
-        while not condition():
-            await self._progress.wait()

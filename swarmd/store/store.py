@@ -16,6 +16,7 @@ from types import TracebackType
 from typing import Any, NoReturn, Self, TypeVar
 
 from swarmd.clock import Clock
+from swarmd.concurrency import Changes, OwnedTasks, first_of, wait_any
 from swarmd.errors import NotLeaderError, SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
 from swarmd.store.backend import Backend, Change, CompactedError, Lease, Row, Snapshot
@@ -48,9 +49,10 @@ class Store:
         self._watchers = Watchers()
         self._queue: deque[WriteRequest[Any]] = deque()
         self._queued = asyncio.Event()
+        self._tasks = OwnedTasks()
         self._writer: asyncio.Task[None] | None = None
         self._writable = backend.lease.held  # a single manager can write immediately
-        self._version_advanced = asyncio.Event()  # set after each replicated transaction
+        self._replicated = Changes()
         self._write_lock = asyncio.Lock()  # held during a commit and while writes are paused
         self._retired = False
         self.quota_usage: QuotaUsage = UNLIMITED
@@ -94,7 +96,7 @@ class Store:
             raise
         self._version = snapshot.version
         self._history = History(snapshot.version)
-        self._writer = asyncio.create_task(self._run_writer(), name="store writer")
+        self._writer = self._tasks.start(self._run_writer(), name="store writer")
         return self
 
     async def __aexit__(
@@ -107,12 +109,12 @@ class Store:
         assert writer is not None
         self._queued.set()
         try:
-            await asyncio.wait([writer])  # the writer drains its queue first
+            await wait_any([writer])  # the writer drains its queue first
             if not writer.cancelled():
                 writer.result()  # propagate a writer failure
         finally:
-            writer.cancel()
             self._watchers.close()
+            await self._tasks.close()
             await self._close_backend()
 
     async def _close_backend(self) -> None:
@@ -124,7 +126,7 @@ class Store:
         """Raise an error as soon as the writer stops, so that the owner's task group fails."""
         writer = self._writer
         assert writer is not None
-        await asyncio.wait([writer])
+        await wait_any([writer])
         cause = None if writer.cancelled() else writer.exception()
         raise RuntimeError("the store writer stopped unexpectedly") from cause
 
@@ -139,7 +141,7 @@ class Store:
             async with self.lease.hold():
                 await self._catch_up()
                 follower.cancel()
-                await asyncio.wait([follower])
+                await wait_any([follower])
                 was_writable, self._writable = self._writable, True
                 try:
                     yield
@@ -159,13 +161,9 @@ class Store:
     async def _catch_up(self) -> None:
         """Wait until all earlier leaders' commits are applied, or the lease is lost."""
         latest = await self._backend.latest_version()
-        lost = asyncio.create_task(self.lease.lost.wait())
-        while self._version < latest and not lost.done():
-            self._version_advanced.clear()
-            advanced = asyncio.create_task(self._version_advanced.wait())
-            await asyncio.wait((lost, advanced), return_when=asyncio.FIRST_COMPLETED)
-            advanced.cancel()
-        lost.cancel()
+        await first_of(
+            self._replicated.wait_until(lambda: self._version >= latest), self.lease.lost.wait()
+        )
 
     async def _follow_leader(self) -> None:
         while True:
@@ -188,7 +186,7 @@ class Store:
         transaction = Transaction(change.version, events, size, self._clock.now())
         self._history.add(transaction)
         self._watchers.publish(transaction)
-        self._version_advanced.set()
+        self._replicated.notify()
 
     def retire(self) -> None:
         """Reject all further writes because the data is moving to another backend.

@@ -13,7 +13,7 @@ from types import TracebackType
 from typing import Any, Final, Generic, Self
 
 from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.concurrency import first_of
 from swarmd.errors import Status, SwarmError, UnavailableError
 from swarmd.store.events import CHANGES, AnyChange, Change, Committed, Event
 from swarmd.store.tables import M
@@ -125,13 +125,7 @@ class Watcher:
         """Return the result of `next`, or no events after a timeout. None means no timeout."""
         if self.has_pending or seconds is None:
             return await self.next()
-        events, arrived = asyncio.create_task(self.next()), asyncio.Event()
-        events.add_done_callback(lambda _: arrived.set())
-        try:
-            await wait_event(arrived, clock, seconds)
-            return events.result() if events.done() else []
-        finally:
-            events.cancel()
+        return await first_of(self.next(), clock.sleep(seconds)) or []
 
     def offer(self, transaction: Transaction, runs: _Runs) -> None:
         """Queue the transaction's matching events and `Committed`, and wake the reader."""

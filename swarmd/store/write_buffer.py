@@ -4,12 +4,12 @@ Commits go through a `WriteBehind`. On a healthy disk they are still saved befor
 Otherwise, durability.py decides whether they are accepted.
 """
 
-import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NoReturn
 
 from swarmd.clock import Clock
+from swarmd.concurrency import OwnedTasks
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
 from swarmd.security.encryption import DecryptionError, RecordCipher
@@ -42,7 +42,8 @@ class WriteBuffer:
         self._spill = SpillFile(spill_path, self._encode, self._decode) if spill_path else None
         self._writes = WriteBehind(backend.location, self._save, self._spill, clock, on_problem)
         self._version = self._saved_version = 0
-        self._saver: asyncio.Task[None] | None = None
+        self._tasks = OwnedTasks()
+        self._is_open = False
 
     @property
     def has_problem(self) -> bool:
@@ -52,7 +53,8 @@ class WriteBuffer:
         """Load the backend, and add the changes that the previous process could not save."""
         snapshot = await self._backend.load(must_write=False)
         self._version = self._saved_version = snapshot.version
-        self._saver = asyncio.create_task(self._writes.run(), name="store saver")
+        _ = self._tasks.start(self._writes.run(), name="store saver")
+        self._is_open = True
         if self._spill is None:
             return snapshot
         unsaved = self._spill.read()
@@ -67,9 +69,8 @@ class WriteBuffer:
         return Snapshot(self._version, [row for row in rows.values() if row.kind and row.data])
 
     async def close(self) -> None:
-        if self._saver is not None:
-            self._saver.cancel()
-            await asyncio.wait([self._saver])
+        if self._is_open:
+            await self._tasks.close()
             await self._writes.close()
 
     async def retry(self) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 
 from swarmd import __version__, logs
 from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.concurrency import first_of, wait_event
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.ipc.messages import Alive, Down, Ready, Status, Up
 from swarmd.supervision.child import Spawn
@@ -148,14 +148,7 @@ class Supervisor:
         if self._activation is not None and not self.is_stopping:
             if self.state.phase is Phase.BACKOFF:
                 self._transition(Event.STOP)
-            waits = [
-                asyncio.ensure_future(wait) for wait in (self._activation(), self._stop.wait())
-            ]
-            try:
-                await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
-            finally:
-                for wait in waits:
-                    wait.cancel()
+            await first_of(self._activation(), self._stop.wait())
         return not self.is_stopping
 
     async def _run_once(self) -> ExitInfo:

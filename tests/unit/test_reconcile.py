@@ -92,5 +92,5 @@ async def test_each_action_is_reported_until_an_attempt_lasts(monkeypatch):
         first.clear_unless_repeated()
         second.clear_unless_repeated()
         second.add("refused")
-        await problems.changed.wait()
+        await problems.changes.next.wait()
     assert {ProblemKind.AGENT: "failed to write: refused"} == problems.current

@@ -1,10 +1,9 @@
 """The current problems of this node, which the agent reports to its parent and the managers."""
 
-import asyncio
-from collections.abc import AsyncIterator
 from typing import Final
 
 from swarmd.api.scheduling.node_problems import ProblemKind, clean
+from swarmd.concurrency import Changes
 from swarmd.logs import fields, get_logger
 
 log = get_logger(__name__)
@@ -16,8 +15,8 @@ class Problems:
 
     def __init__(self) -> None:
         self._messages: dict[ProblemKind, dict[str, str]] = {kind: {} for kind in ProblemKind}
-        self.changed = asyncio.Event()
-        """Set, and replaced with a new event, when a problem is recorded, changed or cleared."""
+        self.changes = Changes()
+        """Notified when a problem is recorded, changed or cleared."""
 
     def set(self, kind: ProblemKind, message: str, *, source: str = "") -> None:
         """Record a problem, or clear it if the message is empty. Log when it starts and ends.
@@ -36,8 +35,7 @@ class Problems:
         else:
             del messages[source]
             log.info("node problem is resolved", extra=fields(kind=kind, reason=previous))
-        self.changed.set()
-        self.changed = asyncio.Event()
+        self.changes.notify()
 
     @property
     def current(self) -> dict[ProblemKind, str]:
@@ -56,10 +54,3 @@ class Problems:
     def _distinct(self, kind: ProblemKind) -> list[str]:
         texts = list(dict.fromkeys(self._messages[kind].values()))
         return texts if kind.is_repeated_failure else texts[:1]
-
-    async def changes(self) -> AsyncIterator[None]:
-        """Yield immediately, and then whenever a problem has changed since the previous yield."""
-        while True:
-            changed = self.changed
-            yield
-            await changed.wait()

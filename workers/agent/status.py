@@ -53,8 +53,12 @@ class StatusReporter:
     async def run(self, clock: Clock) -> None:
         """Report changes until cancelled, at most once a second."""
         async with asyncio.TaskGroup() as group:
-            for source in (self._tasks, self._mesh, self._problems):
-                group.create_task(self._follow(source.changes()))
+            for source in (
+                self._tasks.changes(),
+                self._mesh.changes(),
+                aiter(self._problems.changes),
+            ):
+                group.create_task(self._follow(source))
             while True:
                 self._changed.clear()
                 self.report()

@@ -9,6 +9,7 @@ from random import Random, SystemRandom
 from typing import Final
 
 from swarmd.clock import Clock, SystemClock
+from swarmd.concurrency import wait_any
 from swarmd.errors import CannotBootError, NeedsRepairError, SwarmError
 from swarmd.ipc.messages import Ready, Status
 from swarmd.ipc.parent_link import ParentLink
@@ -88,15 +89,14 @@ async def main(link: ParentLink) -> None:
         supervising = group.create_task(_supervise(member, state_dir, clock, rng))
         link.report(Ready())
         try:
-            await asyncio.wait((supervising, syncing), return_when=asyncio.FIRST_COMPLETED)
+            await wait_any((supervising, syncing))
         finally:
             if not (supervising.done() or syncing.done()):
-                await (
-                    guard.wait_released()
-                )  # If the parent died, the manager is stopping too. Let it release its lease.
+                # If the parent died, the manager is stopping too. Let it release its lease.
+                await guard.wait_released()
             supervising.cancel()
             # Keep the tunnels open until etcd exits, so that it can transfer Raft leadership.
-            await asyncio.wait([supervising])
+            await wait_any([supervising])
             for task in (*background, syncing):
                 task.cancel()
     # The parent restarts this process once it returns.

@@ -29,7 +29,8 @@ from swarmd.rpc.etcd_handover import (
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER, Identity
 from swarmd.security.tls import disable_time_checks, get_peer_identity, remote_context
-from workers.etcd.tunnel import CHUNK_BYTES, Streams, relay
+from swarmd.system.streams import CHUNK_BYTES, Streams
+from workers.etcd.tunnel import relay
 
 log = get_logger(__name__)
 _HANDSHAKE_SECONDS: Final = 5.0

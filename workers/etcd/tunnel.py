@@ -22,10 +22,11 @@ from swarmd.logs import fields, get_logger
 from swarmd.rpc.etcd_handover import ACCEPTED, PREFACE, enable_keepalive
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.tls import disable_time_checks, manager_context
+from swarmd.system import streams
+from swarmd.system.streams import CHUNK_BYTES, Streams
 
 log = get_logger(__name__)
 _CONNECT_SECONDS: Final = 3.0
-CHUNK_BYTES: Final = 256 * 1024
 _TCP_THIN_LINEAR_TIMEOUTS: Final = 16  # from linux/tcp.h
 
 
@@ -103,7 +104,7 @@ class Tunnels:
             log.info("reconnected to manager", extra=fields(node=name, at=address))
         await relay((reader, writer), remote)
 
-    async def _dial(self, name: str) -> "tuple[str, Streams]":
+    async def _dial(self, name: str) -> tuple[str, Streams]:
         """Try each address of a member. Raises the last error if none of them works."""
         last_good = self._last_good.get(name, "")
         failure: Exception = OSError("no known address")
@@ -132,9 +133,6 @@ class Tunnels:
             details = fields(node=name, at=self._primary_address(name), reason=repr(error))
             log.warning("cannot reach manager; retrying", extra=details)
         await self._clock.sleep(self._failures[name].next())
-
-
-Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 async def connect(
@@ -166,34 +164,12 @@ def _tls_context(certificates: NodeCertificates) -> ssl.SSLContext:
 
 
 async def relay(first: Streams, second: Streams) -> None:
-    """Copy data in both directions until either side disconnects, then close both."""
-    for _, writer in (first, second):
-        _retransmit_promptly(writer)
-    tasks = [
-        asyncio.create_task(_copy(first[0], second[1])),
-        asyncio.create_task(_copy(second[0], first[1])),
-    ]
-    try:
-        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        for task in tasks:
-            task.cancel()
-        for _, writer in (first, second):
-            writer.close()
-
-
-def _retransmit_promptly(writer: asyncio.StreamWriter) -> None:
-    """Disable TCP's exponential backoff for the first retransmissions of sparse traffic.
+    """Relay a connection, without TCP's exponential backoff for the first retransmissions.
 
     Otherwise, a few lost packets in a row stall a connection for longer than an election timeout.
     """
-    if (connection := writer.get_extra_info("socket")) is not None:
-        with contextlib.suppress(OSError):  # a Unix socket, or already closed
-            connection.setsockopt(socket.IPPROTO_TCP, _TCP_THIN_LINEAR_TIMEOUTS, 1)
-
-
-async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    with contextlib.suppress(OSError, ssl.SSLError):  # treated like EOF
-        while data := await reader.read(CHUNK_BYTES):
-            writer.write(data)
-            await writer.drain()
+    for _, writer in (first, second):
+        if (connection := writer.get_extra_info("socket")) is not None:
+            with contextlib.suppress(OSError):  # a Unix socket, or already closed
+                connection.setsockopt(socket.IPPROTO_TCP, _TCP_THIN_LINEAR_TIMEOUTS, 1)
+    await streams.relay(first, second)

@@ -16,6 +16,7 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Final, NoReturn, TypeVar
 
+from swarmd.concurrency import OwnedTasks
 from swarmd.errors import InvalidArgumentError, SwarmError, TooLargeError
 from swarmd.store import Select, Store, Watcher, WriteTx
 from swarmd.store.faults import SHOWN_SECONDS
@@ -51,7 +52,7 @@ class Guard:
         self._component = component
         self._store = store
         self._watcher: Watcher | None = None
-        self._retry: asyncio.Task[None] | None = None
+        self._retries = OwnedTasks()
         self._retry_seconds = FIRST_RETRY_SECONDS
 
     def __enter__(self) -> None:
@@ -76,8 +77,8 @@ class Guard:
         """Report a fault, and schedule another attempt at the skipped work."""
         if self._store.faults.report(self._component, error):
             self._retry_seconds = FIRST_RETRY_SECONDS
-        if self._watcher is not None and self._retry is None:
-            self._retry = asyncio.create_task(self._retry_later(self._watcher))
+        if self._watcher is not None and not self._retries:
+            _ = self._retries.start(self._retry_later(self._watcher))
 
     def test(self, predicate: Callable[[T], object], value: T) -> bool:
         """Return the result of a predicate, or False after a fault."""
@@ -118,9 +119,8 @@ class Guard:
         except _RetryError:
             self._retry_seconds = min(2 * self._retry_seconds, _MAX_RETRY_SECONDS)
         finally:
-            if self._retry is not None:
-                self._retry.cancel()
-            self._watcher = self._retry = None
+            self._watcher = None
+            await self._retries.close()
 
     async def _retry_later(self, watcher: Watcher) -> None:
         await self._store.clock.sleep(self._retry_seconds)
@@ -134,7 +134,8 @@ async def supervise(name: str, run: Callable[[], Coroutine[Any, Any, None]], sto
     while True:
         try:
             # In its own task, so that its task groups cannot hide the cancellation of this one.
-            return await asyncio.create_task(run(), name=name)
+            async with OwnedTasks() as owned:
+                return await owned.start(run(), name=name)
         except Exception as error:
             if supervisor.cancelling() or not is_fault(error):
                 raise

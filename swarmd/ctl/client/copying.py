@@ -7,6 +7,7 @@ from typing import Final
 import click
 
 from swarmd.api.runtime import exec_requests
+from swarmd.concurrency import OwnedTasks
 from swarmd.ctl.output.table import printable_text
 from swarmd.errors import SwarmError
 from swarmd.rpc.exec_calls import RemoteCommand
@@ -50,17 +51,14 @@ class Transfer:
         """Extract the local path `source` at the task's path `target`."""
         is_directory = (await self._read()).startswith(b"directory")
         _, name = archives.destination(target, archives.split(source)[1], is_directory=is_directory)
-        finishing = asyncio.create_task(self._finish())
-        try:
+        async with OwnedTasks() as owned:
+            finishing = owned.start(self._finish())
             for chunk in archives.pack(source, name, _warn, is_local=True):
                 if finishing.done():  # The task has failed, for example because its disk is full.
                     break
                 await self._command.write(chunk)
             await self._command.close_stdin()
             await finishing
-        finally:
-            finishing.cancel()
-            await asyncio.gather(finishing, return_exceptions=True)
 
     async def _read(self) -> bytes:
         """Return the next output, or b"" if the remote side has finished successfully."""

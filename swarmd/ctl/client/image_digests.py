@@ -15,6 +15,7 @@ import click
 
 from swarmd import api, registry_login
 from swarmd.api.runtime import images
+from swarmd.concurrency import OwnedTasks
 from swarmd.errors import SwarmError
 
 if TYPE_CHECKING:
@@ -120,14 +121,12 @@ async def _resolve_image(image: str, known_digest: str) -> "ResolvedImage | str"
             return f"{name.domain} {error}"
 
     responded = threading.Event()
-    lookup = asyncio.ensure_future(_run_in_daemon_thread(look_up))
-    await asyncio.wait([lookup], timeout=_FIRST_RESPONSE_SECONDS)
-    if responded.is_set():
-        await asyncio.wait([lookup], timeout=_REMAINING_RESPONSES_SECONDS)
-    if lookup.done():
-        return lookup.result()
-    lookup.cancel()
-    return f"{name.domain} did not respond"
+    async with OwnedTasks() as owned:
+        lookup = owned.start(_run_in_daemon_thread(look_up))
+        await owned.join(_FIRST_RESPONSE_SECONDS)
+        if responded.is_set():
+            await owned.join(_REMAINING_RESPONSES_SECONDS)
+        return lookup.result() if lookup.done() else f"{name.domain} did not respond"
 
 
 async def _run_in_daemon_thread(call: Callable[[], "ResolvedImage | str"]) -> "ResolvedImage | str":

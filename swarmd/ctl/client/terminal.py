@@ -9,10 +9,11 @@ import threading
 import tty
 from collections.abc import Iterator
 from concurrent.futures import CancelledError
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AsyncExitStack, contextmanager, suppress
 from typing import Final
 
 from swarmd.api.protos.exec_pb2 import ExecRequest, TerminalSize
+from swarmd.concurrency import Changes, OwnedTasks
 from swarmd.errors import SwarmError
 from swarmd.rpc.exec_calls import RemoteCommand
 
@@ -32,13 +33,13 @@ def terminal_size() -> TerminalSize:
 
 async def attach(command: RemoteCommand, request: ExecRequest) -> int:
     """Copy the streams until the command exits, and return its exit code."""
-    with ExitStack() as stack:
+    async with AsyncExitStack() as stack, OwnedTasks() as owned:
         # The event loop cannot handle Ctrl+C while a write blocks. Exiting ends the command too.
         stack.callback(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.SIG_DFL))
         if request.HasField("terminal"):
             if request.stdin:
                 stack.enter_context(_raw_mode())
-            stack.enter_context(_forward_resizes(command))
+            _ = owned.start(_forward_resizes(command))
         if request.stdin:
             # A thread works with every kind of file, and leaves the shared descriptor blocking.
             arguments = (command, asyncio.get_running_loop())
@@ -111,20 +112,11 @@ def _raw_mode() -> Iterator[None]:
         signal.signal(signal.SIGTERM, previous)
 
 
-@contextmanager
-def _forward_resizes(command: RemoteCommand) -> Iterator[None]:
-    loop, resized = asyncio.get_running_loop(), asyncio.Event()
-
-    async def forward() -> None:
-        while True:
-            resized.clear()
-            await command.resize(terminal_size())
-            await resized.wait()
-
-    loop.add_signal_handler(signal.SIGWINCH, resized.set)
-    forwarding = asyncio.create_task(forward())
+async def _forward_resizes(command: RemoteCommand) -> None:
+    loop, resizes = asyncio.get_running_loop(), Changes()
+    loop.add_signal_handler(signal.SIGWINCH, resizes.notify)
     try:
-        yield
+        async for _ in resizes:
+            await command.resize(terminal_size())
     finally:
-        forwarding.cancel()
         loop.remove_signal_handler(signal.SIGWINCH)

@@ -23,7 +23,7 @@ from swarmd.api.lifecycle import breakers
 from swarmd.api.releases import canaries
 from swarmd.api.releases.reports import describe_pause, describe_unreachable_port
 from swarmd.api.releases.verdicts import Progress, Verdict, evaluate, without_slots
-from swarmd.concurrency import time_limit
+from swarmd.concurrency import OwnedTasks, cancel_and_wait, time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_tasks
 from swarmd.ctl.commands.service.resume import list_breakers
@@ -116,15 +116,14 @@ async def warn_of_node_problems(control: Control, service_ids: Collection[str]) 
 
 
 async def _run_waiters(waiters: Iterable["_ServiceWaiter"], *, stop_on_failure: bool) -> None:
-    running = [asyncio.create_task(waiter.run()) for waiter in waiters]
+    owned = OwnedTasks()
+    running = [owned.start(waiter.run()) for waiter in waiters]
     try:
         for finished in asyncio.as_completed(running):
             if await finished is Verdict.FAILED and stop_on_failure:
                 return
     finally:
-        for task in running:
-            task.cancel()
-        await asyncio.gather(*running, return_exceptions=True)
+        await cancel_and_wait(*running)  # This also discards the errors after the first.
 
 
 async def _report_timeout(

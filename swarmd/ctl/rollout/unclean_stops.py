@@ -1,6 +1,5 @@
 """Warn about the tasks that a command stopped, but not gracefully."""
 
-import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Iterable
 
@@ -9,6 +8,7 @@ import click
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.enums import ANY_ACTION
+from swarmd.concurrency import background
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name
 from swarmd.ctl.output.table import printable
@@ -30,12 +30,8 @@ class UncleanStops:
     @contextlib.asynccontextmanager
     async def watching(self) -> AsyncIterator[None]:
         """Watch during the block. A failure of the watch does not affect the command."""
-        watch = asyncio.create_task(self._watch())
-        try:
+        async with background(self._watch()):
             yield
-        finally:
-            watch.cancel()
-            await asyncio.gather(watch, return_exceptions=True)
 
     def warn(self) -> None:
         for reason, names in self._names.items():
@@ -45,9 +41,10 @@ class UncleanStops:
     async def _watch(self) -> None:
         if not self._request.entries:
             return
-        async for message in self._control.watch.Watch(self._request):
-            for event in message.events:
-                task, old = event.object.task, event.old_object.task
-                reason = TaskCondition.UNCLEAN_STOP.detail(task.status)
-                if reason and old.id and old.status.state != task.status.state:
-                    self._names.setdefault(reason, []).append(display_name(task))
+        with contextlib.suppress(Exception):
+            async for message in self._control.watch.Watch(self._request):
+                for event in message.events:
+                    task, old = event.object.task, event.old_object.task
+                    reason = TaskCondition.UNCLEAN_STOP.detail(task.status)
+                    if reason and old.id and old.status.state != task.status.state:
+                        self._names.setdefault(reason, []).append(display_name(task))

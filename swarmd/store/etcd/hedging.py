@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeVar
 
+from swarmd.concurrency import OwnedTasks, cancel_and_wait, wait_any
 from swarmd.errors import UnavailableError
 
 T = TypeVar("T")
@@ -24,17 +25,15 @@ async def hedge(
     Earlier attempts keep running. Raise UnavailableError if the `lost` event is set first.
     """
     attempts: list[asyncio.Future[T]] = []
-    aborted: asyncio.Future[Any] = asyncio.ensure_future(lost.wait())
+    owned = OwnedTasks()
+    aborted: asyncio.Future[Any] = owned.start(lost.wait())
     try:
         while not lost.is_set():
-            attempts.append(asyncio.ensure_future(send()))
-            await asyncio.wait(
-                (aborted, *attempts), timeout=delay, return_when=asyncio.FIRST_COMPLETED
-            )
+            attempts.append(owned.start(send()))
+            await wait_any((aborted, *attempts), delay)
             if finished := [attempt for attempt in attempts if attempt.done()]:
                 return finished[0].result()
             delay = max(delay, min(2 * delay, _MAX_DELAY_SECONDS))
         raise UnavailableError("the leader lease expired before etcd responded")
     finally:
-        for future in (aborted, *attempts):
-            future.cancel()  # on a finished attempt, this marks its exception as handled
+        await cancel_and_wait(aborted, *attempts)

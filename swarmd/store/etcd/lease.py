@@ -14,7 +14,7 @@ from typing import Final
 from swarmd.api.protos import etcd_pb2 as etcd
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
+from swarmd.concurrency import OwnedTasks, Watched, time_limit
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
 from swarmd.store.etcd.client import EtcdClient
@@ -47,8 +47,7 @@ class EtcdLease:
         self._keepalive: KeepaliveThread | None = None
         self._lost = asyncio.Event()
         self._campaign_delay = 0.0
-        self._leader = ""
-        self._changed = asyncio.Event()
+        self._leader = Watched("")
         self.fence = 0  # the revision at which this manager created the election key
         self.version = 0  # the store version at that revision
         self.data_keys: etcd.KeyValue | None = None  # the key record at that revision
@@ -71,11 +70,11 @@ class EtcdLease:
     @property
     def leader(self) -> str:
         """The node ID of the last leader seen; empty if unknown."""
-        return self._leader
+        return self._leader.value
 
     async def wait_changed(self) -> None:
         """Wait until `leader` changes."""
-        await self._changed.wait()
+        await self._leader.next.wait()
 
     def step_down(self) -> None:
         """Give up leadership and delay this manager's next campaign."""
@@ -90,25 +89,18 @@ class EtcdLease:
     async def hold(self) -> AsyncIterator[None]:
         """Wait to be elected, and revoke the lease at the end of the block."""
         lease = await self._campaign()
-        guard = asyncio.ensure_future(self._guard(lease))
         try:
-            yield
+            async with OwnedTasks() as owned:
+                _ = owned.start(self._guard(lease))
+                yield
         finally:
-            guard.cancel()
-            await asyncio.wait([guard])
             assert self._keepalive is not None
             self._keepalive.stop()
             self._keepalive = None
-            self._set_leader("")
+            self._leader.set("")
             with contextlib.suppress(SwarmError, TimeoutError):  # the lease expires soon anyway
                 async with time_limit(_REVOKE_TIMEOUT_SECONDS):
                     await self._client.revoke(lease)
-
-    def _set_leader(self, leader: str) -> None:
-        if leader != self._leader:
-            self._leader = leader
-            self._changed.set()
-            self._changed = asyncio.Event()
 
     async def _guard(self, lease: int) -> None:
         """Register the lease with the etcd subprocess, which revokes it if this process exits."""
@@ -154,16 +146,16 @@ class EtcdLease:
             if leader is not None and leader.value.decode() == self._node_id:
                 # This manager could not revoke the lease of its last term, usually for lack of a
                 # quorum. A new Raft leader extends all leases, which would delay the election.
-                self._set_leader("")
+                self._leader.set("")
                 await hedge(partial(self._client.revoke, leader.lease), asyncio.Event())
                 return
-            self._set_leader(leader.value.decode() if leader is not None else "")
+            self._leader.set(leader.value.decode() if leader is not None else "")
             if leader is None:
                 return
             with contextlib.suppress(TimeoutError):
                 async with time_limit(_LEADER_POLL_SECONDS):
                     await self._wait_deleted(revision)
-                    self._set_leader("")
+                    self._leader.set("")
                     return
 
     async def _wait_deleted(self, revision: int) -> None:
@@ -179,7 +171,7 @@ class EtcdLease:
         keepalive = self._start_keepalive(lease, granted_at, lost)  # the claim may be slow
         try:
             leader = await self._claim_election_key(lease, lost)
-            self._set_leader(leader.value.decode())
+            self._leader.set(leader.value.decode())
             if leader.lease != lease:
                 return 0  # let the unused lease expire
             self._keepalive, self._lost, self.fence = keepalive, lost, leader.create_revision

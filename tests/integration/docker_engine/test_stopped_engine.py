@@ -58,7 +58,7 @@ async def running_task(controller: DockerController) -> api.Task:
 
 async def wait_degraded(engine: DockerEngine, *, expected: bool = True) -> None:
     problems = engine.executor._problems
-    async for _ in problems.changes():
+    async for _ in problems.changes:
         if (ProblemKind.CONTAINERS in problems.current) == expected:
             return
 

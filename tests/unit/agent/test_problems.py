@@ -18,7 +18,7 @@ def test_problem_lasts_until_every_source_clears_it():
 def test_only_changes_set_the_event():
     problems = Problems()
     problems.set(ProblemKind.STATE, "tasks.db was damaged")
-    changed = problems.changed
+    changed = problems.changes.next
     problems.set(ProblemKind.STATE, "tasks.db was damaged")
     problems.set(ProblemKind.STORAGE, "")
     assert not changed.is_set()

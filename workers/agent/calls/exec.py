@@ -7,6 +7,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api.protos.exec_pb2 import ExecInput, ExecRequest
 from swarmd.api.runtime import exec_requests
+from swarmd.concurrency import OwnedTasks
 from swarmd.errors import (
     FailedPreconditionError,
     PermissionDeniedError,
@@ -41,12 +42,12 @@ class ExecHandler:
         exec_requests.check(request)
         process = await self._controller(request.task_id).exec(request)
         log.debug("started a command", extra=fields(task=request.task_id))
-        forwarding = asyncio.create_task(_forward_input(stream, process))
+        forwarding = OwnedTasks()
+        _ = forwarding.start(_forward_input(stream, process))
         try:
             async for output in process.output():
                 await stream.send(output.SerializeToString())
         finally:
-            forwarding.cancel()
             # The input task must stop using the descriptors before they are closed.
             await asyncio.shield(_close(process, forwarding))
 
@@ -72,6 +73,6 @@ async def _forward_input(stream: NodeStream, process: ExecProcess) -> None:
     process.close_stdin()
 
 
-async def _close(process: ExecProcess, forwarding: asyncio.Task[None]) -> None:
-    await asyncio.wait([forwarding])
+async def _close(process: ExecProcess, forwarding: OwnedTasks) -> None:
+    await forwarding.close()
     await process.close()

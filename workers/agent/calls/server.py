@@ -12,6 +12,7 @@ from swarmd.api.protos.node_calls_pb2 import CallFrame, WatchCallsRequest
 from swarmd.api.protos.node_calls_pb2_grpc import NodeCallsStub
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
+from swarmd.concurrency import OwnedTasks
 from swarmd.errors import Status, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.node_calls import NodeStream
@@ -37,6 +38,7 @@ class CallServer:
         self._clock = clock
         self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
         self._listed: set[str] = set()
+        self._tasks = OwnedTasks()
         self._running: dict[str, asyncio.Task[None]] = {}
         self._cancelled: set[str] = set()
 
@@ -85,7 +87,7 @@ class CallServer:
             self._cancelled.discard(call_id)
             call.cancel()
 
-        self._running[call_id] = asyncio.create_task(self._answer(NodeStream(call), call_id))
+        self._running[call_id] = self._tasks.start(self._answer(NodeStream(call), call_id))
         self._running[call_id].add_done_callback(forget)
         call.add_done_callback(lambda _: self._cancel(call_id))
 

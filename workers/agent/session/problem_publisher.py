@@ -43,7 +43,7 @@ class ProblemPublisher:
             seconds = self._publish()
             if self._published != registered:
                 raise DescriptionChangedError
-            await wait_event(self._problems.changed, self._clock, seconds)
+            await wait_event(self._problems.changes.next, self._clock, seconds)
 
     def _publish(self) -> float | None:
         """Publish a change if it is due. If one has to wait, return the remaining seconds."""

@@ -16,7 +16,7 @@ from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.scheduling import node_problems
 from swarmd.clock import Clock
-from swarmd.concurrency import iter_cooperatively, wait_event
+from swarmd.concurrency import first_of, iter_cooperatively, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Committed, Deleted, Event, ReadTx, Select, Store, Updated, Watcher, WriteTx
@@ -58,19 +58,11 @@ class AlertMonitor:
                 )
                 await watcher.next()
                 continue
-            # Not a task group, which would wrap an overflow of the watcher in an exception group.
-            loops = (
-                asyncio.create_task(self._guard.follow(self._follow_cluster, *_SELECTS)),
-                asyncio.create_task(self._write_loop()),
-                asyncio.create_task(self._wait_for_no_target(watcher)),
+            await first_of(
+                self._guard.follow(self._follow_cluster, *_SELECTS),
+                self._write_loop(),
+                self._wait_for_no_target(watcher),
             )
-            try:
-                finished, _ = await asyncio.wait(loops, return_when=asyncio.FIRST_COMPLETED)
-                finished.pop().result()
-            finally:
-                for loop in loops:
-                    loop.cancel()
-                await asyncio.gather(*loops, return_exceptions=True)
 
     async def _wait_for_no_target(self, watcher: Watcher) -> None:
         while delivery.targets(self._store.view()):

@@ -10,6 +10,7 @@ from swarmd import api, ids
 from swarmd.api import times
 from swarmd.api.protos.logbroker_pb2_grpc import LogBrokerServicer, LogsServicer
 from swarmd.clock import Clock
+from swarmd.concurrency import OwnedTasks
 from swarmd.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
 from swarmd.rpc.authorize import get_caller
 from swarmd.store import Deleted, Select, Store, Updated, Watcher
@@ -44,15 +45,16 @@ class LogBroker(LogsServicer, LogBrokerServicer):
         _check_request(request)
         subscription = Subscription(ids.new_id(self._rng), request.selector, request.options)
         self._subscriptions[subscription.id] = subscription
-        runner = asyncio.create_task(self._run_subscription(subscription))
+        owned = OwnedTasks()
+        runner = owned.start(self._run_subscription(subscription))
         try:
             while messages := await subscription.outbox.next():
                 yield api.SubscribeLogsMessage(messages=messages)
             await runner
             subscription.check()
         finally:
-            runner.cancel()
             self._unsubscribe(subscription)
+            await owned.close()
 
     async def _run_subscription(self, subscription: Subscription) -> None:
         """Request logs from the nodes, and close the outbox when all of them have finished."""

@@ -17,6 +17,7 @@ from swarmd.api.protos.node_calls_pb2 import CallFrame, WatchCallsRequest, Watch
 from swarmd.api.protos.node_calls_pb2_grpc import NodeCallsServicer
 from swarmd.api.settings import kinds
 from swarmd.clock import Clock
+from swarmd.concurrency import OwnedTasks
 from swarmd.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -72,9 +73,10 @@ class NodeCallRelay(NodeCallsServicer):
         """Relay one call until the client closes its stream."""
         first = await anext(request_iterator, CallFrame())
         call = await self._open(first.open, get_caller(context))
-        sending = asyncio.create_task(self._relay_requests(call, request_iterator))
-        timer = asyncio.create_task(self._expire_unanswered(call))
-        watching = asyncio.create_task(self._watch_node(call))
+        owned = OwnedTasks()
+        sending = owned.start(self._relay_requests(call, request_iterator))
+        _ = owned.start(self._expire_unanswered(call))
+        _ = owned.start(self._watch_node(call))
         try:
             await call.answered.wait()
             yield CallFrame(accepted=call.id)
@@ -83,9 +85,8 @@ class NodeCallRelay(NodeCallsServicer):
             yield CallFrame(result=call.result)
             await sending
         finally:
-            for task in (sending, timer, watching):
-                task.cancel()
             self._fail(call, "the client disconnected")
+            await owned.close()
 
     async def _open(self, opening: CallFrame.Open, caller: Caller) -> _Call:
         if not (opening.node_id and opening.operation):
@@ -191,14 +192,15 @@ class NodeCallRelay(NodeCallsServicer):
         if call is None or call.answered.is_set():
             raise NotFoundError("call", call_id)
         call.answered.set()
-        replying = asyncio.create_task(self._relay_replies(call, request_iterator))
+        owned = OwnedTasks()
+        _ = owned.start(self._relay_replies(call, request_iterator))
         try:
             yield CallFrame(open=call.opening)
             async for frame in call.to_node:
                 yield frame
         finally:
-            replying.cancel()
             self._fail(call, f"{call.node_name} disconnected")
+            await owned.close()
 
     async def _relay_replies(self, call: _Call, frames: AsyncIterator[CallFrame]) -> None:
         try:

@@ -1,12 +1,12 @@
 """The connection to the leader, for calls that only the leader can handle."""
 
-import asyncio
 from typing import Final
 
 import grpc
 from grpc import aio
 
 from swarmd.clock import Clock
+from swarmd.concurrency import OwnedTasks, wait_any
 from swarmd.errors import NotLeaderError, UnavailableError
 from swarmd.rpc.channel import dial_manager
 from swarmd.rpc.forward import LEADER_TIMEOUT_SECONDS
@@ -130,14 +130,8 @@ class LeaderConnection:
 
     async def _wait_ready(self, channel: aio.Channel) -> bool:
         """Return whether the channel connects before the timeout or a leader change."""
-        ready = asyncio.ensure_future(channel.channel_ready())
-        changed = asyncio.ensure_future(self._lease.wait_changed())
-        try:
-            await asyncio.wait(
-                (ready, changed), timeout=_CONNECT_SECONDS, return_when=asyncio.FIRST_COMPLETED
-            )
+        async with OwnedTasks() as owned:
+            ready = owned.start(channel.channel_ready())
+            await wait_any((ready, owned.start(self._lease.wait_changed())), _CONNECT_SECONDS)
             # The wait fails if another call has closed the channel.
             return ready.done() and not ready.cancelled() and ready.exception() is None
-        finally:
-            ready.cancel()
-            changed.cancel()

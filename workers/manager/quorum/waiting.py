@@ -10,6 +10,7 @@ from types import TracebackType
 from typing import Final, Self
 
 from swarmd.clock import Clock
+from swarmd.concurrency import first_of
 from swarmd.config import NodeConfig
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
@@ -89,19 +90,10 @@ class StandbyServer:
 
         Raises DemotedError, NotMemberError or CannotBootError if a membership check fails.
         """
-        tasks = [asyncio.create_task(self._wait_for_etcd(client))]
+        waits = [self._wait_for_etcd(client)]
         if not self._config.force_new_cluster:  # a forced cluster ignores the other managers
-            tasks += [
-                asyncio.create_task(coroutine)
-                for coroutine in (self._poll_membership(), self._create_exchange().run())
-            ]
-        try:
-            finished, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            for task in finished:
-                task.result()
-        finally:
-            for task in tasks:
-                task.cancel()
+            waits += [self._poll_membership(), self._create_exchange().run()]
+        await first_of(*waits)
 
     async def _wait_for_etcd(self, client: EtcdClient) -> None:
         while True:

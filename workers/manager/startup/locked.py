@@ -14,6 +14,7 @@ from typing import Any
 from swarmd.api.protos.autolock_pb2 import UnlockRequest, UnlockResponse
 from swarmd.api.protos.autolock_pb2_grpc import AutolockServicer
 from swarmd.clock import Clock
+from swarmd.concurrency import first_of
 from swarmd.errors import FailedPreconditionError, PermissionDeniedError
 from swarmd.ipc.messages import Locked, UnlockKey
 from swarmd.ipc.parent_link import ParentLink
@@ -85,16 +86,7 @@ async def _serve_until_unlocked(link: ParentLink, path: Path, clock: Clock, rng:
         unavailable_error=lambda: FailedPreconditionError(_LOCKED_MESSAGE),
     )
     server.listen_control(link.config.listen_control_api, link.config.control_group)
-    serving = asyncio.create_task(server.run())
-    waiting = asyncio.create_task(servicer.unlocked.wait())
-    try:
-        await asyncio.wait([serving, waiting], return_when=asyncio.FIRST_COMPLETED)
-        if serving.done():
-            await serving
-    finally:
-        waiting.cancel()
-        serving.cancel()
-        await asyncio.wait([serving, waiting])
+    await first_of(server.run(), servicer.unlocked.wait())
 
 
 def _create_temporary_certificates(now: float) -> NodeCertificates:

@@ -16,6 +16,7 @@ from swarmd.api.protos.governor_pb2 import Breaker, ListBreakersRequest
 from swarmd.api.protos.governor_pb2_grpc import GovernorStub
 from swarmd.api.protos.journal_pb2 import WatchJournalRequest
 from swarmd.api.protos.journal_pb2_grpc import JournalStub
+from swarmd.concurrency import Changes, OwnedTasks, first_of
 from swarmd.errors import SwarmError
 from swarmd.rpc.lists import get_status_name
 from workers.web.cluster import Cluster
@@ -42,8 +43,8 @@ class Feed:
         self._host = host
         self._readers = 0
         self._serial = 0
-        self._watcher: asyncio.Task[None] | None = None
-        self._changed = asyncio.Event()
+        self._watcher = OwnedTasks()
+        self._changes = Changes()
         self.usage = UsageHistory()
         self.is_revoked = False
         """Whether the manager has refused the feed, which then has no data and cannot be reused."""
@@ -75,12 +76,12 @@ class Feed:
     async def changes(self) -> AsyncIterator[View]:
         """Yield a snapshot and then updates. Yield {"lost": True} if no manager is reachable."""
         self._readers += 1
-        if self._watcher is None:
-            self._watcher = asyncio.create_task(self._watch_with_retries(), name="feed")
+        if self._readers == 1:
+            _ = self._watcher.start(self._watch_with_retries(), name="feed")
         seen = 0
         try:
             while not self.is_revoked:
-                changed, update = self._changed, self._changes_since(seen)
+                changed, update = self._changes.next, self._changes_since(seen)
                 seen = self._serial if self._summary is not None else 0
                 if update:
                     yield update
@@ -88,9 +89,8 @@ class Feed:
         finally:
             self._readers -= 1
             if not self._readers:
-                self._watcher.cancel()
-                self._watcher = None
                 self._reset()
+                await self._watcher.close()
 
     def _changes_since(self, seen: int) -> View:
         if self._summary is None:
@@ -104,10 +104,6 @@ class Feed:
         entries = [entry for serial, entry in self._entries if serial > seen]
         return {**changed, **self._summary, "all": not seen, "journal": entries}
 
-    def _notify_readers(self) -> None:
-        self._changed.set()
-        self._changed = asyncio.Event()
-
     async def _watch_with_retries(self) -> None:
         while not self.is_revoked:
             try:
@@ -119,30 +115,19 @@ class Feed:
                 log.exception("dashboard feed failed; retrying")
             self._reset()
             self._disconnected = True
-            self._notify_readers()
+            self._changes.notify()
             await asyncio.sleep(_RETRY_SECONDS)
 
     async def _watch(self) -> None:
         """Run all watch loops until one of them exits, and propagate its error."""
         channel = await self._host.channel()
-        loops = [
-            asyncio.create_task(coroutine)
-            for coroutine in (
-                self._watch_objects(Cluster(channel)),
-                self._watch_journal(channel),
-                self._poll_condition(channel),
-                self._sample_usage(channel),
-                self._publish(),
-            )
-        ]
-        try:
-            finished, _ = await asyncio.wait(loops, return_when=asyncio.FIRST_COMPLETED)
-            for task in finished:
-                task.result()
-        finally:
-            for task in loops:
-                task.cancel()
-            await asyncio.gather(*loops, return_exceptions=True)
+        await first_of(
+            self._watch_objects(Cluster(channel)),
+            self._watch_journal(channel),
+            self._poll_condition(channel),
+            self._sample_usage(channel),
+            self._publish(),
+        )
 
     async def _watch_objects(self, cluster: Cluster) -> None:
         entries = [api.WatchRequest.WatchEntry(kind=kind, action=ANY_ACTION) for kind in _KINDS]
@@ -243,7 +228,7 @@ class Feed:
             self._rebuild_views(dirty)
             if published != self._serial:
                 published = self._serial
-                self._notify_readers()
+                self._changes.notify()
             await asyncio.sleep(
                 max(_MIN_PUBLISH_INTERVAL, _INTERVAL_PER_NODE * len(self._views["node"]))
             )

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final, Self
 from urllib.parse import urlencode, urlsplit
 
-from swarmd.concurrency import time_limit
+from swarmd.concurrency import background, time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import UnavailableError
 from swarmd.rpc.unix_http import UnixConnection
@@ -146,19 +146,15 @@ async def _relay(engine: EngineStream, head: bytes, client: RawStream) -> None:
     """Copy data in both directions. Either side may half-close, as `docker exec -i` does."""
 
     async def upload() -> None:
-        await engine.write(head)
-        with contextlib.suppress(ConnectionError):
-            while data := await client.read():
-                await engine.write(data)
-        engine.write_eof()
+        with contextlib.suppress(OSError):
+            await engine.write(head)
+            with contextlib.suppress(ConnectionError):
+                while data := await client.read():
+                    await engine.write(data)
+            engine.write_eof()
 
-    uploader = asyncio.create_task(upload())
-    try:
-        while data := await engine.read():
-            await client.write(data)
-        client.write_eof()
-    finally:
-        uploader.cancel()
-        engine.close()
-        with contextlib.suppress(asyncio.CancelledError, OSError):
-            await uploader
+    with contextlib.closing(engine):
+        async with background(upload()):
+            while data := await engine.read():
+                await client.write(data)
+            client.write_eof()

@@ -3,7 +3,6 @@
 The managers keep recent changes, so `since` works even if this process has just started.
 """
 
-import asyncio
 import contextlib
 import json
 import time
@@ -14,7 +13,7 @@ from grpc import aio
 
 from swarmd import api, logs
 from swarmd.api.enums import ANY_ACTION
-from swarmd.concurrency import time_limit
+from swarmd.concurrency import OwnedTasks, cancel_and_wait, time_limit, wait_any
 from swarmd.docker_json.enums import (
     AVAILABILITIES,
     NODE_STATES,
@@ -128,24 +127,22 @@ async def _merge(
     sources: Sequence[AsyncGenerator[JsonObject, None]], until: int
 ) -> AsyncIterator[bytes]:
     """Interleave the sources. If one ends early, end the stream so that the client reconnects."""
-    pending = {asyncio.ensure_future(anext(source, None)): source for source in sources}
+    owned = OwnedTasks()
+    pending = {owned.start(anext(source, None)): source for source in sources}
     try:
         while pending:
-            finished, _ = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
-            for task in finished:
+            for task in await wait_any(pending):
                 source = pending.pop(task)
                 if event := task.result():
                     yield _encode_event(event)
-                    pending[asyncio.ensure_future(anext(source, None))] = source
+                    pending[owned.start(anext(source, None))] = source
                 elif not 0 < until <= time.time_ns() + NANO:
                     return
     except (aio.AioRpcError, UnavailableError) as error:
         log.info("event stream interrupted", extra=logs.fields(reason=error))
         raise ConnectionAbortedError from error
     finally:
-        for task in pending:
-            task.cancel()
-        await asyncio.gather(*pending, return_exceptions=True)
+        await cancel_and_wait(*pending)
         for source in sources:
             await source.aclose()
 

@@ -1,6 +1,5 @@
 """`docker exec` for host processes, through the same node call as `swarmctl exec`."""
 
-import asyncio
 import secrets
 import struct
 from contextlib import suppress
@@ -14,6 +13,7 @@ from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.protos.exec_pb2 import ExecOutput, ExecRequest, TerminalSize
 from swarmd.api.runtime import exec_requests
+from swarmd.concurrency import OwnedTasks, cancel_and_wait, wait_any
 from swarmd.errors import SwarmError
 from swarmd.rpc.exec_calls import RemoteCommand, start_command
 from workers.web.engine_api import passthrough, queries
@@ -191,18 +191,16 @@ class _Session:
 
     async def _relay(self, client: RawStream, command: RemoteCommand) -> None:
         request = self._instance.request
-        pumps = [asyncio.create_task(self._send_output(client, command))]
+        owned = OwnedTasks()
+        pumps = [owned.start(self._send_output(client, command))]
         if request.stdin:
-            pumps.append(asyncio.create_task(_send_input(client, command)))
+            pumps.append(owned.start(_send_input(client, command)))
         try:
             # The input of a terminal ends only if the client has left.
             awaited = pumps if request.HasField("terminal") else pumps[:1]
-            done, _ = await asyncio.wait(awaited, return_when=asyncio.FIRST_COMPLETED)
-            done.pop().result()
+            (await wait_any(awaited))[0].result()
         finally:
-            for pump in pumps:
-                pump.cancel()
-            await asyncio.gather(*pumps, return_exceptions=True)
+            await cancel_and_wait(*pumps)
 
     async def _send_output(self, client: RawStream, command: RemoteCommand) -> None:
         while (output := await command.read()) is not None:

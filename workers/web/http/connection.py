@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl
 import h11
 
 from swarmd import logs
-from swarmd.concurrency import time_limit
+from swarmd.concurrency import first_of, time_limit
 from workers.common.budgets import OverBudgetError
 from workers.web.http.callers import Caller
 from workers.web.http.limits import Account
@@ -198,19 +198,13 @@ class Connection:
         """Send each chunk as it is produced, and close the source if the client disconnects."""
         if abort and abort.is_set():
             raise ClientDisconnectedError
-        sender = asyncio.create_task(self._send_chunks(chunks))
-        tasks: list[asyncio.Task[object]] = [sender, asyncio.create_task(self._wait_disconnect())]
-        if abort:
-            tasks.append(asyncio.create_task(abort.wait()))
-        try:
-            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            if not sender.done():
-                raise ClientDisconnectedError
-            sender.result()
-        finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+
+        async def interrupt() -> None:
+            with contextlib.suppress(OSError):
+                await first_of(self._wait_disconnect(), (abort or asyncio.Event()).wait())
+            raise ClientDisconnectedError
+
+        await first_of(self._send_chunks(chunks), interrupt())
 
     async def _send_chunks(self, chunks: AsyncIterator[bytes]) -> None:
         try:

@@ -9,6 +9,7 @@ from typing import Final
 
 from swarmd import logs
 from swarmd.clock import Clock
+from swarmd.concurrency import OwnedTasks
 from workers.web.http.callers import identify_caller
 from workers.web.http.connection import CHUNK, Connection
 from workers.web.http.limits import Account, ListenerBudgets
@@ -36,6 +37,7 @@ class Server:
         self._clock = clock
         self._idle_seconds = idle_seconds
         self._listeners: list[socket.socket] = []
+        self._tasks = OwnedTasks()
         self._clients: dict[asyncio.Task[None], float | None] = {}  # idle since, or None if busy
         self._empty_since = clock.monotonic()
 
@@ -71,10 +73,7 @@ class Server:
     async def close(self) -> None:
         """Stop accepting, and close all connections."""
         self._stop_listening()
-        clients = list(self._clients)
-        for task in clients:
-            task.cancel()
-        await asyncio.gather(*clients, return_exceptions=True)
+        await self._tasks.close()
 
     def _stop_listening(self) -> None:
         while self._listeners:
@@ -94,7 +93,7 @@ class Server:
                 loop.call_later(_RETRY_SECONDS, self._watch, listener)
                 return
             host = address[0] if isinstance(address, tuple) else ""
-            task = asyncio.create_task(self._serve(raw_socket, host, listener), name="client")
+            task = self._tasks.start(self._serve(raw_socket, host, listener), name="client")
             self._clients[task] = self._clock.monotonic()
             task.add_done_callback(self._remove_client)
 

@@ -27,7 +27,7 @@ from swarmd.api.networks import CARRIER, NODES, OVERLAY, overlay_drivers
 from swarmd.api.nodes import is_ready, why_unavailable
 from swarmd.api.scheduling import node_problems
 from swarmd.command_line.timeouts import Timeout
-from swarmd.concurrency import time_limit
+from swarmd.concurrency import OwnedTasks, time_limit, wait_any
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
@@ -189,17 +189,15 @@ async def check(control: Control, image: str, timeout_seconds: float) -> int:
     has_failed = False
     with _catch_termination() as terminated:
         for driver, nodes in by_driver.items():
-            async with _probe_services(control, image, driver, nodes) as service_ids:
-                work = asyncio.create_task(
+            async with (
+                _probe_services(control, image, driver, nodes) as service_ids,
+                OwnedTasks() as owned,
+            ):
+                work = owned.start(
                     _check_nodes(control, service_ids, timeout_seconds, driver, nodes)
                 )
-                reports = asyncio.create_task(_report_delays(control, service_ids, nodes))
-                try:
-                    await asyncio.wait((work, terminated), return_when=asyncio.FIRST_COMPLETED)
-                finally:
-                    work.cancel()
-                    reports.cancel()
-                    await asyncio.gather(work, reports, return_exceptions=True)
+                _ = owned.start(_report_delays(control, service_ids, nodes))
+                await wait_any((work, terminated))
             if terminated.done():
                 return 128 + terminated.result()
             has_failed |= work.result()

@@ -25,16 +25,16 @@ async def in_order(
 
     With `follow`, only the backlog is sorted: the messages before the first pause.
     """
-    import asyncio  # noqa: PLC0415 - deferred for startup time
+    from swarmd.concurrency import OwnedTasks, wait_any  # noqa: PLC0415 - asyncio is slow to import
 
-    sorter, stream = LogSorter(), aiter(responses)
+    sorter, stream, owned = LogSorter(), aiter(responses), OwnedTasks()
     deadline = 0.0
     while True:
-        receiving = asyncio.ensure_future(anext(stream, None))
+        receiving = owned.start(anext(stream, None))
         try:
             if follow and deadline:
                 pause = min(_BACKLOG_PAUSE_SECONDS, deadline - time.monotonic())
-                if pause <= 0 or not (await asyncio.wait([receiving], timeout=pause))[0]:
+                if pause <= 0 or not await wait_any([receiving], pause):
                     deadline = time.monotonic()
                     yield list(sorter.drain())
             response = await receiving
@@ -42,7 +42,7 @@ async def in_order(
             yield list(sorter.drain())
             raise
         finally:
-            receiving.cancel()
+            await owned.close()
         if response is None:
             yield list(sorter.drain())
             return

@@ -29,7 +29,7 @@ from requests import HTTPError, Response
 
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
-from swarmd.concurrency import run_in_task, time_limit, wait_event
+from swarmd.concurrency import first_of, run_in_task, time_limit, wait_event
 from swarmd.https_adapter import HttpsAdapter
 from swarmd.logs import fields, get_logger
 from workers.agent.executors.docker import lifetime, state, stream
@@ -244,17 +244,12 @@ class Engine:
 
     async def _until_outage(self, operation: Callable[[], _T]) -> _T:
         """Run an operation in a thread, but stop waiting for it once an outage begins."""
-        result = asyncio.ensure_future(self._in_thread(operation))
-        outage = asyncio.ensure_future(self._down.wait())
-        try:
-            await asyncio.wait([result, outage], return_when=asyncio.FIRST_COMPLETED)
-            if not result.done():
-                raise EngineUnreachableError(self._reason)
-            return result.result()
-        finally:
-            outage.cancel()
-            if not result.cancel():
-                result.exception()  # Otherwise asyncio logs an error that nobody retrieved.
+
+        async def fail() -> _T:
+            await self._down.wait()
+            raise EngineUnreachableError(self._reason)
+
+        return await first_of(self._in_thread(operation), fail())
 
     async def _ping(self) -> None:
         """Send a request on a new connection, in a thread that slow calls cannot occupy."""

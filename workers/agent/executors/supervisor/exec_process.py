@@ -15,6 +15,7 @@ from typing import Final
 
 from swarmd.api.protos.exec_pb2 import ExecOutput, ExecRequest
 from swarmd.api.runtime import exec_requests
+from swarmd.concurrency import OwnedTasks
 from swarmd.errors import FailedPreconditionError, UnavailableError
 from swarmd.launcher import python_command
 from swarmd.system import libc
@@ -108,6 +109,7 @@ class HostCommand:
         self._outputs: dict[int, str] = {}  # the ExecOutput field for each descriptor
         self._errors = -1
         self._pid = 0
+        self._tasks = OwnedTasks()
         self._exit: asyncio.Task[int] | None = None
         self._task_has_exited = False
 
@@ -153,7 +155,7 @@ class HostCommand:
                 cwd="/",
                 env=private_supervisord.environment() | {"PYTHONUTF8": "1"},
             )
-        self._pid, self._exit = process.pid, asyncio.create_task(process.wait())
+        self._pid, self._exit = process.pid, self._tasks.start(process.wait())
         if self._task_has_exited:
             self._signal(signal.SIGKILL)
 
@@ -210,11 +212,11 @@ class HostCommand:
         self._descriptors.close()
         if self._exit is not None and not self._exit.done():
             self._signal(signal.SIGHUP)
-            await asyncio.wait([self._exit], timeout=HANGUP_GRACE_SECONDS)
+            await self._tasks.join(HANGUP_GRACE_SECONDS)
             with suppress(ProcessLookupError, PermissionError):  # Include the command's children.
                 os.killpg(self._pid, signal.SIGKILL)
             self._signal(signal.SIGKILL)
-            await asyncio.wait([self._exit], timeout=HANGUP_GRACE_SECONDS)
+            await self._tasks.join(HANGUP_GRACE_SECONDS)
 
     def _notice(self, text: bytes) -> ExecOutput:
         return ExecOutput(stderr=text + (b"\n" if self._terminal is None else b"\r\n"))

@@ -20,7 +20,7 @@ from swarmd.api.releases.artifact_sources import is_inner_directory
 from swarmd.api.releases.artifacts import Release
 from swarmd.api.settings import options
 from swarmd.artifacts.limits import ArtifactError
-from swarmd.concurrency import time_limit
+from swarmd.concurrency import OwnedTasks, cancel_and_wait, time_limit, wait_any
 from swarmd.state.artifact_dirs import make_traversable
 from swarmd.state.state_dir import PRIVATE_DIR
 from workers.agent.artifacts.cache import ArtifactCache, Request
@@ -67,6 +67,7 @@ class TaskFiles:
         self._data: Path | None = None
         if options.of_task(task).data_directory:
             self._data = self._cache.dirs.data / program.names(task)[0] / str(task.slot)
+        self._tasks = OwnedTasks()
         self._installation: asyncio.Task[None] | None = None
 
     @property
@@ -125,8 +126,7 @@ class TaskFiles:
         """Stop this task's installation. Another task that needs the release starts it again."""
         installation, self._installation = self._installation, None
         if installation is not None:
-            installation.cancel()
-            await asyncio.gather(installation, return_exceptions=True)
+            await cancel_and_wait(installation)
 
     async def stop(self) -> None:
         """Stop the installation, including a setup command that an earlier agent started."""
@@ -167,10 +167,9 @@ class TaskFiles:
                 run_setup=partial(self._run_setup, release, settings, write_credentials),
                 setup_limits=self._setup_limits(settings),
             )
-            self._installation = asyncio.create_task(self._cache.install(request))
+            self._installation = self._tasks.start(self._cache.install(request))
         if (installation := self._installation) is not None:
-            await asyncio.wait([installation], timeout=_REPORT_SECONDS)
-            if not installation.done():
+            if not await wait_any([installation], _REPORT_SECONDS):
                 progress = self._cache.progress(release)
                 raise InProgressError(f"artifact {release.source.name}: {progress}")
             self._installation = None
