@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
@@ -75,7 +76,8 @@ class NodePlugin:
         if not await self._driver.supports_staging():
             return ""
         staged = self._staging_path(volume)
-        await asyncio.to_thread(staged.mkdir, _PRIVATE_MODE, parents=True, exist_ok=True)
+        with contextlib.suppress(FileExistsError):  # exist_ok would stat a mount that may hang.
+            await asyncio.to_thread(os.makedirs, staged, _PRIVATE_MODE)
         request = csi.NodeStageVolumeRequest(
             volume_id=volume.volume_id,
             publish_context=volume.publish_context,

@@ -6,9 +6,10 @@ cancelled. It therefore never runs in a shared pool: each service has a few thre
 
 import asyncio
 import contextlib
+import os
 import threading
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
 from contextvars import ContextVar
@@ -61,6 +62,13 @@ def accessing(subject: object) -> Iterator[None]:
         yield
     finally:
         call.subject = previous
+
+
+def probe(paths: Iterable[str]) -> None:
+    """Return once the file system of each path has responded. Unlike stat, this uses no cache."""
+    for path in paths:
+        with accessing(path), contextlib.suppress(OSError, ValueError):
+            os.statvfs(path)
 
 
 def start_thread(call: Call) -> asyncio.Future[Any]:

@@ -29,7 +29,7 @@ from requests import HTTPError, Response
 
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
-from swarmd.concurrency import first_of, run_in_task, time_limit, wait_event
+from swarmd.concurrency import first_of, run_in_task, time_limit, wait_any, wait_event
 from swarmd.https_adapter import HttpsAdapter
 from swarmd.logs import fields, get_logger
 from workers.agent.executors.docker import lifetime, state, stream
@@ -49,8 +49,10 @@ log = get_logger(__name__)
 _T = TypeVar("_T")
 
 _MAX_API_VERSION: Final = "1.51"  # Newer versions may drop fields that the agent reads.
-_THREADS: Final = 16
+_CONCURRENT_CALLS: Final = 16
+_SLOW_CALL_SECONDS: Final = 1
 _CALL_TIMEOUT: Final = 60
+_MAX_THREADS: Final = _CONCURRENT_CALLS * (_CALL_TIMEOUT // _SLOW_CALL_SECONDS + 1)
 _PROBE_TIMEOUT: Final = 5.0
 _CONNECT_TIMEOUT: Final = 20.0
 _POLL_SECONDS: Final = 15.0
@@ -70,7 +72,8 @@ class Engine:
         self.api_version = ""
         self._clock = clock
         self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
-        self._pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="docker")
+        self._pool = ThreadPoolExecutor(_MAX_THREADS, thread_name_prefix="docker")
+        self._slots = asyncio.Semaphore(_CONCURRENT_CALLS)
         self.outage_start: float | None = None
         """When the current outage began (monotonic), or None."""
         self._ping_pool = ThreadPoolExecutor(1, thread_name_prefix="docker-ping")
@@ -237,8 +240,14 @@ class Engine:
         return TemporaryError(f"cannot reach Docker Engine at {self.address}: {reason}")
 
     async def _in_thread(self, operation: Callable[[], _T]) -> _T:
+        """Run a call. A slow one gives up its slot, because it may be waiting for a hung mount."""
         try:
-            return await asyncio.get_running_loop().run_in_executor(self._pool, operation)
+            with contextlib.ExitStack() as stack:
+                async with self._slots:
+                    result = asyncio.get_running_loop().run_in_executor(self._pool, operation)
+                    stack.callback(result.cancel)
+                    await wait_any([result], _SLOW_CALL_SECONDS)
+                return await result
         except ENGINE_ERRORS as error:
             raise translate(error) from error
 
@@ -411,7 +420,9 @@ def connect(address: str, timeout: int = _CALL_TIMEOUT, version: str = "") -> AP
     tls = kwargs_from_env().get("tls") if address.startswith("tcp://") else None
 
     def make_client(version: str) -> APIClient:
-        client = APIClient(address, version, timeout, tls or False, max_pool_size=_THREADS * 2)
+        client = APIClient(
+            address, version, timeout, tls or False, max_pool_size=_CONCURRENT_CALLS * 2
+        )
         client.trust_env = False
         if tls:
             client.mount("https://", HttpsAdapter(system_roots=False, verify=bool(client.verify)))

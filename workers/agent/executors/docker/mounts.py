@@ -1,6 +1,7 @@
 """Convert a container spec's mounts to the Engine API format."""
 
-from collections.abc import Sequence
+import contextlib
+from collections.abc import AsyncIterator, Sequence
 from pathlib import PurePosixPath
 from typing import Any, Final
 
@@ -11,6 +12,7 @@ from swarmd.api.enums import enum_name
 from swarmd.api.runtime.host_mounts import parse_tmpfs_options
 from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import RejectedError
+from workers.agent.executors.path_calls import TaskCalls, probe
 
 _Type = api.Mount.Type
 _NAMES: Final = {
@@ -38,6 +40,28 @@ def mounts(
     binds = [_mount(mount) for mount in spec.mounts if mount.type != _Type.CLUSTER]
     binds += [_volume(mount, volume) for mount, volume in pairs if not volume.is_block]
     return binds, [_device(mount, volume) for mount, volume in pairs if volume.is_block]
+
+
+@contextlib.asynccontextmanager
+async def mounting(
+    spec: api.ContainerSpec, volumes: Sequence[MountedVolume], calls: TaskCalls
+) -> AsyncIterator[None]:
+    """Wait until the host paths respond, and name the volumes if the block stalls.
+
+    The engine would wait too, but could then neither stop nor remove the container.
+    """
+    paths = [mount.source for mount in spec.mounts if mount.type == _Type.BIND]
+    if paths := paths + [volume.path for volume in volumes]:
+        await calls.run(probe, paths)
+    names = " or ".join(
+        f"volume {mount.source or mount.target}"
+        for mount in spec.mounts
+        if mount.type == _Type.VOLUME
+    )
+    async with calls.reporting(
+        lambda: names and f"Docker Engine, which may be waiting for {names}"
+    ):
+        yield
 
 
 def read_only_file(source: str, target: str) -> dict[str, Any]:

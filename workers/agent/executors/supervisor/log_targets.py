@@ -4,7 +4,7 @@ import contextlib
 import errno
 import os
 import socket
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterable
 from typing import Final
 
 from swarmd import api
@@ -12,13 +12,12 @@ from swarmd.api.runtime import host_tasks, log_drivers
 from swarmd.errors import InvalidArgumentError
 from swarmd.system import trusted_paths
 from workers.agent.executors.errors import RejectedError
-from workers.agent.executors.path_calls import accessing
+from workers.agent.executors.path_calls import HungPathError, TaskCalls, accessing
 from workers.agent.executors.supervisor import log_paths, program
 from workers.agent.executors.supervisor.messages import LogTarget
 
 _DISK_ERRORS: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO})
 _CHECK_SECONDS: Final = 1.0
-_CHECKS: Final = ThreadPoolExecutor(1, thread_name_prefix="log file check")
 
 
 def resolve(task: api.Task, node: api.Node) -> list[LogTarget]:
@@ -39,12 +38,19 @@ def _files(driver: api.Driver, task: api.Task, node: api.Node) -> list[LogTarget
     targets = []
     for stream, template in log_drivers.file_paths(driver).items():
         path = log_drivers.check_path(log_drivers.expand("path", template, task, node))
-        with contextlib.suppress(TimeoutError):  # A stalled disk must not stop the task.
-            _CHECKS.submit(_check_writable, path).result(_CHECK_SECONDS)
         targets.append(
             LogTarget(stream, log_drivers.FILE, path, max_bytes=max_bytes, backups=backups)
         )
     return targets
+
+
+async def check_files(targets: Iterable[LogTarget], calls: TaskCalls) -> None:
+    """Raise RejectedError if a file cannot be written."""
+    with contextlib.suppress(HungPathError):  # A stalled disk must not stop the task.
+        for path in sorted(
+            {target.address for target in targets if target.protocol == log_drivers.FILE}
+        ):
+            await calls.run(_check_writable, path, seconds=_CHECK_SECONDS)
 
 
 def _check_writable(path: str) -> None:

@@ -26,7 +26,7 @@ from workers.agent.executors.errors import (
     TemporaryError,
 )
 from workers.agent.executors.exec import ExecProcess
-from workers.agent.executors.path_calls import STALL_SECONDS, TaskCalls
+from workers.agent.executors.path_calls import STALL_SECONDS, TaskCalls, probe
 from workers.agent.executors.supervisor import (
     command,
     directories,
@@ -40,6 +40,7 @@ from workers.agent.executors.supervisor.checks import build_child, in_task
 from workers.agent.executors.supervisor.credentials import TaskCredentials
 from workers.agent.executors.supervisor.health import HealthCheck
 from workers.agent.executors.supervisor.link import Link
+from workers.agent.executors.supervisor.log_targets import check_files
 from workers.agent.executors.supervisor.messages import (
     HostInfo,
     LogTarget,
@@ -47,6 +48,7 @@ from workers.agent.executors.supervisor.messages import (
     ProgramStatus,
 )
 from workers.agent.executors.supervisor.plugin.child import Child
+from workers.agent.executors.supervisor.plugin.mount_plan import host_path
 from workers.agent.executors.supervisor.sandbox_host import SandboxHost
 from workers.agent.executors.supervisor.task_files import TaskFiles
 from workers.agent.executors.supervisor.task_network import TaskNetwork
@@ -117,7 +119,20 @@ class Planner:
 
     async def plan(self) -> Plan:
         """Plan a new program and create its directories, or raise RejectedError."""
-        return await self._calls.run(self._prepare_files, await self._host())
+        plan = await self._calls.run(self._prepare_files, await self._host())
+        await check_files(plan.settings.log_targets, self._calls)
+        return plan
+
+    async def explain_start(self, clock: Clock) -> None:
+        """If the program is slow to start, report any of its paths that does not respond."""
+        await clock.sleep(STALL_SECONDS)
+        if self.current is not None:
+            settings = self.current.settings
+            rules = settings.path_rules
+            paths = [settings.directory, settings.file, *(rule.target for rule in rules)]
+            sources = [source for source, *_ in settings.mounts]
+            with contextlib.suppress(TemporaryError):
+                await self._calls.run(probe, sources + [host_path(rules, path) for path in paths])
 
     async def adopt(self, status: ProgramStatus, seconds: float | None = None) -> Plan:
         """Rebuild the plan of a running task, without checking that it could start now."""

@@ -1,5 +1,6 @@
 """Tests for the file, journald and syslog drivers, with files and receivers of their own."""
 
+import asyncio
 import os
 import re
 import socket
@@ -12,10 +13,12 @@ import pytest
 
 from swarmd import api
 from swarmd.api.runtime import host_tasks
+from swarmd.clock import SystemClock
 from swarmd.errors import InvalidArgumentError
 from swarmd.system import trusted_paths
 from tests.support import builders
 from workers.agent.executors.errors import RejectedError
+from workers.agent.executors.path_calls import PathCalls, TaskCalls
 from workers.agent.executors.supervisor import external_rotation, log_targets
 from workers.agent.executors.supervisor.messages import FIRST_PLUGIN, LogTarget, ProgramSettings
 from workers.agent.executors.supervisor.plugin import log_file, log_socket
@@ -35,7 +38,7 @@ SETTINGS = ProgramSettings(
     gid=4242,
     groups=[],
 )
-INLINE_QUEUE = SimpleNamespace(submit=lambda call, size=0: call(), size=0)
+INLINE_QUEUE = SimpleNamespace(submit=lambda call, size=0: call(), size=0, lag=1, open=lambda: None)
 NOBODY = 65534
 requires_root = pytest.mark.skipif(os.geteuid() != 0, reason="changing owners requires root")
 
@@ -45,7 +48,9 @@ def resolve(name: str, options: dict[str, object]) -> list[LogTarget]:
     task.service_annotations.name = "web"
     task.spec.log_driver.name = name
     task.spec.log_driver.options.update({key: str(value) for key, value in options.items()})
-    return log_targets.resolve(task, NODE)
+    targets = log_targets.resolve(task, NODE)
+    asyncio.run(log_targets.check_files(targets, TaskCalls(PathCalls(SystemClock()), task, print)))
+    return targets
 
 
 class Plugin:
@@ -54,7 +59,7 @@ class Plugin:
     def __init__(self) -> None:
         self.now = 0.0
         self.warnings: list[str] = []
-        self.forwarder = LogForwarder(INLINE_QUEUE, lambda _: None, self.warnings.append)
+        self.forwarder = LogForwarder(lambda: INLINE_QUEUE, lambda _: None, self.warnings.append)
 
     def open(self, target: LogTarget, task_id: str = "task1"):
         write, _ = self.forwarder.open(replace(SETTINGS, id=task_id), target)

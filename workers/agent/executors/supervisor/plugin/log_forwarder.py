@@ -3,6 +3,7 @@
 import time
 from collections import Counter
 from collections.abc import Callable
+from pathlib import Path
 from typing import Final
 
 from workers.agent.executors.supervisor.messages import LogTarget, ProgramSettings
@@ -21,15 +22,20 @@ _Key = tuple[str, str, int]
 
 
 class LogForwarder:
-    """The log targets in use. Files are written by `queue`.
+    """The log targets in use.
 
+    Each directory has its own queue, so that a hung mount delays no other file.
     `wake` requests a call to `flush` within some seconds.
     """
 
     def __init__(
-        self, queue: WorkQueue, wake: Callable[[float], None], warn: Callable[[str], None]
+        self,
+        create_queue: Callable[[], WorkQueue],
+        wake: Callable[[float], None],
+        warn: Callable[[str], None],
     ) -> None:
-        self.queue = queue
+        self._create_queue = create_queue
+        self.queues: dict[Path, WorkQueue] = {}
         self._wake = wake
         self._warn = warn
         self._files: dict[_Key, LogFile] = {}
@@ -49,7 +55,7 @@ class LogForwarder:
             file = self._files.setdefault(key, LogFile(target.address, self._warn))
             uses.append((key, None))
             backlog = QueuedLog(
-                self.queue,
+                self._queue(target.address),
                 lambda data, _: file.write(data, target.max_bytes, target.backups),
             )
             return lambda data, _: backlog.put(data), backlog
@@ -65,12 +71,12 @@ class LogForwarder:
 
         return write, None
 
-    def release(self, task_id: str) -> int:
+    def release(self, task_id: str) -> list[tuple[WorkQueue, int]]:
         """Send a task's last unterminated lines, and close the targets that only it used.
 
-        Return the queue's ticket for the task's output.
+        Return the queues' tickets for the task's output.
         """
-        ticket = 0
+        tickets = []
         for key, stream in self._by_task.pop(task_id, ()):
             self._users[key] -= 1
             is_unused = not self._users[key]
@@ -83,8 +89,9 @@ class LogForwarder:
                 self._flush(key)
             else:  # The next write of another task opens the file again.
                 file = self._files.pop(key) if is_unused else self._files[key]
-                ticket = self.queue.submit(file.close)
-        return ticket
+                queue = self._queue(key[1])
+                tickets.append((queue, queue.submit(file.close)))
+        return tickets
 
     def flush(self) -> None:
         """Continue sending queued output."""
@@ -98,6 +105,15 @@ class LogForwarder:
             while (delay := queue.flush()) and time.monotonic() + delay < deadline:
                 time.sleep(delay)
             queue.discard()
+
+    def _queue(self, path: str) -> WorkQueue:
+        if (directory := Path(path).parent) not in self.queues:
+            for unused in self.queues.keys() - {Path(key[1]).parent for key in self._files}:
+                if not self.queues[unused].lag:
+                    self.queues.pop(unused).close(0.0)
+            self.queues[directory] = self._create_queue()
+            self.queues[directory].open()
+        return self.queues[directory]
 
     def _flush(self, key: _Key) -> None:
         if key not in self._sockets:

@@ -61,7 +61,9 @@ class Tasks:
         self._credentials = Deletions(self._add_queue("credentials"), self._log.warn, of_task=False)
         self.own_logs = OwnLogs(self._log, self.log_queue)
         self.log_forwarder = LogForwarder(
-            self._add_queue("log drivers"), self._wakeup.within, self._log.warn
+            partial(WorkQueue, "log driver", self._log.critical, self._wakeup.now),
+            self._wakeup.within,
+            self._log.warn,
         )
         self.instance = instance
         self.boot = secrets.token_hex(8)
@@ -284,7 +286,7 @@ class Tasks:
         task_id = process.settings.id
         if process.settled or task_id in self._ending or self.processes.get(task_id) is not process:
             return
-        process.queued_work.append((self.log_forwarder.queue, self.log_forwarder.release(task_id)))
+        process.queued_work += self.log_forwarder.release(task_id)
         is_running = self._supervisord.options.mood >= SupervisorStates.RUNNING
         if process.stopped_by_operator and is_running:
             self._held.add(task_id)
@@ -341,7 +343,7 @@ class Tasks:
         # A reload closes and reuses all descriptors, so no thread may outlast it.
         is_reloading = self._supervisord.options.mood == SupervisorStates.RESTARTING
         deadline = time.monotonic() + _EXIT_SECONDS
-        for queue in reversed(self._queues):
+        for queue in (*self.log_forwarder.queues.values(), *reversed(self._queues)):
             queue.close(None if is_reloading else max(0.0, deadline - time.monotonic()))
         self.zygote.close()
         self.notifier.close()
