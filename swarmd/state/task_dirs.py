@@ -7,7 +7,8 @@ disk, for the next boot and for releases before 0.4.0, unless the disk fails.
 import contextlib
 import os
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from contextvars import ContextVar
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
@@ -17,11 +18,13 @@ from swarmd.system.trees import remove_tree
 
 T = TypeVar("T")
 _DISK_THREAD: Final = ThreadPoolExecutor(1, thread_name_prefix="disk")
+DISK_EXECUTOR: Final[ContextVar[Executor]] = ContextVar("disk", default=_DISK_THREAD)
+"""Replaced in the simulation, which has no threads."""
 
 
 def on_disk(call: Callable[[], T]) -> Future[T]:
     """Run a call after all earlier ones, in a thread that a stalled disk may block."""
-    return _DISK_THREAD.submit(call)
+    return DISK_EXECUTOR.get().submit(call)
 
 
 class TaskDirs:

@@ -48,7 +48,7 @@ from workers.agent.executors.choose import Engines, choose_engines
 from workers.agent.offline import run_offline
 from workers.agent.problems import Problems
 from workers.agent.remotes import Remotes
-from workers.agent.runtime import Runtime
+from workers.agent.runtime import NodeHost, Runtime
 from workers.agent.session import witness
 from workers.agent.session.address_monitor import watch_address
 from workers.agent.session.description import Describer
@@ -165,6 +165,7 @@ async def run_agent(
         runtime = Runtime(
             link,
             node_id,
+            host=NodeHost(state_dir),
             engines=engines,
             db=db,
             dial=dialer.dial,

@@ -16,7 +16,7 @@ from workers.agent.agent import Agent
 from workers.agent.executors.choose import Engines
 from workers.agent.problems import Problems
 from workers.agent.remotes import Remotes
-from workers.agent.runtime import Runtime
+from workers.agent.runtime import NodeHost, Runtime
 from workers.agent.tasks.task_db import TaskDb
 
 _REPAIR_SECONDS: Final = 3.0  # for this node's manager to issue a new certificate
@@ -51,6 +51,7 @@ async def run_offline(
         runtime = Runtime(
             link,
             db.records[0].task.node_id,
+            host=NodeHost(state_dir),
             engines=engines,
             db=db,
             dial=dial,

@@ -37,6 +37,7 @@ from workers.agent.csi.volume_set import VolumeSet
 from workers.agent.disk_monitor import DiskMonitor
 from workers.agent.executors.choose import Engines
 from workers.agent.leases.guard_client import GuardClient
+from workers.agent.leases.holder import Guard
 from workers.agent.networks import local_endpoints
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.host import NetworkHost
@@ -57,6 +58,24 @@ from workers.agent.tasks.task_set import TaskSet
 from workers.common.reconcile import reporting_to
 
 
+class NodeHost:
+    """The runtime's access to its host, apart from the engines. The simulation replaces it."""
+
+    def __init__(self, state_dir: StateDir) -> None:
+        self.state_dir = state_dir
+        self.boot = Boot.current()
+        self.network = NetworkHost()
+
+    def guard(self, engines: Engines) -> Guard:
+        return GuardClient(self.state_dir, engines.url_of)
+
+    def encryption(self, node_id: str) -> Encryption:
+        return Encryption(node_id, self.state_dir.wireguard_key)
+
+    def disk_monitor(self, problems: Problems, clock: Clock) -> DiskMonitor:
+        return DiskMonitor(self.state_dir, problems, clock)
+
+
 class Runtime:
     """The tasks of a node, with their engines, networks, volumes, artifacts and logs."""
 
@@ -65,6 +84,7 @@ class Runtime:
         link: ParentLink,
         node_id: str,
         *,
+        host: NodeHost,
         engines: Engines,
         db: TaskDb,
         dial: Callable[[str], AbstractAsyncContextManager[aio.Channel]],
@@ -73,7 +93,7 @@ class Runtime:
         clock: Clock,
         rng: Random,
     ) -> None:
-        config, state_dir = link.config, StateDir(link.config.state_dir)
+        config, state_dir = link.config, host.state_dir
         self._link = link
         self._node_id = node_id
         self._engines = engines
@@ -87,7 +107,7 @@ class Runtime:
         self._artifacts = ArtifactCache(
             ArtifactDirs(state_dir), Managers(dial, remotes, clock), clock
         )
-        network_host = NetworkHost()
+        network_host = host.network
         self.discovery = Discovery(
             network_host.file(state_dir.discovery), clock, rng, remotes.address_of
         )
@@ -97,12 +117,12 @@ class Runtime:
             state_dir.attachments,
             clock,
             host=network_host,
-            encryption=Encryption(node_id, state_dir.wireguard_key),
+            encryption=host.encryption(node_id),
             disabled=config.networks == "off",
             data_path=config.data_path_addr,
         )
         self._mesh = RoutingMesh(node_id, self.discovery, network_host, clock)
-        self._disk_monitor = DiskMonitor(state_dir, problems, clock)
+        self._disk_monitor = host.disk_monitor(problems, clock)
         self.log_archive = LogArchive(state_dir.retained_logs, config.max_retained_log_bytes, clock)
         self.reporter = Reporter(clock, rng)
         self.tasks = TaskSet(
@@ -118,9 +138,9 @@ class Runtime:
             router=self._mesh,
             artifacts=self._artifacts,
             config_cache=ConfigCache(state_dir.tasks_db.with_name("configs"), clock),
-            boot=Boot.current(),
+            boot=host.boot,
             is_alone=os.path.exists(state_dir.alone),  # noqa: PTH110 - never raises
-            guard=GuardClient(state_dir, engines.url_of),
+            guard=host.guard(engines),
         )
 
     async def describe(self, node: api.NodeDescription) -> None:

@@ -55,7 +55,7 @@ from workers.common.memory_trim import MemoryTrimmer
 
 Main = Callable[[ParentLink], Awaitable[None]]
 log = logs.get_logger(__name__)
-_THREADS: Final = 16  # A stalled disk blocks about one for each component that writes.
+SHARED_THREADS: Final = 16  # A stalled disk blocks about one for each component that writes.
 
 
 def run_worker(name: str, main: Main) -> NoReturn:
@@ -78,7 +78,7 @@ def run_worker(name: str, main: Main) -> NoReturn:
 
 async def _run(name: str, main: Main) -> ExitStatus:
     batch_grpc_events(asyncio.get_running_loop())
-    asyncio.get_running_loop().set_default_executor(ThreadPool(_THREADS))
+    asyncio.get_running_loop().set_default_executor(ThreadPool(SHARED_THREADS))
     pipes = _ParentPipes(name)
     async with asyncio.TaskGroup() as group:
         heartbeats = group.create_task(

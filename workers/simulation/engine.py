@@ -1,28 +1,17 @@
-"""A simulated executor, whose processes survive an agent restart but not a power loss.
+"""The processes of a simulated host, which survive an agent restart but not a power loss.
 
 Each task gets a random behaviour when it is prepared. It may run indefinitely, exit, be rejected,
 hang while preparing or starting, fail temporarily, or use its whole grace period to stop.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
-from dataclasses import dataclass, field
-from pathlib import Path
+import itertools
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from random import Random
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from swarmd import api
-from swarmd.api import tasks
-from swarmd.api.runtime import confinement
-from swarmd.api.settings import kinds
-from workers.agent.executors import Dependencies
-from workers.agent.executors.errors import (
-    AlreadyStartedError,
-    ExitError,
-    GoneError,
-    RejectedError,
-    TemporaryError,
-)
 from workers.simulation import coverage
 
 GRACE_SECONDS: Final = 10.0
@@ -34,7 +23,11 @@ _JOB_SECONDS: Final = (0.2, 4.0)
 _FAILING_SECONDS: Final = (0.0, 20.0)
 _BROKEN_EXIT_CODE: Final = 3
 """The exit code of every task of a broken service."""
-_ADDRESS: Final = "supervisor:///simulated"
+_PROBE_SECONDS: Final = 0.01
+PORT: Final = 80
+KILLED: Final = 137
+FIRST_PID: Final = 1 << 23
+"""Above the kernel's limit, so that no real process has a simulated PID."""
 
 
 class HostObserver(Protocol):
@@ -58,21 +51,29 @@ class Behaviour:
     hangs_starting: bool = False
     temporary_failures: int = 0
     stops_slowly: bool = False
+    stop_seconds: float = 0.0
+    """The time from the stop signal to an exit with status 0."""
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class Process:
     """The state of a task's process on its host."""
 
     task: api.Task
     behaviour: Behaviour
+    pid: int = 0
+    port: int = PORT
     started: bool = False
+    is_hung: bool = False
+    """Whether it has stopped responding to requests and health checks."""
+    failed_checks: int = 0
+    """The number of consecutive failures."""
     exit_code: int | None = None
     lost: bool = False
     stopped_at: float | None = None
     """When the running process received its stop signal."""
     ended_at: float = 0.0
-    ended: asyncio.Event = field(default_factory=asyncio.Event)
+    on_exit: Callable[[], None] = lambda: None
 
     @property
     def is_running(self) -> bool:
@@ -87,6 +88,10 @@ class Workload:
         self.fault_probability = 0.0
         self.broken: set[str] = set()
         """The IDs of services whose tasks all fail the same way shortly after starting."""
+        self.unhealthy: set[str] = set()
+        """The IDs of services whose tasks all fail their health checks."""
+        self.hung_paths: dict[str, asyncio.Event] = {}
+        """The directories that do not respond on any host, until their event is set."""
         self.healed = asyncio.Event()
 
     def apply_outage(self, process: Process) -> None:
@@ -120,203 +125,105 @@ class Workload:
 
 
 class Engine:
-    """The `Executor` of one simulated host."""
+    """The processes of one simulated host."""
 
     def __init__(self, node_id: str, workload: Workload, observer: HostObserver) -> None:
-        self.address = _ADDRESS
         self.node_id = node_id
         self.workload = workload
+        self.tasks: dict[str, api.Task] = {}
         self.processes: dict[str, Process] = {}
+        """The latest run of each task."""
+        self.credentials: dict[str, dict[str, bytes]] = {}
+        """The secrets and configs of each task, by file name."""
+        self.on_stop: Callable[[Process], None] = lambda _: None
         self.on_start: Callable[[api.Task], None] = lambda _: None
         self._observer = observer
+        self._pids = itertools.count(FIRST_PID + 1)
+        self._by_pid: dict[int, Process] = {}
 
     @property
     def running(self) -> list[str]:
         """The IDs of the tasks whose processes are running."""
-        return [task_id for task_id, process in self.processes.items() if process.is_running]
+        return [process.task.id for process in self._by_pid.values()]
 
-    def lose_power(self) -> None:
+    def find(self, pid: int) -> Process | None:
+        """Return a running process."""
+        return self._by_pid.get(pid)
+
+    def lose_processes(self) -> None:
         """Kill all processes and mark them as lost."""
-        for task_id, process in self.processes.items():
+        for process in self.processes.values():
             process.lost = True
-            self.end(task_id, 137)
+            self.end_run(process, KILLED)
 
-    def prepare(self, task: api.Task, dependencies: Dependencies) -> Process:
-        if task.spec.container.secrets or task.spec.container.configs:
-            coverage.evaluate("given")
-        for missing in _find_missing(task.spec.container, dependencies):
-            self._observer.report_violation(
-                "given", f"task {task.id} is prepared without {missing}"
-            )
-        process = self.processes[task.id] = Process(task, self.workload.choose_behaviour(task))
+    def prepare(self, task_id: str) -> Process:
+        """Return the task's next run."""
+        process, task = self.processes.get(task_id), self.tasks[task_id]
+        if process is None or process.exit_code is not None:
+            process = self.processes[task_id] = Process(task, self.workload.choose_behaviour(task))
         return process
 
-    def start(self, task_id: str) -> None:
-        process = self.processes[task_id]
-        process.started = True
+    def start(self, process: Process) -> None:
+        task = process.task
+        for missing in _find_missing(task.spec.container, self.credentials.get(task.id, {})):
+            self._observer.report_violation("given", f"task {task.id} starts without {missing}")
+        process.started, process.pid = True, next(self._pids)
+        self.processes[task.id] = self._by_pid[process.pid] = process
         self.workload.apply_outage(process)
-        self.on_start(process.task)
-        self._observer.process_started(self.node_id, task_id)
+        self.on_start(task)
+        self._observer.process_started(self.node_id, task.id)
         behaviour = process.behaviour
         if behaviour.runs_for is not None:
             loop = asyncio.get_running_loop()
             loop.call_later(behaviour.runs_for, self.end_run, process, behaviour.exits_with)
 
-    def end(self, task_id: str, code: int) -> None:
-        process = self.processes.get(task_id)
-        if process is None or process.exit_code is not None:
-            return
-        was_running = process.is_running
-        process.exit_code = code
-        process.ended_at = asyncio.get_running_loop().time()
-        process.ended.set()
-        if was_running:
-            self._observer.process_ended(self.node_id, task_id)
+    def stop(self, process: Process, grace_seconds: float) -> None:
+        """Send the stop signal, and kill the process after its grace period."""
+        loop = asyncio.get_running_loop()
+        process.stopped_at = loop.time()
+        self.on_stop(process)
+        loop.call_later(grace_seconds, self.end_run, process, KILLED)
+        if not process.behaviour.stops_slowly:
+            loop.call_later(process.behaviour.stop_seconds, self.end_run, process, 0)
 
-    def reset(self, task: api.Task) -> None:
-        self._observer.process_reset(task, self.processes.pop(task.id, None))
+    async def probe(self, task_id: str, seconds: float) -> bool | None:
+        """Return whether a health check passes, or None if it times out."""
+        process = self.processes.get(task_id)
+        if process is None or not process.is_running:
+            return False
+        passed = None if process.is_hung else process.task.service_id not in self.workload.unhealthy
+        await asyncio.sleep(seconds if passed is None else _PROBE_SECONDS)
+        process.failed_checks = 0 if passed else process.failed_checks + 1
+        return passed
+
+    def end(self, task_id: str, code: int) -> None:
+        if process := self.processes.get(task_id):
+            self.end_run(process, code)
 
     def end_run(self, process: Process, code: int) -> None:
         """End this run of a task, but not a later one."""
-        if self.processes.get(process.task.id) is process:
-            self.end(process.task.id, code)
+        if process.exit_code is not None:
+            return
+        process.exit_code = code
+        process.ended_at = asyncio.get_running_loop().time()
+        self.credentials.pop(process.task.id, None)
+        process.on_exit()
+        if self._by_pid.pop(process.pid, None):
+            self._observer.process_ended(self.node_id, process.task.id)
 
-    # --- Executor interface
-
-    async def run(self) -> None:
-        await asyncio.Event().wait()
-
-    async def describe(self, description: api.NodeDescription) -> None:
-        for kind, name in (
-            ("Engine", "supervisor"),
-            ("Engine", "docker"),
-            ("Network", "overlay"),
-        ):
-            description.engine.plugins.add(type=kind, name=name)
-        kinds.describe(description)
-        confinement.describe(description, list(confinement.Level), "")
-
-    async def configure(self, node: api.Node) -> None:
-        """Ignore node updates."""
-
-    def accepts(self, task: api.Task) -> bool:
-        return task.spec.HasField("container")
-
-    def adopt(self, task_ids: Iterable[str]) -> None:
-        """Remove the processes of tasks that the agent does not know."""
-        known = set(task_ids)
-        for task_id in [key for key in self.processes if key not in known]:
-            self.end(task_id, 137)
-            del self.processes[task_id]
-
-    def controller(
-        self,
-        task: api.Task,
-        dependencies: Dependencies,
-        directory: Path,  # noqa: ARG002
-    ) -> "TaskController":
-        return TaskController(self, task, dependencies)
+    def reset(self, task: api.Task) -> None:
+        """Record that the agent will run the task again."""
+        self._observer.process_reset(task, self.processes.pop(task.id, None))
 
 
-class TaskController:
-    """The controller for one simulated task."""
-
-    def __init__(self, engine: Engine, task: api.Task, dependencies: Dependencies) -> None:
-        self._engine = engine
-        self._task = task
-        self._dependencies = dependencies
-
-    @property
-    def _process(self) -> Process:
-        process = self._engine.processes.get(self._task.id)
-        if process is None:
-            raise GoneError(tasks.engine_lost_message(self._task.id))
-        return process
-
-    async def update(self, task: api.Task) -> None:
-        self._task = task
-
-    async def prepare(self) -> None:
-        process = self._engine.processes.get(self._task.id)
-        if process is None:
-            process = self._engine.prepare(self._task, self._dependencies)
-        if process.behaviour.rejected:
-            raise RejectedError("no such image")
-        if process.behaviour.temporary_failures > 0:
-            process.behaviour.temporary_failures -= 1
-            raise TemporaryError("temporary failure")
-        if process.behaviour.hangs_preparing:
-            await self._engine.workload.healed.wait()
-
-    async def start(self) -> None:
-        process = self._process
-        if process.started:
-            raise AlreadyStartedError(f"task {self._task.id} has already been started")
-        if process.lost:
-            raise GoneError(tasks.engine_lost_message(self._task.id))
-        self._engine.start(self._task.id)
-        if process.behaviour.hangs_starting:
-            await _wait_any(self._engine.workload.healed.wait, process.ended.wait)
-
-    async def wait(self) -> None:
-        process = self._process
-        await process.ended.wait()
-        if process.lost:
-            raise GoneError(tasks.engine_lost_message(self._task.id))
-        if process.exit_code:
-            raise ExitError(process.exit_code)
-
-    async def shutdown(self) -> None:
-        process = self._process
-        if process.is_running and process.stopped_at is None:
-            process.stopped_at = asyncio.get_running_loop().time()
-        if process.is_running and process.behaviour.stops_slowly:
-            asyncio.get_running_loop().call_later(GRACE_SECONDS, self._engine.end_run, process, 137)
-            await process.ended.wait()
-        self._engine.end(self._task.id, 0)  # like a program that handles SIGTERM
-
-    async def terminate(self) -> None:
-        self._engine.end(self._task.id, 137)
-
-    async def reset(self) -> None:
-        self._engine.reset(self._task)
-
-    async def remove(self) -> None:
-        self._engine.end(self._task.id, 137)
-        self._engine.processes.pop(self._task.id, None)
-
-    async def close(self) -> None:
-        """Leave the process running."""
-
-    async def container_status(self) -> api.ContainerStatus:
-        process = self._engine.processes.get(self._task.id)
-        code = None if process is None else process.exit_code
-        return api.ContainerStatus(container_id=self._task.id, exit_code=code or 0)
-
-    async def logs(self, options: api.LogSubscriptionOptions) -> AsyncIterator[api.LogMessage]:  # noqa: ARG002
-        lines: tuple[api.LogMessage, ...] = ()
-        for line in lines:
-            yield line
-
-
-def _find_missing(container: api.ContainerSpec, dependencies: Dependencies) -> Iterator[str]:
+def _find_missing(container: api.ContainerSpec, files: dict[str, bytes]) -> Iterator[str]:
     """Yield each secret or config that is missing or has the wrong data."""
+    if container.secrets or container.configs:
+        coverage.evaluate("given")
     for secret in container.secrets:
         base_name = secret.secret_name.partition(".")[0]  # all versions have the same data
-        stored_secret = dependencies.secrets.get(secret.secret_id)
-        if stored_secret is None or stored_secret.spec.data != base_name.encode():
+        if files.get(secret.file.name) != base_name.encode():
             yield f"secret {secret.secret_name}"
     for config in container.configs:
-        stored_config = dependencies.configs.get(config.config_id)
-        if stored_config is None or stored_config.spec.data != config.config_name.encode():
+        if files.get(config.file.name) != config.config_name.encode():
             yield f"config {config.config_name}"
-
-
-async def _wait_any(*waits: Callable[[], Coroutine[Any, Any, object]]) -> None:
-    """Wait until the first of the coroutines finishes."""
-    futures = [asyncio.ensure_future(wait()) for wait in waits]
-    try:
-        await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        for future in futures:
-            future.cancel()

@@ -3,14 +3,14 @@
 import asyncio
 
 from swarmd import api
-from workers.simulation.engine import Engine
+from workers.simulation.fakes.supervisord import Supervisord
 
 
 class SimulatedGuard:
     """The `Guard` of one host. It kills a task at the last permitted moment."""
 
-    def __init__(self, engine: Engine) -> None:
-        self._engine = engine
+    def __init__(self, supervisord: Supervisord) -> None:
+        self._supervisord = supervisord
         self._loop = asyncio.get_running_loop()
         self._deadlines: dict[str, float] = {}
 
@@ -42,4 +42,4 @@ class SimulatedGuard:
 
     def _expire(self, task_id: str, deadline: float) -> None:
         if self._deadlines.get(task_id) == deadline:
-            self._engine.end(task_id, 137)
+            self._supervisord.apply("killTasks", [task_id])

@@ -1,33 +1,42 @@
 """A simulated host that runs the real agent."""
 
 import asyncio
+from functools import partial
 from pathlib import Path
 from random import Random
-from typing import Final
+from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import defaults, tasks
 from swarmd.api.lifecycle import node_loss
-from swarmd.api.settings import options
+from swarmd.api.settings import kinds, options
+from swarmd.concurrency import OwnedTasks, wait_any
+from swarmd.config import NodeConfig
+from swarmd.ipc.messages import StopTasks, TasksStopped, Up
+from swarmd.ipc.parent_link import ParentLink
 from swarmd.state.peers_file import Remote
-from swarmd.state.state_dir import StateDir
-from swarmd.state.task_dirs import TaskDirs
+from swarmd.state.task_dirs import DISK_EXECUTOR
 from workers.agent.agent import Agent
 from workers.agent.executors.choose import Engines
-from workers.agent.node_shutdown import shut_down
+from workers.agent.problems import Problems
 from workers.agent.remotes import Remotes
-from workers.agent.session.reporter import Reporter
-from workers.agent.tasks.boots import Boot
-from workers.agent.tasks.task_set import TaskSet
+from workers.agent.runtime import Runtime
+from workers.agent.session.problem_publisher import ProblemPublisher
+from workers.common.program import SHARED_THREADS
 from workers.simulation import coverage
 from workers.simulation.clock import SimulatedClock
 from workers.simulation.disk import AgentDisk, SimulatedTaskDb
 from workers.simulation.engine import Engine, HostObserver, Process, Workload
+from workers.simulation.fakes.kernel import SimulatedKernel
+from workers.simulation.fakes.network_host import SimulatedNetworkHost
+from workers.simulation.fakes.node_host import SimulatedNodeHost
+from workers.simulation.fakes.process_host import SimulatedExecutor, SimulatedProcessHost
+from workers.simulation.fakes.supervisord import Supervisord
+from workers.simulation.fakes.threads import SHARED_POOL, InlineExecutor, ThreadPool
 from workers.simulation.guard import SimulatedGuard
 from workers.simulation.network import Link, Network, NetworkConditions
 
-_MANAGER: Final = Remote("manager", "10.0.0.9:4242")
-_NO_DIRECTORY: Final = Path("no directory")
+_MANAGER: Final = Remote("manager", "192.0.2.1:4242")
 _RESTART_SECONDS: Final = 25.0
 
 
@@ -38,6 +47,7 @@ class Host:
         self,
         node: api.Node,
         *,
+        directory: Path,
         network: Network,
         conditions: NetworkConditions,
         workload: Workload,
@@ -50,15 +60,23 @@ class Host:
         self.clock = SimulatedClock()
         self.link = Link(rng, conditions)
         self.engine = Engine(node.id, workload, observer)
+        self.address = network.attach(self.link)
+        self.supervisord = Supervisord(self.engine, self.clock, rng)
+        self.kernel = SimulatedKernel(self.address, rng)
+        self.system = SimulatedNodeHost(
+            directory / self.name,
+            SimulatedNetworkHost(self.kernel, self.engine, partial(network.connects, self.address)),
+            SimulatedGuard(self.supervisord),
+        )
+        self.runtime: Runtime | None = None
         self._disk = AgentDisk()
-        self._guard = SimulatedGuard(self.engine)
+        self._agents = OwnedTasks()
+        self._pools: tuple[ThreadPool, ...] = ()
         self._network = network
         self._rng = rng
         self._agent: asyncio.Task[None] | None = None
         self._client: Agent | None = None
         self._observer = observer
-        self._tasks: TaskSet | None = None
-        self._boot = Boot("0")
         self._shutdown_requested = asyncio.Event()
 
     @property
@@ -66,16 +84,22 @@ class Host:
         """Whether the agent is running."""
         return self._agent is not None and not self._agent.done()
 
+    @property
+    def has_session(self) -> bool:
+        return self.is_up and self.link.is_connected and bool(self._client and self._client.manager)
+
     def start(self) -> None:
         """Start the agent from its stored state, unless it is already running."""
         if not self.is_up:
-            self._tasks, self._shutdown_requested = None, asyncio.Event()
-            name = f"agent {self.name}"
-            self._agent = asyncio.get_running_loop().create_task(self._run(), name=name)
+            self.runtime, self._shutdown_requested = None, asyncio.Event()
+            self.link.has_power = True
+            self._agent = self._agents.start(self._run(), name=f"agent {self.name}")
             self._agent.add_done_callback(self._check_agent_exit)
 
     def kill_agent(self) -> None:
         """Kill the agent abruptly and leave its processes running."""
+        for pool in self._pools:
+            pool.kill()
         if self._client is not None:
             self._client.announces_restart = False
         if self._agent is not None:
@@ -86,23 +110,23 @@ class Host:
         """Stop the agent as SIGTERM does, and leave its processes running."""
         if self._agent is not None:
             self._agent.cancel()
-            await asyncio.wait([self._agent])
+            await wait_any([self._agent])
 
     def lose_power(self) -> None:
         self.kill_agent()
-        self.engine.lose_power()
-        self._guard.lose_power()
-        self._boot = Boot(str(int(self._boot.id) + 1), self.clock.now())
+        self.link.has_power = False
+        self.supervisord.restart()
+        self.system.reboot(self.clock.now())
 
     async def shut_down(self) -> None:
         """Stop the tasks cleanly and power off; return early if the agent is killed."""
         if self._agent is not None:
             self._shutdown_requested.set()
-            await asyncio.wait([self._agent])
+            await wait_any([self._agent])
 
     async def crash_process(self) -> None:
         """Kill a process that must always restart, and check that it does or is replaced."""
-        task_set, agent = self._tasks, self._agent
+        task_set, agent = self.runtime.tasks if self.runtime else None, self._agent
         if task_set is None or not self.is_up or not task_set.contact.has_connected:
             return
         candidates = [
@@ -130,11 +154,12 @@ class Host:
                 "local-restart", f"task {manager.task.id} is not restarted"
             )
 
-    async def _shut_down_on_request(self, agent: Agent, task_set: TaskSet) -> None:
+    async def _shut_down_on_request(self, runtime: Runtime, stopped: asyncio.Event) -> None:
         await self._shutdown_requested.wait()
-        desired = {manager.task.id for manager in task_set.managers() if manager.should_run}
+        desired = {manager.task.id for manager in runtime.tasks.managers() if manager.should_run}
         processes = [self.engine.processes[key] for key in self.engine.running if key in desired]
-        await shut_down(agent, task_set, self.clock)
+        runtime.handle(StopTasks())
+        await stopped.wait()
         self._check_shutdown(processes)
         self.lose_power()
 
@@ -160,43 +185,71 @@ class Host:
                         "shutdown", f"{name} stopped before task {other.task.id}"
                     )
 
-    async def _describe(self) -> api.NodeDescription:
-        await self.engine.describe(description := _copy(self.description))
-        return description
-
-    async def _configure(self, node: api.Node) -> None:
-        """Ignore node updates."""
+    def _dial(self, _address: str) -> Any:
+        return self._network.channel(self.address, self.node_id, "cluster")
 
     async def _run(self) -> None:
-        clock, rng = self.clock, self._rng
-        reporter = Reporter(clock, rng)
-        async with SimulatedTaskDb(self._disk, clock, rng) as db, asyncio.TaskGroup() as group:
-            task_set = self._tasks = TaskSet(
-                engines=Engines([self.engine]),
-                db=db,
-                reporter=reporter,
-                dirs=TaskDirs(StateDir(_NO_DIRECTORY)),
-                boot=self._boot,
-                guard=self._guard,
-                clock=clock,
-                rng=rng,
-            )
-            agent = self._client = Agent(
-                dial=lambda _: self._network.channel(self.link, self.node_id, "cluster"),  # type: ignore[arg-type,return-value]
-                describe=self._describe,
-                configure=self._configure,
-                on_message=lambda _: None,
-                tasks=task_set,
-                reporter=reporter,
-                remotes=Remotes(rng, [_MANAGER]),
-                peers=_NO_DIRECTORY,
-                clock=clock,
-                rng=rng,
-            )
-            group.create_task(db.run())
-            group.create_task(task_set.run())
+        """Run one agent process."""
+        pools = self._pools = ThreadPool(self._rng, SHARED_THREADS), ThreadPool(self._rng)
+        SHARED_POOL.set(pools[0])
+        DISK_EXECUTOR.set(InlineExecutor())
+        try:
+            async with SimulatedTaskDb(self._disk, self.clock, self._rng) as db:
+                await self._run_agent(db, pools[1])
+        finally:
+            for pool in pools:
+                pool.kill()
+
+    async def _run_agent(self, db: SimulatedTaskDb, threads: ThreadPool) -> None:
+        clock, rng, state_dir = self.clock, self._rng, self.system.state_dir
+        problems, remotes, stopped = Problems(), Remotes(rng, [_MANAGER]), asyncio.Event()
+        publisher = ProblemPublisher(problems, clock)
+
+        def receive(message: Up) -> None:
+            if isinstance(message, TasksStopped):
+                stopped.set()
+
+        async def describe() -> api.NodeDescription:
+            await runtime.describe(description := _copy(self.description))
+            publisher.describe(description)
+            kinds.describe(description)
+            return description
+
+        host = SimulatedProcessHost(self.engine, self.supervisord)
+        executor = SimulatedExecutor(
+            host, threads, state_dir=state_dir, problems=problems, clock=clock, rng=rng
+        )
+        runtime = self.runtime = Runtime(
+            ParentLink(
+                NodeConfig(hostname=self.name, state_dir=state_dir.root, max_retained_log_bytes=0),
+                receive,
+            ),
+            self.node_id,
+            host=self.system,
+            engines=Engines([executor]),
+            db=db,
+            dial=self._dial,
+            remotes=remotes,
+            problems=problems,
+            clock=clock,
+            rng=rng,
+        )
+        agent = self._client = Agent(
+            dial=self._dial,
+            describe=describe,
+            configure=runtime.configure,
+            on_message=lambda _: None,
+            tasks=runtime.tasks,
+            reporter=runtime.reporter,
+            remotes=remotes,
+            peers=state_dir.remotes,
+            clock=clock,
+            rng=rng,
+            session_tasks=(runtime.discovery.follow, publisher.follow),
+        )
+        async with runtime.running(agent) as (group, _):
             group.create_task(agent.run())
-            group.create_task(self._shut_down_on_request(agent, task_set))
+            group.create_task(self._shut_down_on_request(runtime, stopped))
 
 
 def _always_restarts(task: api.Task) -> bool:

@@ -8,12 +8,14 @@ from random import Random
 from typing import Any, Final, Protocol, TypeVar
 
 from swarmd import api
+from swarmd.concurrency import OwnedTasks
 from swarmd.errors import SwarmError
 from swarmd.store import Store, WriteTx
 from swarmd.store.faults import Faults
 from workers.manager.components import leader_components
 from workers.manager.control.server import ControlServicer
 from workers.manager.deployments.runner import DeploymentRunner
+from workers.manager.discovery.server import DiscoveryApi
 from workers.manager.dispatcher.server import Dispatcher
 from workers.manager.leadership import Component, Leadership
 from workers.simulation.clock import SimulatedClock
@@ -138,6 +140,7 @@ class SimulatedManager:
         self._observer = observer
         self._rng = rng
         self._on_exit = on_exit
+        self._processes = OwnedTasks()
         self._backend: SimulatedBackend | None = None
         self._running: asyncio.Task[None] | None = None
 
@@ -150,7 +153,7 @@ class SimulatedManager:
         if self._running is None:
             self.starts += 1
             work = self._run(SimulatedBackend(self.disk, self.crash))
-            self._running = asyncio.get_running_loop().create_task(work, name="manager")
+            self._running = self._processes.start(work, name="manager")
             self._running.add_done_callback(self._handle_exit)
 
     def crash(self) -> None:
@@ -184,11 +187,13 @@ class SimulatedManager:
             self._observer.on_load(store)
             self.store = store
             dispatcher = Dispatcher(store, self.clock, self._rng)
-            self._network.server = Server(dispatcher)
+            discovery = DiscoveryApi(store, self.clock)
+            self._network.server = Server((dispatcher, dispatcher.node_loss, discovery))
             self.control = ControlServicer(store, self.clock, self._rng, NoMembers())
             leadership = Leadership(store, partial(self._components, store, dispatcher))
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._observer.follow(store))
+                group.create_task(discovery.run())
                 group.create_task(leadership.run())
 
     def _components(self, store: Store, dispatcher: Dispatcher) -> Sequence[Component]:

@@ -1,6 +1,6 @@
 """An event loop with virtual time, which jumps to the next timer whenever it is idle.
 
-Callbacks run in FIFO order on one thread and executor jobs run inline, so execution is
+Callbacks run in FIFO order on one thread and threads are simulated, so execution is
 deterministic. Sleeping takes no real time.
 """
 
@@ -11,7 +11,10 @@ import sys
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator
 from contextvars import Context, copy_context
+from functools import partial
 from typing import Any, Final, TypeVar
+
+from workers.simulation.fakes.threads import SHARED_POOL
 
 T = TypeVar("T")
 MAX_CALLS_PER_INSTANT: Final = 100_000
@@ -91,6 +94,8 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         self._ready.append(call)
         return call
 
+    call_soon_threadsafe = call_soon  # type: ignore[assignment]
+
     def call_later(  # type: ignore[override]
         self, delay: float, callback: Callable[..., object], *args: Any, context: Any = None
     ) -> _Call:
@@ -115,11 +120,13 @@ class VirtualLoop(asyncio.AbstractEventLoop):
 
     def run_in_executor(  # type: ignore[override]
         self,
-        executor: Any,  # noqa: ARG002  there are no threads
+        executor: Any,
         func: Callable[..., T],
         *args: Any,
     ) -> Awaitable[T]:
-        """Call the function inline and return a completed future."""
+        """Call the function in the current simulated pool, or else inline."""
+        if executor is None and (pool := SHARED_POOL.get()):
+            return pool.submit(partial(func, *args))
         future = self.create_future()
         try:
             future.set_result(func(*args))

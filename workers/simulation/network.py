@@ -11,19 +11,21 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import aclosing
 from dataclasses import dataclass, field
+from ipaddress import IPv4Address
 from random import Random
 from typing import Any, Final, Self
 
 import grpc
 from grpc import aio
 
-from swarmd.concurrency import time_limit
-from swarmd.errors import SwarmError
+from swarmd.concurrency import Changes, OwnedTasks, time_limit
+from swarmd.errors import SwarmError, UnimplementedError
 from swarmd.security.identity import WORKER, Caller
 
 _MIN_DELAY_SECONDS: Final = 0.0005
 _CODES: Final = {code.value[0]: code for code in grpc.StatusCode}
 _MAX_DUPLICATE_DELAY: Final = 3.0
+_FIRST_ADDRESS: Final = IPv4Address("198.18.0.1")
 _NO_METADATA: Final = aio.Metadata()
 
 
@@ -53,7 +55,8 @@ class Link:
     def __init__(self, rng: Random, conditions: NetworkConditions) -> None:
         self._rng = rng
         self.conditions = conditions
-        self._restored = asyncio.Event()
+        self._restored = Changes()
+        self.has_power = False
         self.cut_up = False
         self.cut_down = False
 
@@ -64,19 +67,18 @@ class Link:
     def cut(self, *, up: bool, down: bool) -> None:
         self.cut_up, self.cut_down = up, down
         if self.is_connected:
-            self._restored.set()
-            self._restored = asyncio.Event()
+            self._restored.notify()
 
     async def up(self) -> None:
         """Wait for a message to reach the manager."""
         while self.cut_up:
-            await self._restored.wait()
+            await self._restored.next.wait()
         await asyncio.sleep(self._delay())
 
     async def down(self) -> None:
         """Wait for a message to reach the host."""
         while self.cut_down:
-            await self._restored.wait()
+            await self._restored.next.wait()
         await asyncio.sleep(self._delay())
 
     def should_drop(self) -> bool:
@@ -100,14 +102,18 @@ class Link:
 class Server:
     """The manager's RPC server. Closing it cancels the running handlers."""
 
-    dispatcher: Any
+    servicers: tuple[object, ...]
+    tasks: OwnedTasks = field(default_factory=OwnedTasks)
     handlers: dict[asyncio.Task[None], None] = field(default_factory=dict)
 
     def find_handler(self, name: str) -> Any:
-        return getattr(self.dispatcher, name, None) or getattr(self.dispatcher.node_loss, name)
+        for servicer in self.servicers:
+            if handler := getattr(servicer, name, None):
+                return handler
+        raise UnimplementedError(f"{name} is not simulated")
 
     def spawn(self, coro: Any) -> asyncio.Task[None]:
-        task: asyncio.Task[None] = asyncio.get_running_loop().create_task(coro)
+        task: asyncio.Task[None] = self.tasks.start(coro)
         self.handlers[task] = None
         task.add_done_callback(lambda _: self.handlers.pop(task, None))
         return task
@@ -122,10 +128,23 @@ class Network:
 
     def __init__(self) -> None:
         self.server: Server | None = None
+        self.requests = OwnedTasks()
+        self._links: dict[str, Link] = {}
 
-    def channel(self, link: Link, node_id: str, cluster_id: str) -> "Channel":
-        caller = Caller(node_id, WORKER, cluster_id, f"10.0.0.1:{len(node_id)}", local=False)
-        return Channel(self, link, Context(caller))
+    def attach(self, link: Link) -> str:
+        """Add a host and return its address."""
+        address = str(_FIRST_ADDRESS + len(self._links))
+        self._links[address] = link
+        return address
+
+    def connects(self, *addresses: str) -> bool:
+        """Return whether these hosts can exchange packets."""
+        links = map(self._links.get, addresses)
+        return all(link and link.has_power and link.is_connected for link in links)
+
+    def channel(self, address: str, node_id: str, cluster_id: str) -> "Channel":
+        caller = Caller(node_id, WORKER, cluster_id, f"{address}:1", local=False)
+        return Channel(self, self._links[address], Context(caller))
 
 
 class Channel:
@@ -163,7 +182,7 @@ class Channel:
 
         def call(request: Any, metadata: Any = ()) -> Stream:
             stream = Stream()
-            if service.endswith("Dispatcher"):
+            if service.endswith(("Dispatcher", "Discovery")):
                 stream.open(self._network, self._link, self._context_with(metadata), name, request)
             else:
                 stream.end(_rpc_error(grpc.StatusCode.UNIMPLEMENTED, "not simulated"))
@@ -225,7 +244,7 @@ class Stream:
     def open(self, network: Network, link: Link, context: Context, name: str, request: Any) -> None:
         """Send the request in the background."""
         coro = self._open(network, link, context, name, request)
-        self._tasks.append(asyncio.get_running_loop().create_task(coro))
+        self._tasks.append(network.requests.start(coro))
 
     def cancel(self) -> None:
         """Cancel the call."""
@@ -247,7 +266,11 @@ class Stream:
             if self._ended:
                 raise StopAsyncIteration
             self._waiting = asyncio.get_running_loop().create_future()
-            await self._waiting
+            try:
+                await self._waiting
+            except asyncio.CancelledError:
+                self.cancel()  # as gRPC does
+                raise
         return self._received.popleft()
 
     async def _open(
@@ -266,7 +289,7 @@ class Stream:
     ) -> None:
         error: aio.AioRpcError | None = _rpc_error(grpc.StatusCode.UNAVAILABLE, "connection reset")
         try:
-            async with aclosing(getattr(server.dispatcher, name)(request, context)) as messages:
+            async with aclosing(server.find_handler(name)(request, context)) as messages:
                 async for message in messages:
                     copied = _copy(message)
                     await link.down()

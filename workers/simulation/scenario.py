@@ -3,14 +3,17 @@
 import asyncio
 import gc
 import logging
+import tempfile
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 from random import Random
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.concurrency import first_of
 from swarmd.store import Row
 from workers.simulation import convergence, coverage, deployment_checks, node_loss, specs
 from workers.simulation.checker import Checker, Transition, Violation
@@ -80,7 +83,8 @@ class Scenario:
         token = coverage.CURRENT.set(outcome.checks)
         coverage.evaluate("alive")
         try:
-            outcome.violation = self._loop.run(self._simulate(outcome))
+            with tempfile.TemporaryDirectory(prefix="swarmd-chaos-") as directory:
+                outcome.violation = self._loop.run(self._simulate(outcome, Path(directory)))
         except StuckError as error:
             outcome.violation = Violation("alive", str(error), self._loop.time())
         finally:
@@ -99,7 +103,7 @@ class Scenario:
         """Return a separate generator for one subsystem, so that it cannot affect the others."""
         return Random(f"{self.seed} {name}")  # noqa: S311  not used for security
 
-    async def _simulate(self, outcome: Outcome) -> Violation | None:
+    async def _simulate(self, outcome: Outcome, directory: Path) -> Violation | None:
         disk, network = Disk(self._make_rng("disk")), Network()
         checker = Checker(disk, self._trace)
         conditions, workload = NetworkConditions(), Workload(self._make_rng("tasks"))
@@ -122,6 +126,7 @@ class Scenario:
         rng = self._make_rng("hosts")
         make_host = partial(
             Host,
+            directory=directory,
             network=network,
             conditions=conditions,
             workload=workload,
@@ -151,11 +156,7 @@ class Scenario:
             rng=self._make_rng("faults"),
             trace=self._trace,
         )
-        script = asyncio.ensure_future(self._run_script(faults, checker))
-        results: list[asyncio.Future[Violation | None]] = [script, checker.violated]  # type: ignore[list-item]
-        await asyncio.wait(results, return_when=asyncio.FIRST_COMPLETED)
-        violation = checker.violated.result() if checker.violated.done() else script.result()
-        script.cancel()
+        violation = await first_of(checker.violated, self._run_script(faults, checker))
         outcome.commits, outcome.manager_starts = checker.commits, manager.starts
         outcome.breaker_openings = checker.breaker_openings
         outcome.transitions = checker.transitions

@@ -8,8 +8,10 @@ from typing import Any, Final
 from swarmd import api, ids
 from swarmd.api import defaults, times
 from swarmd.api.labels import CRON
+from swarmd.api.networks import NODES
 from swarmd.api.scheduling import resources
 from swarmd.api.settings import options
+from workers.manager.ipam.subnets import VXLAN_IDS
 from workers.simulation import node_loss, timing
 
 _GIB: Final = 1 << 30
@@ -48,7 +50,7 @@ def network() -> api.Network:
     return api.Network(
         id=_NETWORK,
         spec=api.NetworkSpec(annotations=api.Annotations(name=_NETWORK)),
-        driver_state=api.Driver(name="overlay"),
+        driver_state=api.Driver(name=NODES, options={VXLAN_IDS: "4096"}),
         ipam=api.IPAMOptions(
             driver=api.Driver(name="default"),
             configs=[api.IPAMConfig(subnet="10.7.0.0/24", gateway="10.7.0.1")],
@@ -185,13 +187,16 @@ def _task_spec(rng: Random, networks: Sequence[str], *, job: bool) -> api.TaskSp
 
 
 def _add_references(rng: Random, container: api.ContainerSpec, inventory: Inventory) -> None:
-    file = api.FileTarget(name="file")
     if inventory.secrets and _flip(rng, 0.3):
         name = rng.choice(list(inventory.secrets))
-        container.secrets.add(secret_id=inventory.secrets[name], secret_name=name, file=file)
+        container.secrets.add(
+            secret_id=inventory.secrets[name], secret_name=name, file=api.FileTarget(name=name)
+        )
     if inventory.configs and _flip(rng, 0.2):
         name = rng.choice(list(inventory.configs))
-        container.configs.add(config_id=inventory.configs[name], config_name=name, file=file)
+        container.configs.add(
+            config_id=inventory.configs[name], config_name=name, file=api.FileTarget(name=name)
+        )
 
 
 def _reserve(reservations: Any, rng: Random) -> None:

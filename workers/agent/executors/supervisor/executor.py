@@ -29,22 +29,20 @@ from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import ExecutorError, TemporaryError
 from workers.agent.executors.path_calls import PathCalls, TaskCalls
 from workers.agent.executors.payloads import Payloads
-from workers.agent.executors.supervisor import log_targets, private_supervisord, program, task_files
-from workers.agent.executors.supervisor.checks import Checks
+from workers.agent.executors.supervisor import log_targets, private_supervisord, program
 from workers.agent.executors.supervisor.controller import SupervisorController
-from workers.agent.executors.supervisor.credentials import CredentialStore, TaskCredentials
+from workers.agent.executors.supervisor.credentials import TaskCredentials
 from workers.agent.executors.supervisor.directory_locks import DirectoryLocks
+from workers.agent.executors.supervisor.host import ProcessHost
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.messages import ProgramStatus
 from workers.agent.executors.supervisor.planner import Planner
-from workers.agent.executors.supervisor.port_allocator import PortAllocator
 from workers.agent.executors.supervisor.rpc import (
     NoPluginError,
     SupervisorClient,
     UnreachableError,
 )
-from workers.agent.executors.supervisor.sandbox_host import SandboxHost
-from workers.agent.executors.supervisor.task_network import TaskNetwork, maintain_resolvers
+from workers.agent.executors.supervisor.task_network import TaskNetwork
 from workers.agent.executors.templates import expand_spec
 from workers.agent.problems import Problems
 
@@ -72,6 +70,7 @@ class SupervisorExecutor:
         *,
         config: NodeConfig | None = None,
         path_calls: PathCalls | None = None,
+        host: ProcessHost | None = None,
     ) -> None:
         """Initialize the executor. Raise CannotBootError if the address is invalid or too long."""
         self.address = address
@@ -79,11 +78,12 @@ class SupervisorExecutor:
         self._url = self._configured_url
         self._private_dir = state_dir.supervisor
         self._is_private = self._url == self._private_url()
-        self._credentials = CredentialStore(state_dir.root)
-        self._checks = Checks()
+        self._host = host = host or ProcessHost(state_dir)
+        self._credentials = host.credentials
+        self._checks = host.checks
         self._path_calls = path_calls or PathCalls(clock)
         self._dirs = TaskDirs(state_dir)
-        self._ports = PortAllocator(self._dirs, rng)
+        self._ports = host.ports(self._dirs, rng)
         self._dns_clients = DnsClients(state_dir)
         self._dynamic_ports = DynamicPorts(self._dirs.volatile.dynamic_ports)
         self._clock = clock
@@ -92,9 +92,16 @@ class SupervisorExecutor:
         self._has_swept = False
         self._may_sweep = asyncio.Event()
         on_problem = partial((problems or Problems()).set, ProblemKind.PROCESSES)
-        self._link = Link(self._connect, _notify_path(self._dirs), clock, rng, on_problem)
+        self._link = Link(
+            self._connect,
+            _notify_path(self._dirs),
+            clock,
+            rng,
+            on_problem=on_problem,
+            notifications=host.notifications,
+        )
         self._locks = DirectoryLocks(self._link)
-        self._sandbox_host = SandboxHost(self._link, state_dir, config)
+        self._sandbox_host = host.sandbox(self._link, state_dir, config)
 
     @property
     def url(self) -> str:
@@ -107,7 +114,9 @@ class SupervisorExecutor:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._link.run())
                 group.create_task(self._sweep(leftover_ids))
-                group.create_task(maintain_resolvers(self._link, self._dirs, self._clock))
+                group.create_task(
+                    self._host.maintain_resolvers(self._link, self._dirs, self._clock)
+                )
                 group.create_task(self._remove_orphans())
         finally:
             await self._checks.close()
@@ -145,13 +154,14 @@ class SupervisorExecutor:
 
         calls = TaskCalls(self._path_calls, task, dependencies.report_delay)
         credentials = TaskCredentials(self._credentials, task, payloads)
-        files = task_files.for_task(task, dependencies, self._link, calls)
+        files = self._host.files(task, dependencies, self._link, calls)
         network = TaskNetwork(
             task,
             self._dirs,
             self._ports,
             self._dns_clients,
             self._dynamic_ports,
+            create_cgroup=self._host.create_cgroup,
             update_filter=dependencies.update_filter,
         )
         planner = Planner(
@@ -159,6 +169,7 @@ class SupervisorExecutor:
             directory,
             self._link,
             calls,
+            system=self._host,
             expand=self._expand,
             log_targets=lambda task: log_targets.resolve(task, self._node),
             dirs=self._dirs,
@@ -219,7 +230,7 @@ class SupervisorExecutor:
         """Shut down the private supervisord if it has no tasks."""
         if not self._is_private:
             return
-        client = SupervisorClient(self._url)
+        client = self._host.client(self._url)
         try:
             async with time_limit(_SHUTDOWN_TIMEOUT):
                 await client.call("swarmd.endIfIdle")
@@ -251,7 +262,7 @@ class SupervisorExecutor:
         if not self._url:
             self._url = await self._parent_url() or self._private_url()
             self._is_private = self._url == self._private_url()
-        client = SupervisorClient(self._url)
+        client = self._host.client(self._url)
         try:
             await client.info()
         except UnreachableError:
@@ -260,7 +271,7 @@ class SupervisorExecutor:
                 raise
             await private_supervisord.start(self._private_dir)
             self._url = self._private_url()  # The socket may have been relocated.
-            client = SupervisorClient(self._url)
+            client = self._host.client(self._url)
         except BaseException:
             client.close()
             raise
@@ -271,7 +282,7 @@ class SupervisorExecutor:
         url = os.environ.get(_PARENT_URL, "")
         if not url:
             return ""
-        client = SupervisorClient(url)
+        client = self._host.client(url)
         try:
             await client.info()
         except (NoPluginError, UnreachableError) as error:

@@ -39,6 +39,49 @@ _MAX_RETRY_SECONDS: Final = 5.0
 _FAILURES_BEFORE_PROBLEM: Final = 4  # A new supervisord needs a moment before it responds.
 
 
+class Notifications:
+    """The events that make the agent fetch changes before its next poll."""
+
+    @contextlib.contextmanager
+    def watch_exit(self, pid: int, changed: asyncio.Event) -> Iterator[None]:
+        """Set the event when supervisord exits, which it cannot report itself."""
+        try:
+            descriptor = libc.pidfd_open(pid)
+        except OSError:  # Already exited, or no pidfds. The next poll detects the exit.
+            yield
+            return
+        loop = asyncio.get_running_loop()
+
+        def on_exit() -> None:
+            loop.remove_reader(descriptor)
+            changed.set()
+
+        loop.add_reader(descriptor, on_exit)
+        try:
+            yield
+        finally:
+            loop.remove_reader(descriptor)
+            os.close(descriptor)
+
+    @contextlib.contextmanager
+    def listen(self, path: Path, changed: asyncio.Event) -> Iterator[None]:
+        """Set the event for each datagram at the path. If that fails, polling remains."""
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as receiver:
+            try:
+                path.unlink(missing_ok=True)
+                receiver.bind(str(path))
+            except OSError as error:
+                log.warning(
+                    "cannot listen for task changes", extra=fields(socket=path, reason=error)
+                )
+            loop = asyncio.get_running_loop()
+            loop.add_reader(receiver, _drain_notifications, receiver, changed)
+            try:
+                yield
+            finally:
+                loop.remove_reader(receiver)  # Do not unlink: the next agent may have bound it.
+
+
 class Link:
     """The connection to one supervisord, and the states of its programs."""
 
@@ -48,10 +91,13 @@ class Link:
         notify_path: Path,
         clock: Clock,
         rng: Random,
-        on_problem: Callable[[str], None] = lambda _: None,
+        *,
+        on_problem: Callable[[str], None],
+        notifications: Notifications,
     ) -> None:
         """Initialize the link. `on_problem` receives the reason why no task can start, or ""."""
         self._on_problem = on_problem
+        self._notifications = notifications
         self._connect = connect
         self._notify_path = notify_path
         self._clock = clock
@@ -62,7 +108,7 @@ class Link:
         self._boot = ""
         self._sequence = 0
         self._programs: dict[str, ProgramStatus] = {}
-        self._waiters: dict[str, set[asyncio.Future[None]]] = {}
+        self._waiters: dict[str, list[asyncio.Future[None]]] = {}
         self.info: HostInfo | None = None
         self.plugin = FIRST_PLUGIN
 
@@ -78,7 +124,7 @@ class Link:
         """Keep the cache up to date until cancelled, reconnecting as needed."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._poll_periodically())
-            with _listen(self._notify_path, self._changed):
+            with self._notifications.listen(self._notify_path, self._changed):
                 while True:
                     try:
                         await self._run_connection()
@@ -165,7 +211,7 @@ class Link:
         self._client = client = await self._connect()
         try:
             self.info, self.plugin = await client.info(), await client.plugin()
-            with _watch_exit(self.info.pid, self._changed):
+            with self._notifications.watch_exit(self.info.pid, self._changed):
                 await self._sync(client)
         finally:
             client.close()
@@ -196,12 +242,12 @@ class Link:
 
     async def _next_change(self, task_id: str) -> None:
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        waiters = self._waiters.setdefault(task_id, set())
-        waiters.add(waiter)
+        waiters = self._waiters.setdefault(task_id, [])
+        waiters.append(waiter)
         try:
             await waiter
         finally:
-            waiters.discard(waiter)
+            waiters.remove(waiter)
             if not waiters:
                 self._waiters.pop(task_id, None)
 
@@ -209,45 +255,6 @@ class Link:
         while True:
             await sleep_aligned(self._clock, _POLL_SECONDS)
             self._changed.set()
-
-
-@contextlib.contextmanager
-def _watch_exit(pid: int, changed: asyncio.Event) -> Iterator[None]:
-    """Set the event when supervisord exits, which it cannot report itself."""
-    try:
-        descriptor = libc.pidfd_open(pid)
-    except OSError:  # Already exited, or the kernel lacks pidfds. The next poll detects the exit.
-        yield
-        return
-    loop = asyncio.get_running_loop()
-
-    def on_exit() -> None:
-        loop.remove_reader(descriptor)
-        changed.set()
-
-    loop.add_reader(descriptor, on_exit)
-    try:
-        yield
-    finally:
-        loop.remove_reader(descriptor)
-        os.close(descriptor)
-
-
-@contextlib.contextmanager
-def _listen(path: Path, changed: asyncio.Event) -> Iterator[None]:
-    """Set the event whenever a datagram arrives at the path. If that fails, polling remains."""
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as receiver:
-        try:
-            path.unlink(missing_ok=True)
-            receiver.bind(str(path))
-        except OSError as error:
-            log.warning("cannot listen for task changes", extra=fields(socket=path, reason=error))
-        loop = asyncio.get_running_loop()
-        loop.add_reader(receiver, _drain_notifications, receiver, changed)
-        try:
-            yield
-        finally:
-            loop.remove_reader(receiver)  # Do not unlink: the next agent may have bound the path.
 
 
 def _drain_notifications(receiver: socket.socket, changed: asyncio.Event) -> None:

@@ -28,17 +28,16 @@ from workers.agent.executors.errors import (
 from workers.agent.executors.exec import ExecProcess
 from workers.agent.executors.path_calls import STALL_SECONDS, TaskCalls, probe
 from workers.agent.executors.supervisor import (
-    command,
     directories,
     exec_process,
     lookup,
     program,
-    replaced_paths,
     sandbox,
 )
-from workers.agent.executors.supervisor.checks import build_child, in_task
+from workers.agent.executors.supervisor.checks import build_child
 from workers.agent.executors.supervisor.credentials import TaskCredentials
 from workers.agent.executors.supervisor.health import HealthCheck
+from workers.agent.executors.supervisor.host import ProcessHost
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.log_targets import check_files
 from workers.agent.executors.supervisor.messages import (
@@ -77,6 +76,7 @@ class Planner:
         link: Link,
         calls: TaskCalls,
         *,
+        system: ProcessHost,
         expand: Expand,
         log_targets: Callable[[api.Task], list[LogTarget]],
         dirs: TaskDirs,
@@ -91,6 +91,7 @@ class Planner:
         self._started_mark = dirs.volatile.tasks / task.id / program.STARTED_MARKER
         self._link = link
         self._calls = calls
+        self._system = system
         self._expand = expand if files is None else files.wrap(expand)
         self._log_targets = log_targets
         self._credentials = credentials
@@ -151,7 +152,7 @@ class Planner:
         has_mounts = program.has_volumes(plan.container) or self._network.uses_service_dns
 
         def describe() -> Child:
-            return in_task(
+            return self._system.in_task(
                 plan.settings,
                 status,
                 supervisord=client.url,
@@ -183,7 +184,7 @@ class Planner:
             return await self.context(await self._link.wait(self._task.id, lambda _: True))
 
         if options.of_task(self._task).sandbox:
-            await replaced_paths.follow(describe, self._calls, clock)
+            await self._system.follow_paths(describe, self._calls, clock)
 
     async def _host(self) -> HostInfo:
         await self._link.wait_connected()
@@ -197,9 +198,9 @@ class Planner:
         program.check(self._task, container)
         if level := confinement.level_of(self._task):
             self._sandbox_host.prepare(level)
-        context = lookup.for_new_task(container, options.of_task(self._task), host)
+        context = self._system.look_up(container, options.of_task(self._task), host)
         settings = self._settings(container, context, host.unavailable)
-        directories.prepare(container, options.of_task(self._task), settings)
+        self._system.prepare_directories(container, options.of_task(self._task), settings)
         if targets := self._log_targets(self._task):
             settings = replace(settings, log_targets=targets)
         return Plan(container, settings, context)
@@ -208,13 +209,7 @@ class Planner:
         """Resolve the spec against this host and create the task's directory. Blocks."""
         plan = self._resolve(host)
         container, settings, context = plan.container, plan.settings, plan.context
-        file = command.find(
-            settings.argv,
-            settings.environment.get("PATH", program.DEFAULT_PATH),
-            settings.directory,
-            must_exist=not context.creates(settings.directory),
-            rules=settings.path_rules,
-        )
+        file = self._system.find_command(settings, context)
         mounts = program.mounts(container, self._volumes, host.uid)
         self._make_directories()
         mounts += self._network.mounts(host.uid)
@@ -223,7 +218,7 @@ class Planner:
     def _adopt(self, host: HostInfo, pid: int) -> Plan:
         container = self._expand(self._task, self._network.port)
         try:
-            context = lookup.for_running_task(container, options.of_task(self._task), host, pid)
+            context = self._system.look_up(container, options.of_task(self._task), host, pid)
         except OSError as error:
             raise TemporaryError(f"cannot inspect process {pid}: {error.strerror}") from error
         return Plan(container, self._settings(container, context, {}), context)

@@ -8,6 +8,7 @@ when the directory is removed.
 import contextlib
 import socket
 import threading
+from collections.abc import Callable
 from functools import cached_property
 from random import Random
 from typing import Final
@@ -23,10 +24,17 @@ _MAX_ATTEMPTS: Final = 200
 class PortAllocator:
     """The ports of this node's tasks. Only the first call reads the disk."""
 
-    def __init__(self, dirs: TaskDirs, rng: Random, ports: range = PORT_RANGE) -> None:
+    def __init__(
+        self,
+        dirs: TaskDirs,
+        rng: Random,
+        ports: range = PORT_RANGE,
+        probe: Callable[[int], bool] | None = None,
+    ) -> None:
         self._dirs = dirs
         self._rng = rng
         self._ports = ports
+        self._is_free = probe or is_free
         self._lock = threading.Lock()
 
     @cached_property
@@ -50,7 +58,7 @@ class PortAllocator:
             allocated = set(self._allocated.values())
             for _ in range(_MAX_ATTEMPTS):
                 port = self._rng.choice(self._ports)
-                if port not in allocated and is_free(port):
+                if port not in allocated and self._is_free(port):
                     self._allocated[task_id] = port
                     with contextlib.suppress(OSError):  # Only the next agent needs the file.
                         self._dirs.write(task_id, _PORT_FILE, str(port).encode())

@@ -24,7 +24,7 @@ from workers.agent.executors.supervisor.messages import (
     ProgramSettings,
 )
 
-_TIMEOUT: Final = 30.0  # Seconds. A healthy supervisord responds in milliseconds.
+TIMEOUT: Final = 30.0  # Seconds. A healthy supervisord responds in milliseconds.
 _MAX_BATCH_SIZE: Final = 200  # Occupies supervisord's only thread for a few milliseconds.
 _UNKNOWN_METHOD: Final = 1
 _SHUTDOWN_STATE: Final = 6
@@ -108,8 +108,7 @@ class SupervisorClient:
         """Call a method in any namespace. All failures are raised as ExecutorError."""
         if self._is_closed:
             raise UnreachableError(f"the connection to supervisord at {self.url} was closed")
-        loop = asyncio.get_running_loop()
-        return await loop.run_in_executor(self._thread, self._call, method, params)
+        return await self._send(method, params)
 
     def close(self) -> None:
         self._is_closed = True
@@ -119,6 +118,10 @@ class SupervisorClient:
     async def _call_batch(self, method: str, items: list[Any]) -> dict[str, str]:
         failed: dict[str, str] = json.loads(await self.call(f"swarmd.{method}", json.dumps(items)))
         return failed
+
+    async def _send(self, method: str, params: tuple[Any, ...]) -> Any:
+        loop = asyncio.get_running_loop()
+        return await loop.run_in_executor(self._thread, self._call, method, params)
 
     def _call(self, method: str, params: tuple[Any, ...]) -> Any:
         try:
@@ -198,7 +201,7 @@ class _UnixTransport(xmlrpc.client.Transport):
 
 class _UnixConnection(http.client.HTTPConnection):
     def __init__(self, path: str) -> None:
-        super().__init__("localhost", timeout=_TIMEOUT)
+        super().__init__("localhost", timeout=TIMEOUT)
         self._path = path
 
     def connect(self) -> None:

@@ -20,7 +20,7 @@ from swarmd.state.task_dirs import TaskDirs
 from swarmd.system.path_events import watch_files
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.supervisor import resolver
-from workers.agent.executors.supervisor.isolation import create_cgroup, is_isolated
+from workers.agent.executors.supervisor.isolation import is_isolated
 from workers.agent.executors.supervisor.leftovers import instance_id
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.plugin.mount_plan import MountError
@@ -42,9 +42,11 @@ class TaskNetwork:
         dns_clients: DnsClients,
         dynamic_ports: DynamicPorts,
         *,
+        create_cgroup: Callable[[str, str], None],
         update_filter: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         self._update_filter = update_filter
+        self._create_cgroup = create_cgroup
         self._task = task
         self._dirs = dirs
         self._ports = ports
@@ -91,7 +93,7 @@ class TaskNetwork:
         """Restrict the task to its networks and bind addresses, or raise TemporaryError."""
         if self._update_filter and (self._task.endpoint.ports or is_isolated(self._task)):
             instance = instance_id(supervisord_url)
-            await asyncio.to_thread(create_cgroup, instance, self._task.id)
+            await asyncio.to_thread(self._create_cgroup, instance, self._task.id)
             await self._update_filter()
 
     def release(self) -> None:

@@ -1,0 +1,1 @@
+"""The host interfaces of the agent, simulated so that they can delay, fail and hang."""

@@ -1,0 +1,55 @@
+"""The `NodeHost` of a simulated host, with a state directory inside a temporary one."""
+
+from pathlib import Path
+from typing import Any
+
+from swarmd.state.state_dir import StateDir
+from swarmd.system.trees import remove_tree
+from workers.agent.executors.choose import Engines
+from workers.agent.runtime import NodeHost
+from workers.agent.tasks.boots import Boot
+from workers.simulation.fakes.network_host import ABSENT, SimulatedNetworkHost
+from workers.simulation.guard import SimulatedGuard
+
+
+class _StateDir(StateDir):
+    @property
+    def volatile(self) -> StateDir:
+        return StateDir(self.root / "tmpfs")
+
+
+class SimulatedNodeHost(NodeHost):
+    """The state of a host that its agents share."""
+
+    network: SimulatedNetworkHost
+
+    def __init__(
+        self, directory: Path, network: SimulatedNetworkHost, guard: SimulatedGuard
+    ) -> None:
+        self.state_dir = _StateDir(directory)
+        self.boot = Boot("0")
+        self.network = network
+        self._guard = guard
+        _create(self.state_dir)
+        _create(self.state_dir.volatile)
+
+    def reboot(self, now: float) -> None:
+        """Lose everything that is not on the disk."""
+        self.boot = Boot(str(int(self.boot.id) + 1), now)
+        self.network.kernel.reboot()
+        self._guard.lose_power()
+        remove_tree(self.state_dir.volatile.root)
+        _create(self.state_dir.volatile)
+
+    def guard(self, engines: Engines) -> SimulatedGuard:
+        return self._guard
+
+    def _absent(self, *_: Any, **__: Any) -> Any:
+        return ABSENT
+
+    encryption = disk_monitor = _absent
+
+
+def _create(state_dir: StateDir) -> None:
+    for directory in (state_dir.root, state_dir.tasks, state_dir.tasks_db.parent):
+        directory.mkdir()
