@@ -126,7 +126,7 @@ class Supervisord(Notifications):
             program, state=state, pid=process.pid, started=True, started_at=self._clock.now()
         )
         if process.behaviour.hangs_starting:
-            self._slow_starts.start(self._finish_start(program))
+            _ = self._slow_starts.start(self._finish_start(program))
 
     async def _finish_start(self, program: _Program) -> None:
         await self._engine.workload.healed.wait()

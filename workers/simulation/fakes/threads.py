@@ -58,7 +58,7 @@ class ThreadPool:
         try:
             result = future.cancel() if self._is_killed else function()
         except Blocked as blocked:
-            self._blocked.start(self._resume(job, blocked.until))
+            _ = self._blocked.start(self._resume(job, blocked.until))
             return
         except Exception as error:  # noqa: BLE001  propagated through the future
             if not future.done():
