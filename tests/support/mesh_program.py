@@ -12,45 +12,72 @@ from pathlib import Path
 from random import Random
 
 from swarmd import api
-from swarmd.api.protos.discovery_pb2 import FollowResponse
+from swarmd.api import conditions, networks
+from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundTask
 from swarmd.clock import SystemClock
+from swarmd.concurrency import background
 from swarmd.logs import set_up
+from swarmd.state.state_dir import StateDir
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress.mesh import RoutingMesh
+from workers.agent.networks.routing import Routing
+
+
+def assign(process: api.Task, record: FoundTask | None, *, is_closed: bool) -> api.Task:
+    """Return the local task that matches a record. Without a record, the task is stopping."""
+    task = api.Task(desired_state=api.TaskState.RUNNING)
+    task.MergeFrom(process)
+    if record is None or is_closed:
+        conditions.set_stop_reason(task.status, conditions.StopReason.REQUESTED)
+    else:
+        task.service_id, task.slot, task.node_id = record.service_id, record.slot, record.node_id
+        conditions.set_unhealthy(task.status, record.unhealthy)
+        ingress = task.networks.add(addresses=task.networks[0].addresses).network
+        ingress.id, ingress.driver_state.name = "ingress", networks.NODES
+        for target, port in record.chosen_ports.items():
+            task.status.port_status.ports.add(target_port=target, published_port=port)
+    return task
 
 
 async def main(node_id: str, directory: str) -> None:
-    clock = SystemClock()
-    discovery = Discovery(NetworkHost().file(Path(directory) / "discovery"), clock, Random(1))
-    mesh = RoutingMesh(node_id, discovery, NetworkHost(), clock)
-    running: list[api.Task] = []
+    clock, host, state_dir = SystemClock(), NetworkHost(), StateDir(Path(directory))
+    state_dir.discovery.parent.mkdir(exist_ok=True)
+    discovery = Discovery(clock, Random(1))
+    routing = Routing(node_id, discovery, state_dir, host, clock)
+    mesh = RoutingMesh(routing, host, clock)
+    running: dict[str, api.Task] = {}
+    closed: set[str] = set()
+
+    def local_tasks():
+        for key, process in running.items():
+            task = assign(process, routing.records.value.tasks.get(key), is_closed=key in closed)
+            yield task, task.status
+
     reader = asyncio.StreamReader()
     loop = asyncio.get_running_loop()
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
-    mesh_task = asyncio.create_task(mesh.run(lambda: ((task, task.status) for task in running)))
-    while line := (await reader.readline()).decode().split():
-        command, argument = line
-        started = clock.monotonic()
-        match command:
-            case "learn":
-                await discovery.apply([FollowResponse.FromString(Path(argument).read_bytes())])
-                mesh.refresh()
-                await mesh._loop.sync()
-                await mesh._balancer.wait_installed(())
-            case "tasks":
-                snapshot = api.StoreSnapshot.FromString(Path(argument).read_bytes())
-                running[:] = snapshot.tasks
-                mesh.refresh()
-                await mesh._loop.sync()
-            case "close":
-                await mesh.drain(
-                    next((task for task in running if task.id == argument), api.Task())
-                )
-        sys.stdout.write(f"{clock.monotonic() - started}\n")
-        sys.stdout.flush()
-    mesh_task.cancel()
-    await asyncio.gather(mesh_task, return_exceptions=True)
+    node = api.Node(id=node_id)
+    async with background(routing.run(local_tasks, lambda: node)), background(mesh.run()):
+        while line := (await reader.readline()).decode().split():
+            command, argument = line
+            started = clock.monotonic()
+            match command:
+                case "learn":
+                    discovery.apply([FollowResponse.FromString(Path(argument).read_bytes())])
+                    await routing.loop.sync()
+                    await mesh._loop.sync()
+                    await mesh._balancer.wait_installed(())
+                case "tasks":
+                    snapshot = api.StoreSnapshot.FromString(Path(argument).read_bytes())
+                    running = {task.id: task for task in snapshot.tasks}
+                    await routing.loop.sync()
+                    await mesh._loop.sync()
+                case "close":
+                    closed.add(argument)
+                    await mesh.drain(running.get(argument, api.Task()))
+            sys.stdout.write(f"{clock.monotonic() - started}\n")
+            sys.stdout.flush()
 
 
 if __name__ == "__main__":

@@ -38,12 +38,12 @@ from workers.agent.disk_monitor import DiskMonitor
 from workers.agent.executors.choose import Engines
 from workers.agent.leases.guard_client import GuardClient
 from workers.agent.leases.holder import Guard
-from workers.agent.networks import local_endpoints
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress.mesh import RoutingMesh
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.overlay.encryption import Encryption
+from workers.agent.networks.routing import Routing
 from workers.agent.node_shutdown import shut_down
 from workers.agent.problems import Problems
 from workers.agent.remotes import Remotes
@@ -107,21 +107,19 @@ class Runtime:
         self._artifacts = ArtifactCache(
             ArtifactDirs(state_dir), Managers(dial, remotes, clock), clock
         )
-        network_host = host.network
-        self.discovery = Discovery(
-            network_host.file(state_dir.discovery), clock, rng, remotes.address_of
-        )
+        self.discovery = Discovery(clock, rng, remotes.address_of)
+        self.routing = Routing(node_id, self.discovery, state_dir, host.network, clock)
         self._networks = OverlayDriver(
             node_id,
-            self.discovery,
+            self.routing.view,
             state_dir.attachments,
             clock,
-            host=network_host,
+            host=host.network,
             encryption=host.encryption(node_id),
             disabled=config.networks == "off",
             data_path=config.data_path_addr,
         )
-        self._mesh = RoutingMesh(node_id, self.discovery, network_host, clock)
+        self._mesh = RoutingMesh(self.routing, host.network, clock)
         self._disk_monitor = host.disk_monitor(problems, clock)
         self.log_archive = LogArchive(state_dir.retained_logs, config.max_retained_log_bytes, clock)
         self.reporter = Reporter(clock, rng)
@@ -151,6 +149,7 @@ class Runtime:
 
     async def configure(self, node: api.Node) -> None:
         await self._networks.configure(node)
+        self.routing.loop.wake()
         await self._engines.configure(node)
         if pairs.PARTNER in node.spec.annotations.labels or pairs.socket_path(node.id).is_socket():
             # Imported lazily, like the rest of the Docker executor.
@@ -199,10 +198,9 @@ class Runtime:
                 base.create_task(self._engines.run())
                 base.create_task(self._db.run())
                 group.create_task(tasks.run())
-                group.create_task(self._mesh.run(tasks.task_statuses))
-                group.create_task(
-                    local_endpoints.publish(agent, tasks, networks, self.discovery, clock)
-                )
+                group.create_task(self.routing.run(tasks.task_statuses, lambda: networks.node))
+                group.create_task(self._route_local_tasks())
+                group.create_task(self._mesh.run())
                 group.create_task(self.log_archive.run(tasks.assigned))
                 group.create_task(self._artifacts.run(tasks.live, links))
                 group.create_task(links.run(tasks.changes()))
@@ -220,13 +218,18 @@ class Runtime:
         await shut_down(agent, self.tasks, self._clock)
         self._link.report(TasksStopped())
 
+    async def _route_local_tasks(self) -> None:
+        async for _ in self.tasks.changes():
+            self.routing.loop.wake()
+
     async def _report_dns_demand(self) -> None:
         """Notify the parent whenever this node starts or stops needing a DNS server."""
-        discovery, reported = self.discovery, None
-        async for _ in discovery.changes():
+        reported = None
+        async for _ in self.routing.snapshot:
+            saved = self.routing.snapshot.value
             # Every capable node attaches to ingress at startup, but most have no services.
-            is_attached = self._node_id in discovery.nodes
-            needed = is_attached and bool(discovery.services or discovery.tasks)
-            if needed != reported:
+            is_attached = any(node.id == self._node_id for node in saved.nodes)
+            needed = is_attached and bool(saved.services or saved.tasks or saved.starting_tasks)
+            if needed != reported and (needed or saved.complete):
                 self._link.report(Networked(needed))
                 reported = needed

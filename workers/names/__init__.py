@@ -4,6 +4,6 @@ nftables redirects port 53 of the node's overlay addresses to this server. It an
 services and tasks, and forwards all others to the host's DNS servers.
 
 The server is a separate process, so it keeps working while the agent restarts, and a crash affects
-nothing else. It reads files that the agent maintains: the discovery snapshot, the DNS scope of each
-task (`swarmd.state.dns_clients`) and the ports of host processes (`swarmd.state.dynamic_ports`).
+nothing else. It reads the routing view that the agent saves, and the DNS scope of each task
+(`swarmd.state.dns_clients`).
 """

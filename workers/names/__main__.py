@@ -6,7 +6,6 @@ from swarmd.clock import SystemClock
 from swarmd.ipc.messages import Ready, Status
 from swarmd.ipc.parent_link import ParentLink
 from swarmd.logs import fields, get_logger
-from swarmd.state.dynamic_ports import DynamicPorts
 from swarmd.state.state_dir import StateDir
 from workers.common.program import run_worker
 from workers.common.reconcile import reporting_to
@@ -32,32 +31,32 @@ async def main(link: ParentLink) -> None:
         with reporting_to(report):
             await _serve(link, state_dir)
     finally:
-        discovery = load_snapshot(state_dir).discovery
-        if not (discovery.services or discovery.tasks):
+        snapshot = load_snapshot(state_dir)
+        if snapshot.is_known and not (snapshot.discovery.services or snapshot.discovery.tasks):
             await remove()
 
 
 async def _serve(link: ParentLink, state_dir: StateDir) -> None:
     clock = SystemClock()
     resolver = create_resolver(state_dir, clock)
-    ports_file = state_dir.volatile.dynamic_ports
     sockets = await asyncio.to_thread(standby.take_over, state_dir)
     async with (
         Server(resolver, shared_address=SharedAddress(state_dir), sockets=sockets) as server,
         asyncio.TaskGroup() as group,
     ):
         redirect = Redirect(server.port, clock)
-        dynamic_ports = DynamicPorts(ports_file)
 
         def reload() -> None:
             resolver.snapshot = load_snapshot(state_dir, resolver.snapshot)
+            if not resolver.snapshot.node_id:
+                return  # keep the rules of the previous server
             addresses = set(resolver.snapshot.network_by_address)
             if addresses and not is_used_by_host():
                 addresses.add(SHARED_ADDRESS)
-            redirect.update(addresses, resolver.snapshot.dynamic_ports(dynamic_ports.all))
+            redirect.update(addresses, resolver.snapshot.dynamic_ports())
 
-        with watch_file(state_dir.discovery, reload), watch_file(ports_file, reload):
-            reload()  # the files may have changed before the watches were set up
+        with watch_file(state_dir.discovery, reload):
+            reload()  # the file may have changed before the watch was set up
             group.create_task(redirect.run())
             await redirect.wait_applied()
             link.report(Ready())

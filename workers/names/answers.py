@@ -121,6 +121,9 @@ def answer_addresses(query: Query, addresses: Iterable[str], shuffle: Shuffle) -
 def _answer_unknown(name: str, snapshot: Snapshot) -> Answer | None:
     """Answer for a name that matches no service, or return None if it is outside the zone."""
     *prefix, top_level = name.rsplit(".", 1)
+    may_be_service = top_level == ZONE or prefix in ([], [_HEALTHY_TASKS], [_ALL_TASKS])
+    if may_be_service and not snapshot.is_known:
+        return Answer(Code.SERVFAIL)  # clients retry this, whereas they would cache NXDOMAIN
     if top_level != ZONE:
         return None
     has_subdomains = not prefix or prefix[0] in snapshot.stacks

@@ -62,13 +62,13 @@ class Redirect:
         self._clock = clock
         self._table = ManagedTable(_NAME)
         self._desired: Table | None = None
-        self._loop = ReconcileLoop(
-            "install DNS redirect rules", lambda _: self._table.apply(self._desired), clock
-        )
+        self._has_input = False
+        self._loop = ReconcileLoop("install DNS redirect rules", self._reconcile, clock)
 
     def update(self, addresses: Collection[str], dynamic_ports: PortMappings) -> None:
         """Set the node's addresses and dynamic ports."""
         self._desired = build_table(addresses, self._port, dynamic_ports) if addresses else None
+        self._has_input = True
         self._loop.wake()
 
     async def wait_applied(self) -> None:
@@ -80,6 +80,10 @@ class Redirect:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._table.watch(self._loop.wake, self._clock))
             await self._loop.run()
+
+    async def _reconcile(self, _is_resync: bool) -> None:
+        if self._has_input:
+            await self._table.apply(self._desired)
 
 
 async def remove() -> None:

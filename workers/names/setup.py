@@ -5,10 +5,11 @@ import random
 from pathlib import Path
 
 from swarmd import api
-from swarmd.api.protos.discovery_pb2 import FollowResponse
+from swarmd.api.protos.discovery_pb2 import FollowResponse, LocalRouting
 from swarmd.clock import Clock
 from swarmd.state import cache_files, mirror
 from swarmd.state.dns_clients import DnsClients
+from swarmd.state.dynamic_ports import DynamicPorts
 from swarmd.state.state_dir import StateDir
 from workers.names.forwarder import Forwarder
 from workers.names.resolver import Resolver
@@ -26,14 +27,22 @@ def create_resolver(state_dir: StateDir, clock: Clock) -> Resolver:
 
 
 def load_snapshot(state_dir: StateDir, previous: Snapshot | None = None) -> Snapshot:
-    """Read the discovery data, or return `previous` if the file is unreadable."""
+    """Read the routing view. Keep `previous` if only it has the cluster's records."""
     discovery = read_discovery(state_dir.discovery)
-    if discovery is None and previous is not None:
-        return previous
+    if discovery is None:
+        return previous or Snapshot(FollowResponse(), "", is_known=False)
+    if discovery.local.version != LocalRouting.VERSION_1:
+        return _migrate(discovery, state_dir)
+    snapshot = Snapshot.from_file(discovery)
+    return previous if previous and previous.is_known and not snapshot.is_known else snapshot
+
+
+def _migrate(discovery: FollowResponse, state_dir: StateDir) -> Snapshot:
+    """Complete a file of 0.4.0 or older, which keep the node ID and the ports in other files."""
     # The parent writes its report in the background, and the first one has no node ID. A server
     # without the ID would find no addresses and delete the redirect rules of running tasks.
     node_id = _read_node_id(state_dir.node_report) or _read_attached_id(state_dir.attachments)
-    return Snapshot(discovery or FollowResponse(), node_id)
+    return Snapshot(discovery, node_id, DynamicPorts(state_dir.volatile.dynamic_ports).all)
 
 
 def _read_attached_id(path: Path) -> str:

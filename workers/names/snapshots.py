@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundService, FoundTask
@@ -11,10 +11,19 @@ from swarmd.state.dynamic_ports import PortMappings
 
 @dataclass(frozen=True)
 class Snapshot:
-    """The most recent discovery data that this node has received."""
+    """One generation of this node's routing view."""
 
     discovery: FollowResponse
     node_id: str
+    recorded_ports: PortMappings = field(default_factory=dict)
+    is_known: bool = True
+    """False if the cluster's records are missing, so that any service may exist."""
+
+    @classmethod
+    def from_file(cls, saved: FollowResponse) -> "Snapshot":
+        """Return the snapshot for a routing view that the agent has saved."""
+        ports = {(item.address, item.target_port): item.port for item in saved.local.dynamic_ports}
+        return cls(saved, saved.local.node_id, ports, saved.complete)
 
     @cached_property
     def node_addresses(self) -> dict[str, str]:
@@ -40,15 +49,15 @@ class Snapshot:
         """The network ID for each of this node's addresses."""
         return {address: network for network, address in self.node_addresses.items()}
 
-    def dynamic_ports(self, recorded: PortMappings) -> PortMappings:
+    def dynamic_ports(self) -> PortMappings:
         """Map the address and target port of each local task to the port that it listens on.
 
-        `recorded` covers tasks that are starting or stopping. Its entries are ignored if a healthy
+        The recorded ports cover tasks that are starting or stopping. One is ignored if a healthy
         task has the same address.
         """
         unlisted = {
             key: port
-            for key, port in recorded.items()
+            for key, port in self.recorded_ports.items()
             if (owner := self.find_task(key[0])) is None or owner.starting
         }
         return unlisted | {

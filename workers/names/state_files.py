@@ -10,8 +10,9 @@ from swarmd.system.path_events import watch_files
 
 
 def read_discovery(path: Path) -> FollowResponse | None:
-    """Read the discovery data. Return None on error, so that the caller keeps its old data."""
-    return cache_files.load(FollowResponse, path, lambda: mirror.read(path))
+    """Read the routing view. Return None if the file is missing, empty or damaged."""
+    discovery = cache_files.load(FollowResponse, path, lambda: mirror.read(path))
+    return discovery if discovery and discovery.ListFields() else None
 
 
 def watch_file(

@@ -1,26 +1,31 @@
 """The service discovery record of a task, as built by managers and, during an outage, by agents."""
 
-from collections.abc import Iterable
+import copy
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from swarmd import api
-from swarmd.api import networks, tasks, templates
+from swarmd.api import conditions, networks, tasks, templates
 from swarmd.api.protos.discovery_pb2 import FoundTask
 
 _SHORT_ID_LENGTH: Final = 12
 _MAX_HOSTNAME_LENGTH: Final = 253
 
 
-def of_task(task: api.Task, node: api.Node | None = None) -> FoundTask | None:
+def of_task(
+    task: api.Task, node: api.Node | None = None, status: api.TaskStatus | None = None
+) -> FoundTask | None:
     """Return the task's record, or None if it is not on any of swarmd's overlay networks.
 
-    A hostname that is a template is included only if the task's node is given.
+    A hostname that is a template is included only if the task's node is given. `status` overrides
+    the task's own.
     """
     task_addresses = addresses(task.networks)
     if not task_addresses:
         return None
+    status = status or task.status
     # A container always listens on the target ports of its service.
-    ports = task.status.port_status.ports if tasks.is_host_process(task) else ()
+    ports = status.port_status.ports if tasks.is_host_process(task) else ()
     return FoundTask(
         id=task.id,
         service_id=task.service_id,
@@ -28,16 +33,34 @@ def of_task(task: api.Task, node: api.Node | None = None) -> FoundTask | None:
         node_id=task.node_id,
         addresses=task_addresses,
         chosen_ports={port.target_port: port.published_port for port in ports},
-        names=filter(None, _names(task, node)),
-        starting=task.status.state < api.TaskState.RUNNING,
+        names=filter(None, _names(task, status, node)),
+        starting=status.state < api.TaskState.RUNNING,
+        unhealthy=conditions.is_unhealthy(status),
     )
 
 
-def _names(task: api.Task, node: api.Node | None) -> list[str]:
+def healthy_services(records: Iterable[FoundTask]) -> set[str]:
+    """Return the IDs of the services that have a healthy task."""
+    return {record.service_id for record in records if not (record.starting or record.unhealthy)}
+
+
+def route_unhealthy(records: Collection[FoundTask]) -> list[FoundTask]:
+    """Return copies of the unhealthy tasks, which get traffic only if no replica is healthy.
+
+    If all replicas fail, the cause is probably a dependency that not every request needs.
+    """
+    unhealthy = [copy.copy(record) for record in records if record.unhealthy]
+    served = healthy_services(records) if unhealthy else ()
+    for record in unhealthy:
+        record.starting = record.service_id in served
+    return unhealthy
+
+
+def _names(task: api.Task, status: api.TaskStatus, node: api.Node | None) -> list[str]:
     if task.spec.HasField("attachment"):  # a standalone container on an attachable network
         aliases = [alias for attachment in task.networks for alias in attachment.aliases]
         return [task.spec.attachment.container_id[:_SHORT_ID_LENGTH], *aliases]
-    container_id = "" if tasks.is_host_process(task) else task.status.container.container_id
+    container_id = "" if tasks.is_host_process(task) else status.container.container_id
     return [tasks.name(task), _hostname(task, node), container_id[:_SHORT_ID_LENGTH]]
 
 

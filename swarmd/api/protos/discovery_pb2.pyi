@@ -7,6 +7,7 @@ from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from swarmd.api.protos import types_pb2 as _types_pb2
 import builtins as _builtins
 import sys
@@ -46,6 +47,7 @@ class FollowResponse(_message.Message):
     REMOVED_FIELD_NUMBER: _builtins.int
     MORE_FIELD_NUMBER: _builtins.int
     STARTING_TASKS_FIELD_NUMBER: _builtins.int
+    LOCAL_FIELD_NUMBER: _builtins.int
     complete: _builtins.bool
     """This is a snapshot that replaces all earlier state."""
     more: _builtins.bool
@@ -66,6 +68,10 @@ class FollowResponse(_message.Message):
     def starting_tasks(self) -> _containers.RepeatedCompositeFieldContainer[Global___FoundTask]:
         """Tasks that are not healthy yet. They are separate from `tasks` so that older nodes ignore them."""
 
+    @_builtins.property
+    def local(self) -> Global___LocalRouting:
+        """Only in a node's saved routing view. 0.4.0 drops it when it rewrites the file."""
+
     def __init__(
         self,
         *,
@@ -77,14 +83,86 @@ class FollowResponse(_message.Message):
         removed: _abc.Iterable[_builtins.str] | None = ...,
         more: _builtins.bool = ...,
         starting_tasks: _abc.Iterable[Global___FoundTask] | None = ...,
+        local: Global___LocalRouting | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["local", b"local"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["complete", b"complete", "more", b"more", "networks", b"networks", "nodes", b"nodes", "removed", b"removed", "services", b"services", "starting_tasks", b"starting_tasks", "tasks", b"tasks"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["complete", b"complete", "local", b"local", "more", b"more", "networks", b"networks", "nodes", b"nodes", "removed", b"removed", "services", b"services", "starting_tasks", b"starting_tasks", "tasks", b"tasks"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___FollowResponse: _TypeAlias = FollowResponse  # noqa: Y015
+
+@_typing.final
+class LocalRouting(_message.Message):
+    """The part of a routing view that concerns only its own node."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    class _Version:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _VersionEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[LocalRouting._Version.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        VERSION_UNSPECIFIED: LocalRouting._Version.ValueType  # 0
+        VERSION_1: LocalRouting._Version.ValueType  # 1
+
+    class Version(_Version, metaclass=_VersionEnumTypeWrapper): ...
+    VERSION_UNSPECIFIED: LocalRouting.Version.ValueType  # 0
+    VERSION_1: LocalRouting.Version.ValueType  # 1
+
+    @_typing.final
+    class DynamicPort(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        ADDRESS_FIELD_NUMBER: _builtins.int
+        TARGET_PORT_FIELD_NUMBER: _builtins.int
+        PORT_FIELD_NUMBER: _builtins.int
+        address: _builtins.str
+        target_port: _builtins.int
+        port: _builtins.int
+        def __init__(
+            self,
+            *,
+            address: _builtins.str = ...,
+            target_port: _builtins.int = ...,
+            port: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "port", b"port", "target_port", b"target_port"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    VERSION_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
+    NODE_ID_FIELD_NUMBER: _builtins.int
+    DYNAMIC_PORTS_FIELD_NUMBER: _builtins.int
+    version: Global___LocalRouting.Version.ValueType
+    """A reader ignores this message unless it knows the version."""
+    generation: _builtins.int
+    """Increases with each change of the file."""
+    node_id: _builtins.str
+    @_builtins.property
+    def dynamic_ports(self) -> _containers.RepeatedCompositeFieldContainer[Global___LocalRouting.DynamicPort]:
+        """The ports of host processes, including those that are starting or stopping."""
+
+    def __init__(
+        self,
+        *,
+        version: Global___LocalRouting.Version.ValueType = ...,
+        generation: _builtins.int = ...,
+        node_id: _builtins.str = ...,
+        dynamic_ports: _abc.Iterable[Global___LocalRouting.DynamicPort] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dynamic_ports", b"dynamic_ports", "generation", b"generation", "node_id", b"node_id", "version", b"version"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LocalRouting: _TypeAlias = LocalRouting  # noqa: Y015
 
 @_typing.final
 class FoundNetwork(_message.Message):
@@ -300,12 +378,17 @@ class FoundTask(_message.Message):
     CHOSEN_PORTS_FIELD_NUMBER: _builtins.int
     NAMES_FIELD_NUMBER: _builtins.int
     STARTING_FIELD_NUMBER: _builtins.int
+    UNHEALTHY_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     service_id: _builtins.str
     slot: _builtins.int
     node_id: _builtins.str
     starting: _builtins.bool
     """The task is not healthy yet and must not receive load-balanced connections."""
+    unhealthy: _builtins.bool
+    """The running task fails its health check. It is also `starting` if its service has a healthy
+    task, so nodes that do not know this field route correctly.
+    """
     @_builtins.property
     def addresses(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """The task's IP address on each network, without a prefix length."""
@@ -329,10 +412,11 @@ class FoundTask(_message.Message):
         chosen_ports: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
         names: _abc.Iterable[_builtins.str] | None = ...,
         starting: _builtins.bool = ...,
+        unhealthy: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "chosen_ports", b"chosen_ports", "id", b"id", "names", b"names", "node_id", b"node_id", "service_id", b"service_id", "slot", b"slot", "starting", b"starting"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "chosen_ports", b"chosen_ports", "id", b"id", "names", b"names", "node_id", b"node_id", "service_id", b"service_id", "slot", b"slot", "starting", b"starting", "unhealthy", b"unhealthy"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

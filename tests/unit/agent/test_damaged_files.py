@@ -19,6 +19,7 @@ from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.isolation.forwarding import Forwarding
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.overlay.encryption import Encryption
+from workers.agent.networks.routing import Routing
 from workers.agent.problems import Problems
 from workers.names.setup import load_snapshot
 
@@ -52,10 +53,11 @@ def test_components_start_and_keep_their_identity(state_dir, name, damage):
     assert owner == state_dir.container_owner.read_text()
     assert ENGINE in ownership.engines(state_dir)
     assert {} == problems.current
-    discovery = Discovery(NetworkHost().file(state_dir.discovery), clock, Random(0))
+    routing = Routing("n1", Discovery(clock, Random(0)), state_dir, NetworkHost(), clock)
+    assert not routing.view.value.is_known
     encryption = Encryption("n1", state_dir.wireguard_key)
     driver = OverlayDriver(
-        "n1", discovery, state_dir.attachments, clock, host=NetworkHost(), encryption=encryption
+        "n1", routing.view, state_dir.attachments, clock, host=NetworkHost(), encryption=encryption
     )
     assert "n1" == driver.node.id
     assert FollowResponse() == load_snapshot(state_dir).discovery

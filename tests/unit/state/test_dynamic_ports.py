@@ -23,10 +23,10 @@ def test_latest_task_owns_an_address_until_removed(tmp_path: Path) -> None:
 
 def test_recorded_port_applies_unless_discovery_overrides_it() -> None:
     recorded = {WEB: 20001}
-    assert recorded == Snapshot(FollowResponse(), "here").dynamic_ports(recorded)
+    assert recorded == Snapshot(FollowResponse(), "here", recorded).dynamic_ports()
     task = FoundTask(id="b", node_id="here", addresses={"front": "10.1.0.1"})
-    assert {} == Snapshot(FollowResponse(tasks=[task]), "here").dynamic_ports(recorded), (
+    assert {} == Snapshot(FollowResponse(tasks=[task]), "here", recorded).dynamic_ports(), (
         "the address now belongs to another task"
     )
     task.chosen_ports[80] = 20003
-    assert {WEB: 20003} == Snapshot(FollowResponse(tasks=[task]), "here").dynamic_ports(recorded)
+    assert {WEB: 20003} == Snapshot(FollowResponse(tasks=[task]), "here", recorded).dynamic_ports()

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from swarmd import api
 from swarmd.clock import Clock
+from swarmd.state.dynamic_ports import DynamicPorts, PortMappings
 from swarmd.state.mirror import MirroredFile
 from swarmd.state.state_dir import replace_file, swap_file
 from workers.agent.networks.ingress import conntrack, listeners, liveness, routes
@@ -126,6 +127,10 @@ class NetworkHost:
         return await asyncio.to_thread(check)
 
     # Listeners
+
+    def dynamic_ports(self, path: Path) -> PortMappings:
+        """Return the ports that the executor has recorded on the node's tmpfs."""
+        return DynamicPorts(path).all
 
     def listening_ports(self, pid: int) -> frozenset[int] | None:
         """Return the open TCP ports in a process's namespace, or None if it has exited.

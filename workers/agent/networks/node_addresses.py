@@ -4,6 +4,7 @@ A manager that listens on all addresses and has no default route cannot determin
 Its agent connects over loopback, and other hosts cannot use that address.
 """
 
+import copy
 from collections.abc import Callable, Iterable
 
 from swarmd.api.networking import addresses
@@ -15,13 +16,13 @@ _ANY_PORT = 1
 
 def replace_loopback_hosts(
     nodes: Iterable[FoundNode], manager_address: Callable[[str], str]
-) -> None:
+) -> list[FoundNode]:
     """Replace loopback hosts with the address that this node uses to reach each manager.
 
     `manager_address` maps a node ID to HOST:PORT. If that is a loopback address too, the manager is
     on this host, and the source address for reaching another node is used.
     """
-    records = list(nodes)
+    records = [copy.copy(node) if _is_local(node.host) else node for node in nodes]
     remote_host = next((node.host for node in records if not _is_local(node.host)), "")
     for node in records:
         if _is_local(node.host):
@@ -29,6 +30,7 @@ def replace_loopback_hosts(
             if _is_local(host) and remote_host:
                 host = source_host(join_host_port(remote_host, _ANY_PORT))
             node.host = host or node.host
+    return records
 
 
 def _is_local(host: str) -> bool:

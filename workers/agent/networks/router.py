@@ -18,7 +18,7 @@ class TrafficRouter:
         """Report why the published ports cannot reach a running task, or "", until they can."""
 
     async def drain(self, task: api.Task) -> None:
-        """Stop sending new connections to the task, and return when it is safe to stop it."""
+        """Return when it is safe to signal a task whose status already has a stop reason."""
 
     def refresh(self) -> None:
-        """Update the routes after a task has exited or restarted."""
+        """Update the routes after the status of a task has changed."""

@@ -4,17 +4,16 @@ import asyncio
 import contextlib
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
-from random import Random
 from unittest.mock import AsyncMock
 
 import pytest
 
 from swarmd import api
+from swarmd.concurrency import Watched
 from swarmd.system.commands import CommandError
 from tests.fakes.clock import FakeClock
 from tests.unit.agent.networks.test_desired import NODE, attachment, task
 from workers.agent.executors.errors import NotReadyError, RejectedError, TemporaryError
-from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.isolation.packet_filter import PacketFilter
 from workers.agent.networks.overlay import driver, firewall, keeper, kernel
@@ -23,6 +22,7 @@ from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.overlay.encryption import Encryption
 from workers.agent.networks.overlay.kernel import Kernel
 from workers.agent.networks.overlay.observed import HostState
+from workers.agent.networks.view import RoutingView
 
 WEB = task("busybox", "10.0.1.7/24")
 
@@ -92,10 +92,10 @@ def make_driver(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(keeper.ConnectionKeeper, "apply", AsyncMock())
 
     def make(host: FakeKernel, **options) -> OverlayDriver:
-        discovery = Discovery(NetworkHost().file(tmp_path / "discovery"), FakeClock(), Random(1))
+        view = Watched(RoutingView(is_known=True))
         options.setdefault("encryption", FakeEncryption())
         overlay = OverlayDriver(
-            "n1", discovery, tmp_path / "attachments", FakeClock(), host=NetworkHost(), **options
+            "n1", view, tmp_path / "attachments", FakeClock(), host=NetworkHost(), **options
         )
         overlay._kernel = host
         overlay._filter = FakeFilter(tmp_path)

@@ -1,13 +1,11 @@
 """Backend selection and rule generation for the routing mesh, without a kernel."""
 
-import asyncio
-from pathlib import Path
+from dataclasses import replace
 from random import Random
 
 import pytest
 
 from swarmd import api
-from swarmd.api import networks
 from swarmd.api.protos.discovery_pb2 import (
     FollowResponse,
     FoundNetwork,
@@ -19,18 +17,19 @@ from tests.fakes.clock import FakeClock
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress import plan, ruleset
-from workers.agent.networks.ingress.drain import stop_delay, wait_dns_expired
+from workers.agent.networks.ingress.drain import stop_delay
 from workers.agent.networks.ingress.liveness import LivenessTracker
-from workers.agent.networks.ingress.plan import Attachment, LocalState, Peer, Plan
+from workers.agent.networks.ingress.plan import Attachment, Peer, Plan
 from workers.agent.networks.ingress.readiness import ReadinessTracker
+from workers.agent.networks.view import RoutingView, compute
 from workers.common.nftables import tables
 
 ADDRESSES = {"n1": "10.1.0.1", "n2": "10.1.0.2", "n3": "10.1.0.3"}
 
 
-def make_discovery(*tasks: tuple[str, str], listen: str = "") -> Discovery:
-    """Return discovery data for a service on port 8080 with these (task ID, node ID) pairs."""
-    discovery = Discovery(NetworkHost().file(Path("/nonexistent")), FakeClock(), Random(1))
+def make_view(*tasks: tuple[str, str], listen: str = "", withdrawn=()) -> RoutingView:
+    """Return n1's view of a service on port 8080 with these (task ID, node ID) pairs."""
+    discovery = Discovery(FakeClock(), Random(1))
     port = api.PortConfig(target_port=80, published_port=8080)
     web = FoundService(
         id="web",
@@ -52,18 +51,14 @@ def make_discovery(*tasks: tuple[str, str], listen: str = "") -> Discovery:
             for number, (task, node) in enumerate(tasks, 1)
         ],
     )
-    discovery._merge([message])
-    return discovery
+    discovery.apply([message])
+    return compute(discovery.records.value, api.Node(id="n1"), (), withdrawn)
 
 
 def test_nodes_are_weighted_by_task_count():
-    (published,) = plan.list_published_ports(
-        make_discovery(("a", "n1"), ("b", "n2")), LocalState("n1")
-    )
+    (published,) = plan.list_published_ports(make_view(("a", "n1"), ("b", "n2")), {})
     assert (("10.1.1.1", 80),) == published.local_tasks
-    (published,) = plan.list_published_ports(
-        make_discovery(("a", "n2"), ("b", "n3"), ("c", "n3")), LocalState("n1")
-    )
+    (published,) = plan.list_published_ports(make_view(("a", "n2"), ("b", "n3"), ("c", "n3")), {})
     assert ((), (("10.1.0.2", 1), ("10.1.0.3", 2))) == (
         published.local_tasks,
         published.remote_nodes,
@@ -71,26 +66,24 @@ def test_nodes_are_weighted_by_task_count():
 
 
 def test_draining_tasks_and_ports_without_backends_are_excluded():
-    closed = LocalState("n1", closed=frozenset({"a"}))
-    (published,) = plan.list_published_ports(make_discovery(("a", "n1"), ("b", "n2")), closed)
+    (published,) = plan.list_published_ports(
+        make_view(("a", "n1"), ("b", "n2"), withdrawn={"a"}), {}
+    )
     assert (("10.1.0.2", 1),) == published.remote_nodes
-    assert () == plan.list_published_ports(make_discovery(("a", "n1")), closed)
+    assert () == plan.list_published_ports(make_view(("a", "n1"), withdrawn={"a"}), {})
 
 
 def test_unready_port_is_forwarded_to_other_nodes():
-    discovery, local = (
-        make_discovery(("a", "n1"), ("b", "n2")),
-        LocalState("n1", unready=frozenset({("a", 80)})),
-    )
-    (published,) = plan.list_published_ports(discovery, local)
+    view = replace(make_view(("a", "n1"), ("b", "n2")), unready=frozenset({("a", 80)}))
+    (published,) = plan.list_published_ports(view, {})
     assert ((), (("10.1.0.2", 1),)) == (published.local_tasks, published.remote_nodes)
-    (port,) = discovery.services["web"].ports
-    discovery.services["web"].ports.append(api.PortConfig(target_port=81, published_port=81))
+    (port,) = view.services["web"].ports
+    view.services["web"].ports.append(api.PortConfig(target_port=81, published_port=81))
     assert [True, False] == [
-        bool(entry.local_tasks) for entry in plan.list_published_ports(discovery, local)
+        bool(entry.local_tasks) for entry in plan.list_published_ports(view, {})
     ]
     port.protocol = api.PortConfig.UDP
-    assert all(entry.local_tasks for entry in plan.list_published_ports(discovery, local)), (
+    assert all(entry.local_tasks for entry in plan.list_published_ports(view, {})), (
         "readiness does not apply to UDP"
     )
 
@@ -109,9 +102,7 @@ def test_readiness_check_times_out_after_30_seconds(monkeypatch):
 
 
 def test_unreachable_nodes_are_excluded_unless_all_are_unreachable():
-    published = plan.list_published_ports(
-        make_discovery(("a", "n2"), ("b", "n3")), LocalState("n1")
-    )
+    published = plan.list_published_ports(make_view(("a", "n2"), ("b", "n3")), {})
     (filtered,) = plan.exclude_unreachable(published, {"10.1.0.2"})
     assert (("10.1.0.3", 1),) == filtered.remote_nodes
     assert published == plan.exclude_unreachable(published, {"10.1.0.2", "10.1.0.3"}), (
@@ -124,8 +115,8 @@ def test_unreachable_nodes_are_excluded_unless_all_are_unreachable():
     [("", None), ("8080/tcp=127.0.0.1", ("127.0.0.1",)), ("8080/tcp=eth1", ("10.9.9.9",))],
 )
 def test_port_is_bound_to_configured_address(label: str, expected: tuple[str, ...] | None):
-    local = LocalState("n1", addresses={"eth1": ["10.9.9.9"]})
-    (published,) = plan.list_published_ports(make_discovery(("a", "n1"), listen=label), local)
+    local = {"eth1": ["10.9.9.9"]}
+    (published,) = plan.list_published_ports(make_view(("a", "n1"), listen=label), local)
     assert expected == published.listen
 
 
@@ -138,18 +129,6 @@ def test_node_behind_nat_uses_local_source_address():
     assert plan.find_attachment(node, {"eth0": ["10.0.0.7"]}) is None, (
         "the bridge does not exist yet"
     )
-
-
-async def test_drain_waits_for_dns_ttl_only_if_another_task_can_take_over():
-    stopping = api.Task(id="a", service_id="web")
-    stopping.networks.add(addresses=["10.2.0.5/24"]).network.driver_state.name = networks.NODES
-    clock = FakeClock()
-    await wait_dns_expired(stopping, make_discovery(), clock)
-    await wait_dns_expired(api.Task(id="a", service_id="web"), make_discovery(("b", "n2")), clock)
-    waiting = asyncio.create_task(wait_dns_expired(stopping, make_discovery(("b", "n2")), clock))
-    await clock.wait_sleepers()
-    clock.advance(seconds=networks.DNS_TTL_SECONDS)
-    await waiting
 
 
 @pytest.mark.parametrize(
@@ -169,7 +148,7 @@ def test_stop_delay_covers_the_refresh_interval_of_traefik(labels, seconds):
 
 
 def make_table(*tasks: tuple[str, str]) -> tables.Table:
-    published = plan.list_published_ports(make_discovery(*tasks), LocalState("n1"))
+    published = plan.list_published_ports(make_view(*tasks), {})
     node, *peers = (Peer("192.168.0.1", address) for address in ADDRESSES.values())
     return ruleset.build_table(Plan(Attachment("sw1", node), tuple(peers), published))
 

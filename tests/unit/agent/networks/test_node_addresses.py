@@ -6,7 +6,7 @@ from workers.agent.networks.node_addresses import replace_loopback_hosts
 
 def resolve_hosts(manager_address: str, *hosts: str) -> list[str]:
     nodes = [FoundNode(id=str(number), host=host) for number, host in enumerate(hosts)]
-    replace_loopback_hosts(nodes, lambda node_id: manager_address if node_id == "0" else "")
+    nodes = replace_loopback_hosts(nodes, lambda node_id: manager_address if node_id == "0" else "")
     return [node.host for node in nodes]
 
 

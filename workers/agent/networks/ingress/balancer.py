@@ -2,17 +2,17 @@
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from typing import Final
 
 from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
+from swarmd.concurrency import Watched, time_limit
 from swarmd.system.commands import CommandError
-from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress import plan, rollback, routes, virtual_ips
-from workers.agent.networks.ingress.plan import Attachment, LocalState, Peer
+from workers.agent.networks.ingress.plan import Attachment, Peer
 from workers.agent.networks.ingress.virtual_ips import VirtualIP
+from workers.agent.networks.view import RoutingView
 from workers.common.reconcile import ReconcileLoop
 
 _RESYNC_INTERVAL: Final = 5.0
@@ -25,16 +25,12 @@ class Balancer:
 
     def __init__(
         self,
-        node_id: str,
-        discovery: Discovery,
-        local_state: Callable[[], LocalState],
+        view: Watched[RoutingView],
         host: NetworkHost,
         clock: Clock,
     ) -> None:
         self._host = host
-        self._node_id = node_id
-        self._discovery = discovery
-        self._local_state = local_state
+        self._view = view
         self._clock = clock
         self.loop = ReconcileLoop(
             "configure virtual IPs", self._reconcile, clock, resync_seconds=_RESYNC_INTERVAL
@@ -58,11 +54,17 @@ class Balancer:
                     if all(network_id in self._attachments for network_id in network_ids):
                         return
 
+    async def sync(self) -> None:
+        """Wait for an attempt to install the current view, if there are any virtual IPs."""
+        if self._installed:
+            await self.loop.sync()
+
     async def run(self) -> None:
         """Reconcile until cancelled."""
-        async for _ in self._discovery.changes():
-            if self._node_id in self._discovery.nodes:
-                break  # a node without overlay networking must not change the host
+        # Without records or without overlay networking, the host must stay as it is.
+        async for _ in self._view:
+            if (view := self._view.value).is_known and view.node_id in view.nodes:
+                break
         try:
             async with self._group:
                 for table in (self._table, self._arp_table):
@@ -74,10 +76,10 @@ class Balancer:
 
     def _has_all_bridges(self) -> bool:
         found = {key: attachment.node.address for key, attachment in self._attachments.items()}
-        return found == virtual_ips.node_addresses(self._discovery, self._node_id)
+        return found == virtual_ips.node_addresses(self._view.value)
 
     async def _find_attachments(self) -> dict[str, Attachment]:
-        expected = virtual_ips.node_addresses(self._discovery, self._node_id)
+        expected = virtual_ips.node_addresses(self._view.value)
         addresses = await self._host.read_addresses() if expected else {}
         return {
             network_id: attachment
@@ -95,13 +97,11 @@ class Balancer:
         return _RESYNC_INTERVAL if self._attachments else None
 
     async def _install(self, *, is_resync: bool) -> None:
-        local = self._local_state()
+        view = self._view.value
         unreachable = frozenset[str]().union(*self._unreachable.values())
-        vips = list(
-            virtual_ips.list_virtual_ips(self._discovery, self._attachments, local, unreachable)
-        )
+        vips = list(virtual_ips.list_virtual_ips(view, self._attachments, unreachable))
         old, new = self._installed, {vip.address: vip for vip in vips}
-        await self._enable_hairpin(local, is_resync=is_resync)
+        await self._enable_hairpin(view, is_resync=is_resync)
         if not vips:
             if old != new:
                 await self._host.set_virtual_ips(())
@@ -110,7 +110,7 @@ class Balancer:
                 await self._arp_table.apply(None)
             self._installed = new
             return
-        await self._table.apply(virtual_ips.build_table(vips, self._process_addresses(local)))
+        await self._table.apply(virtual_ips.build_table(vips, self._process_addresses(view)))
         try:
             await self._arp_table.apply(virtual_ips.build_arp_table(vips))
         finally:  # host processes and single nodes work without that table
@@ -120,19 +120,22 @@ class Balancer:
                 await self._host.delete_misdirected_flows(changed)
             self._installed = new
 
-    def _process_addresses(self, local: LocalState) -> dict[str, str]:
+    def _process_addresses(self, view: RoutingView) -> dict[str, str]:
         """Map the addresses of local host processes, even draining ones, to the node's address."""
         return {
             address: attachment.node.address
-            for network_id, address in local.process_addresses
+            for addresses in view.processes.values()
+            for network_id, address in addresses.items()
             if (attachment := self._attachments.get(network_id))
         }
 
-    async def _enable_hairpin(self, local: LocalState, *, is_resync: bool) -> None:
+    async def _enable_hairpin(self, view: RoutingView, *, is_resync: bool) -> None:
         tasks = {
-            task.id for task in self._discovery.tasks.values() if task.node_id == local.node_id
+            task.id
+            for task in view.tasks.values()
+            if task.node_id == view.node_id and not task.starting
         }
-        containers = tasks - local.processes
+        containers = tasks - view.processes.keys()
         if containers - self._containers or (containers and is_resync):
             await self._host.enable_hairpin()
         self._containers = containers
@@ -142,7 +145,7 @@ class Balancer:
         needed = {
             attachment: network_id
             for network_id, attachment in self._attachments.items()
-            if virtual_ips.list_peers(self._discovery, self._node_id, network_id)
+            if virtual_ips.list_peers(self._view.value, network_id)
         }
         for attachment in self._probes.keys() - needed.keys():
             self._probes.pop(attachment).cancel()
@@ -157,6 +160,6 @@ class Balancer:
             self.loop.wake()
 
         def peers() -> list[Peer]:
-            return virtual_ips.list_peers(self._discovery, self._node_id, network_id)
+            return virtual_ips.list_peers(self._view.value, network_id)
 
         await self._host.probe_peers(attachment, peers, on_change, self.loop.resync, self._clock)

@@ -13,8 +13,8 @@ from swarmd.api import networks
 from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.concurrency import time_limit
-from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.host import NetworkHost
+from workers.agent.networks.routing import Routing
 
 _DISCOVERY_TIMEOUT: Final = 1.0
 # By default, Traefik lists the tasks every 15 s and applies changes up to 2 s later.
@@ -32,22 +32,20 @@ async def can_have_clients(task: api.Task, host: NetworkHost) -> bool:
     return listeners is None or not all(listener.is_loopback for listener in listeners)
 
 
-async def wait_replacement_listed(task: api.Task, discovery: Discovery) -> None:
-    """Wait while a task that the manager has stopped is the only one listed for its service.
+async def wait_replacement_listed(task: api.Task, routing: Routing) -> None:
+    """Wait until a stopping task has left the view, which keeps the last one of a service.
 
     Discovery data is sent in batches, so the order to stop can arrive before the record of a
     start-first replacement. The service would have no task in between.
     """
-    if task.desired_state <= api.TaskState.RUNNING:
-        return
-    with contextlib.suppress(TimeoutError):  # no manager is reachable
+    try:
         async with time_limit(_DISCOVERY_TIMEOUT):
-            async for _ in discovery.changes():
-                if [other.id for other in discovery.service_tasks(task.service_id)] != [task.id]:
-                    break
+            await routing.view.wait_until(lambda: task.id not in routing.view.value.tasks)
+    except TimeoutError:  # no manager is reachable
+        routing.withdraw(task.id)
 
 
-async def wait_dns_expired(task: api.Task, discovery: Discovery, clock: Clock) -> None:
+async def wait_dns_expired(task: api.Task, routing: Routing, clock: Clock) -> None:
     """Wait until DNS caches and proxies no longer hold the task's address.
 
     Other nodes remove the task from its virtual IPs in the same time. The wait is skipped if the
@@ -57,11 +55,9 @@ async def wait_dns_expired(task: api.Task, discovery: Discovery, clock: Clock) -
         return
     with contextlib.suppress(TimeoutError):  # no manager is reachable
         async with time_limit(_DISCOVERY_TIMEOUT):
-            async for _ in discovery.changes():
-                if task.id not in discovery.tasks:
-                    break
-    others = (other for other in discovery.service_tasks(task.service_id) if other.id != task.id)
-    if task.service_id in discovery.services and any(others):
+            await routing.records.wait_until(lambda: task.id not in routing.records.value.tasks)
+    view = routing.view.value
+    if task.service_id in view.services and view.service_tasks(task.service_id):
         await clock.sleep(stop_delay(task))
 
 

@@ -11,10 +11,11 @@ from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.networking import listening
 from swarmd.clock import Clock
-from workers.agent.networks.discovery import Discovery
+from swarmd.concurrency import Watched
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress.listeners import ANY_ADDRESS, Listener
 from workers.agent.networks.isolation.bound_ports import bind_address
+from workers.agent.networks.view import RoutingView
 
 _MIN_INTERVAL: Final = 0.1
 _MAX_INTERVAL: Final = 30.0
@@ -23,7 +24,7 @@ _BACKOFF_FACTOR: Final = 1.2
 
 async def watch(
     task: api.Task,
-    discovery: Discovery,
+    view: Watched[RoutingView],
     report: Callable[[str], None],
     host: NetworkHost,
     clock: Clock,
@@ -32,7 +33,7 @@ async def watch(
     interval = _MIN_INTERVAL
     while True:
         listeners = await host.task_listeners(task)
-        service = discovery.services.get(task.service_id)
+        service = view.value.services.get(task.service_id)
         errors = [
             check_port(task, port, bind_address(task, port, service), listeners or ())
             for port in task.endpoint.ports

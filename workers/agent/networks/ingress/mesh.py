@@ -9,14 +9,10 @@ from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from swarmd import api
-from swarmd.api import networks
-from swarmd.api.networking import endpoints
-from swarmd.api.scheduling.engines import EngineKind, engine_of
-from swarmd.api.tasks import is_wanted_job
+from swarmd.api import conditions, networks
 from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
+from swarmd.concurrency import cancel_and_wait, time_limit
 from swarmd.logs import fields, get_logger
-from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress import (
     loopback,
@@ -36,38 +32,32 @@ from workers.agent.networks.ingress.plan import (
     Attachment,
     Backend,
     Conflicts,
-    LocalState,
     Peer,
     Plan,
     PublishedPort,
 )
-from workers.agent.networks.ingress.readiness import ReadinessTracker, TaskPort
 from workers.agent.networks.overlay.link_monitor import RULES
 from workers.agent.networks.router import TrafficRouter
-from workers.agent.tasks import task_steps
+from workers.agent.networks.routing import Routing
+from workers.agent.networks.view import RoutingView
 from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
 _RESYNC_INTERVAL: Final = 5.0
 _DRAIN_TIMEOUT: Final = 3.0
+_UNRESPONSIVE: Final = (conditions.StopReason.UNHEALTHY, conditions.StopReason.WATCHDOG)
 _DEVICE_POLL_INTERVAL: Final = 0.2
-_READINESS_POLL_INTERVAL: Final = 0.05
-
-LocalTasks = Callable[[], Iterable[tuple[api.Task, api.TaskStatus]]]
 
 
 class RoutingMesh(TrafficRouter):
     """This node's published ports and virtual IPs. They stay installed if `run` is cancelled."""
 
-    def __init__(self, node_id: str, discovery: Discovery, host: NetworkHost, clock: Clock) -> None:
+    def __init__(self, routing: Routing, host: NetworkHost, clock: Clock) -> None:
         self._host = host
-        self._node_id = node_id
-        self._discovery = discovery
-        self._tasks: LocalTasks = tuple
+        self._routing = routing
+        self._view = routing.view
         self._clock = clock
-        self._readiness = ReadinessTracker(host, clock)
-        self._unready: set[TaskPort] = set()
-        self._balancer = Balancer(node_id, discovery, self._local_state, host, clock)
+        self._balancer = Balancer(routing.view, host, clock)
         self._ipv6_proxy = host.ipv6_proxy(clock)
         self._table = host.table(ruleset.NAME)
         self._loop = ReconcileLoop(
@@ -76,7 +66,6 @@ class RoutingMesh(TrafficRouter):
         self._group = asyncio.TaskGroup()
         self._attachment: Attachment | None = None
         self._attached_tasks: list[asyncio.Task[None]] = []
-        self._draining: set[str] = set()
         self._unreachable: frozenset[str] = frozenset()
         self._probe_targets: tuple[Peer, ...] = ()
         self._ports: tuple[PublishedPort, ...] = ()
@@ -100,66 +89,65 @@ class RoutingMesh(TrafficRouter):
         """Yield immediately, and then after each attempt to install the rules."""
         return self._loop.passes()
 
-    async def run(self, tasks: LocalTasks) -> None:
-        self._tasks = tasks
+    async def run(self) -> None:
         async with self._group:
             self._group.create_task(self._balancer.run())
-            self._group.create_task(self._watch_discovery())
+            self._group.create_task(self._watch_view())
             self._group.create_task(self._table.watch(self._loop.wake, self._clock))
             with self._host.watch_links(self._loop.resync, RULES):
                 await self._loop.run()
 
     def refresh(self) -> None:
-        """Request a reconciliation, for example because a local task has exited."""
-        self._loop.wake()
-        self._balancer.loop.wake()
+        self._routing.loop.wake()
 
     async def prepare(self, task: api.Task) -> None:
         if network_ids := [item.network.id for item in task.networks if has_dns(item.network)]:
             await self._balancer.wait_installed(network_ids)
 
     async def wait_listening(self, task: api.Task) -> None:
-        await readiness.wait_listening(task, self._discovery, self._host, self._clock)
+        await readiness.wait_listening(task, self._view, self._host, self._clock)
 
     async def watch_ports(self, task: api.Task, report: Callable[[str], None]) -> None:
-        await loopback.watch(task, self._discovery, report, self._host, self._clock)
+        await loopback.watch(task, self._view, report, self._host, self._clock)
 
     async def drain(self, task: api.Task) -> None:
-        """Stop routing new connections to a task, and wait for pending ones to be accepted.
+        """Wait until a stopping task gets no new connections and has accepted the pending ones.
 
         Returns immediately if the task cannot have clients.
         """
         address = _ingress_address(task) if self._is_installed else ""
         if not (address or await can_have_clients(task, self._host)):
             return
-        await wait_replacement_listed(task, self._discovery)
-        if address or task.id in self._discovery.tasks:
-            self._draining.add(task.id)
-            self.refresh()
-        await wait_dns_expired(task, self._discovery, self._clock)
-        if address:
-            await self._wait_drained(task, address)
-
-    async def _wait_drained(self, task: api.Task, address: str) -> None:
+        self.refresh()
+        await wait_replacement_listed(task, self._routing)
         with contextlib.suppress(TimeoutError):
             async with time_limit(_DRAIN_TIMEOUT):
                 await self._loop.sync()
-                await wait_drained(address, task.status.container.pid, self._host, self._clock)
+                await self._balancer.sync()
+        if conditions.stop_reason(task.status) in _UNRESPONSIVE:
+            return  # it would not serve the remaining clients, and its replacement is waiting
+        await wait_dns_expired(task, self._routing, self._clock)
+        if address:
+            with contextlib.suppress(TimeoutError):
+                async with time_limit(_DRAIN_TIMEOUT):
+                    await wait_drained(address, task.status.container.pid, self._host, self._clock)
 
-    async def _watch_discovery(self) -> None:
-        async for _ in self._discovery.changes():
-            self.refresh()
+    async def _watch_view(self) -> None:
+        async for _ in self._view:
+            self._loop.wake()
+            self._balancer.loop.wake()
 
     async def _reconcile(self, is_resync: bool) -> float | None:
         """Keep the rules installed whenever this node is attached to the ingress network."""
-        node = plan.list_peers(self._discovery).get(self._node_id)
-        is_expected = node is not None and plan.is_used(self._discovery)
+        view = self._view.value
+        node = plan.list_peers(view).get(view.node_id)
+        is_expected = node is not None and plan.is_used(view)
         if is_resync := is_resync or is_expected != (self._attachment is not None):
             self._addresses = await self._host.read_addresses() if node else {}
             await self._attach(plan.find_attachment(node, self._addresses) if node else None)
         if self._attachment is not None:
             await self._install(self._attachment, is_resync=is_resync)
-            return _READINESS_POLL_INTERVAL if self._unready else _RESYNC_INTERVAL
+            return _RESYNC_INTERVAL
         if self._is_installed:
             await self._table.apply(None)
             await self._host.set_mesh_routes(None)
@@ -171,21 +159,16 @@ class RoutingMesh(TrafficRouter):
         """Run the IPv6 proxy and the liveness probes for the current attachment."""
         if attachment == self._attachment:
             return
-        for task in self._attached_tasks:
-            task.cancel()
-        await asyncio.gather(*self._attached_tasks, return_exceptions=True)
+        await cancel_and_wait(*self._attached_tasks)
         work = (self._ipv6_proxy.run(), self._watch_nodes(attachment)) if attachment else ()
         self._attachment = attachment
         self._attached_tasks = list(map(self._group.create_task, work))
 
     async def _install(self, attachment: Attachment, *, is_resync: bool) -> None:
-        self._unready = self._readiness.unready_ports(
-            ((task.id, pid) for task, pid in self._processes()),
-            plan.tcp_ports(self._discovery, self._node_id),
-        )
-        published = await self._list_ports(is_resync=is_resync)
-        all_peers = plan.list_peers(self._discovery)
-        others = (peer for node_id, peer in all_peers.items() if node_id != self._node_id)
+        view = self._view.value
+        published = await self._list_ports(view, is_resync=is_resync)
+        all_peers = plan.list_peers(view)
+        others = (peer for node_id, peer in all_peers.items() if node_id != view.node_id)
         peers = tuple(sorted(others, key=lambda peer: peer.address))
         targets = plan.forwarding_targets(published)
         self._probe_targets = tuple(peer for peer in peers if peer.address in targets)
@@ -203,57 +186,33 @@ class RoutingMesh(TrafficRouter):
         self._ipv6_proxy.update(desired)
         self._is_installed = True
         old_ports, self._ports = self._ports, ports
-        dead = {Backend("tcp", node=node, is_dead=True) for node in self._find_newly_dead(peers)}
+        dead = {
+            Backend("tcp", node=node, is_dead=True) for node in self._find_newly_dead(view, peers)
+        }
         await self._host.delete_stale_flows(
             plan.removed_backends(old_ports, ports) | dead,
             [port for protocol, port in _served(ports) - _served(old_ports) if protocol == "udp"],
         )
 
-    async def _list_ports(self, *, is_resync: bool) -> tuple[PublishedPort, ...]:
+    async def _list_ports(self, view: RoutingView, *, is_resync: bool) -> tuple[PublishedPort, ...]:
         """Return the ports that need rules. Scan for conflicts if one has opened or closed."""
-        local, contested = self._local_state(), self._conflicts.contested
-        ports = plan.list_published_ports(self._discovery, local, contested)
+        ports = plan.list_published_ports(view, self._addresses, self._conflicts.contested)
         if not is_resync and _served(ports) == _served(self._ports):
             return ports
         self._conflicts = await self._host.find_conflicts(
-            plan.port_owners(self._discovery), list(self._processes())
+            plan.port_owners(view), self._routing.task_pids()
         )
-        return plan.list_published_ports(self._discovery, local, self._conflicts.contested)
+        return plan.list_published_ports(view, self._addresses, self._conflicts.contested)
 
-    def _local_state(self) -> LocalState:
-        tasks = list(self._tasks())
-        local_ids = {task.id for task, _ in tasks}
-        self._draining &= local_ids | self._discovery.tasks.keys()
-        ended = {task.id for task, status in tasks if task_steps.is_terminal(status.state)}
-        # A task that is still desired may be restarted under the same ID.
-        self._draining -= {task.id for task, _ in tasks if task.id in ended and is_wanted_job(task)}
-        processes = {task.id for task, _ in tasks if engine_of(task) is EngineKind.SUPERVISOR}
-        process_addresses = [
-            address
-            for task, _ in tasks
-            if task.id in processes and task.id not in ended
-            for address in endpoints.addresses(task.networks).items()
-        ]
-        closed = frozenset(ended | self._draining)
-        return LocalState(
-            self._node_id,
-            frozenset(processes),
-            closed,
-            self._unready,
-            self._addresses,
-            process_addresses,
-        )
-
-    def _processes(self) -> Iterable[tuple[api.Task, int]]:
-        return ((task, status.container.pid) for task, status in self._tasks())
-
-    def _find_newly_dead(self, peers: Iterable[Peer]) -> list[str]:
+    def _find_newly_dead(self, view: RoutingView, peers: Iterable[Peer]) -> list[str]:
         """Return, once each, the unreachable nodes for which the managers list no more tasks."""
-        network = plan.ingress_id(self._discovery)
-        addresses = {
-            node.id: node.addresses.get(network) for node in self._discovery.nodes.values()
+        network = plan.ingress_id(view)
+        addresses = {node.id: node.addresses.get(network) for node in view.nodes.values()}
+        alive = {
+            addresses.get(task.node_id)
+            for task in view.tasks.values()
+            if task.unhealthy or not task.starting
         }
-        alive = {addresses.get(task.node_id) for task in self._discovery.tasks.values()}
         dead = {peer.address for peer in peers if peer.address in self._unreachable - alive}
         new = dead - self._dead_nodes
         self._dead_nodes = dead
@@ -269,7 +228,7 @@ class RoutingMesh(TrafficRouter):
             for address in self._unreachable - unreachable:
                 log.info("node is reachable again", extra=fields(address=address))
             self._unreachable = unreachable
-            self.refresh()
+            self._loop.wake()
 
         await self._host.probe_peers(
             attachment, lambda: self._probe_targets, on_change, self._loop.resync, self._clock

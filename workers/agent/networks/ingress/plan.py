@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from ipaddress import IPv4Address
 from typing import Final
 
@@ -11,7 +11,7 @@ from swarmd import api
 from swarmd.api.networking import listening
 from swarmd.api.networking.addresses import parse as parse_address
 from swarmd.api.protos.discovery_pb2 import FoundService, FoundTask
-from workers.agent.networks.discovery import Discovery
+from workers.agent.networks.view import RoutingView
 
 INGRESS: Final = api.PortConfig.PublishMode.INGRESS
 _PROTOCOLS: Final = {number: name.lower() for name, number in api.PortConfig.Protocol.items()}
@@ -59,6 +59,11 @@ class PublishedPort:
     listen: tuple[str, ...] | None = None
     """The local addresses on which the port is open, or None for all addresses."""
     prefer_local: bool = False
+    is_standby: bool = False
+    """Whether the local tasks are unhealthy, and only accept connections from other nodes.
+
+    Such a node may already know that no replica is healthy, so it would return the connection.
+    """
 
     @property
     def has_backend(self) -> bool:
@@ -108,23 +113,6 @@ class Plan:
 
 
 @dataclass(frozen=True, slots=True)
-class LocalState:
-    """State that this node knows before the managers do."""
-
-    node_id: str
-    processes: AbstractSet[str] = frozenset()
-    """The IDs of the tasks that are host processes."""
-    closed: AbstractSet[str] = frozenset()
-    """The IDs of the tasks that have exited or are draining."""
-    unready: AbstractSet[tuple[str, int]] = frozenset()
-    """The task ID and TCP port of each listener that is not open yet."""
-    addresses: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    """The host's addresses by interface."""
-    process_addresses: Sequence[tuple[str, str]] = ()
-    """The network ID and address of each attachment of a running host process."""
-
-
-@dataclass(frozen=True, slots=True)
 class Backend:
     """A destination of forwarded connections: a local task or another node. Port 0 is any port."""
 
@@ -138,27 +126,27 @@ class Backend:
     """Whether the backend is permanently gone, so that established connections are lost too."""
 
 
-def ingress_id(discovery: Discovery) -> str:
+def ingress_id(view: RoutingView) -> str:
     """Return the ID of the ingress network, or "" if swarmd does not manage one."""
-    return next((network.id for network in discovery.networks.values() if network.ingress), "")
+    return next((network.id for network in view.networks.values() if network.ingress), "")
 
 
-def is_used(discovery: Discovery) -> bool:
+def is_used(view: RoutingView) -> bool:
     """Return whether any service uses the ingress network. Its devices exist only if one does."""
-    network = ingress_id(discovery)
+    network = ingress_id(view)
     return any(
         attachment.id == network
-        for service in discovery.services.values()
+        for service in view.services.values()
         for attachment in service.networks
     )
 
 
-def list_peers(discovery: Discovery) -> dict[str, Peer]:
+def list_peers(view: RoutingView) -> dict[str, Peer]:
     """Return the nodes on the ingress network by ID, including this node."""
-    network = ingress_id(discovery)
+    network = ingress_id(view)
     return {
         node.id: Peer(node.host, node.addresses[network], tuple(node.source_addresses))
-        for node in discovery.nodes.values()
+        for node in view.nodes.values()
         if network in node.addresses
     }
 
@@ -183,19 +171,19 @@ def find_attachment(node: Peer, addresses: Mapping[str, Sequence[str]]) -> Attac
     return Attachment(device, replace(node, host=external[0] if external else node.address))
 
 
-def port_owners(discovery: Discovery) -> dict[PortKey, str]:
+def port_owners(view: RoutingView) -> dict[PortKey, str]:
     """Return the name of the service that publishes each port."""
     return {
         (_PROTOCOLS[port.protocol], port.published_port): service.name
-        for service, port in _ingress_ports(discovery)
+        for service, port in _ingress_ports(view)
     }
 
 
-def _ingress_ports(discovery: Discovery) -> Iterator[tuple[FoundService, api.PortConfig]]:
-    network = ingress_id(discovery)
+def _ingress_ports(view: RoutingView) -> Iterator[tuple[FoundService, api.PortConfig]]:
+    network = ingress_id(view)
     return (
         (service, port)
-        for service in discovery.services.values()
+        for service in view.services.values()
         if any(attachment.id == network for attachment in service.networks)
         for port in service.ports
         if port.publish_mode == INGRESS and port.published_port
@@ -203,14 +191,19 @@ def _ingress_ports(discovery: Discovery) -> Iterator[tuple[FoundService, api.Por
 
 
 def list_published_ports(
-    discovery: Discovery, local: LocalState, contested: AbstractSet[PortKey] = frozenset()
+    view: RoutingView,
+    addresses: Mapping[str, Sequence[str]],
+    contested: AbstractSet[PortKey] = frozenset(),
 ) -> tuple[PublishedPort, ...]:
-    """Return the published ports that have a backend or are contested. The others need no rule."""
-    network = ingress_id(discovery)
-    nodes = {node_id: peer.address for node_id, peer in list_peers(discovery).items()}
+    """Return the published ports that have a backend or are contested. The others need no rule.
+
+    `addresses` lists the host's addresses by interface.
+    """
+    network = ingress_id(view)
+    nodes = {node_id: peer.address for node_id, peer in list_peers(view).items()}
     ports = (
-        _plan_port(service, port, discovery.service_tasks(service.id), nodes, network, local)
-        for service, port in _ingress_ports(discovery)
+        _plan_port(service, port, view, nodes, network, addresses)
+        for service, port in _ingress_ports(view)
     )
     served = (port for port in ports if port.has_backend or port.key in contested)
     return tuple(sorted(served, key=lambda published: published.key))
@@ -219,23 +212,30 @@ def list_published_ports(
 def _plan_port(  # noqa: PLR0917
     service: FoundService,
     port: api.PortConfig,
-    tasks: Iterable[FoundTask],
+    view: RoutingView,
     nodes: Mapping[str, str],
     network: str,
-    local: LocalState,
+    addresses: Mapping[str, Sequence[str]],
 ) -> PublishedPort:
     bind_address = listening.bind_address(service.listen, port)
-    eligible = [task for task in tasks if network in task.addresses and task.id not in local.closed]
-    unready = local.unready if port.protocol == api.PortConfig.TCP else frozenset()
+    eligible = [task for task in view.service_tasks(service.id) if network in task.addresses]
+    unready = view.unready if port.protocol == api.PortConfig.TCP else frozenset()
     local_tasks = [
         task
         for task in eligible
-        if task.node_id == local.node_id and (task.id, _listen_port(task, port)) not in unready
+        if task.node_id == view.node_id and (task.id, _listen_port(task, port)) not in unready
     ]
+    unhealthy = () if local_tasks else view.unhealthy_tasks(service.id)
+    standby = [
+        task
+        for task in unhealthy
+        if task.starting and task.node_id == view.node_id and network in task.addresses
+    ]
+    local_tasks += standby
     tasks_per_node = Counter(
         nodes[task.node_id]
         for task in eligible
-        if task.node_id != local.node_id and task.node_id in nodes
+        if task.node_id != view.node_id and task.node_id in nodes
     )
     return PublishedPort(
         protocol=_PROTOCOLS[port.protocol],
@@ -245,9 +245,10 @@ def _plan_port(  # noqa: PLR0917
             (task.addresses[network], _listen_port(task, port)) for task in local_tasks
         ),
         remote_nodes=tuple(sorted(tasks_per_node.items())),
-        is_process=any(task.id in local.processes for task in local_tasks),
-        listen=tuple(listening.addresses(bind_address, local.addresses)) if bind_address else None,
-        prefer_local=service.prefer_local,
+        is_process=any(task.id in view.processes for task in local_tasks),
+        listen=tuple(listening.addresses(bind_address, addresses)) if bind_address else None,
+        prefer_local=service.prefer_local and not standby,
+        is_standby=bool(standby),
     )
 
 
@@ -256,17 +257,17 @@ def _listen_port(task: FoundTask, port: api.PortConfig) -> int:
     return task.chosen_ports.get(port.target_port, port.target_port)
 
 
-def tcp_ports(discovery: Discovery, node_id: str) -> dict[str, set[int]]:
-    """Return the TCP ports that the tasks of a node are expected to listen on, by task ID."""
+def tcp_ports(view: RoutingView) -> dict[str, set[int]]:
+    """Return the TCP ports that the local tasks are expected to listen on, by task ID."""
     ports: dict[str, set[int]] = {}
-    for service in discovery.services.values():
+    for service in view.services.values():
         targets = {
             port.target_port
             for port in service.ports
             if port.publish_mode == INGRESS and port.protocol == api.PortConfig.TCP
         }
-        for task in discovery.service_tasks(service.id) if targets else ():
-            if task.node_id == node_id:
+        for task in view.service_tasks(service.id) if targets else ():
+            if task.node_id == view.node_id:
                 ports[task.id] = {task.chosen_ports.get(port, port) for port in targets}
     return ports
 
@@ -311,6 +312,8 @@ def _backends(ports: Iterable[PublishedPort]) -> frozenset[Backend]:
                 Backend(published.protocol, port=published.port, node=address)
                 for address, _ in published.remote_nodes
             }
+        if published.is_standby and published.uses_remote_nodes:
+            continue  # so that UDP flows move to a healthy task
         if published.is_process and published.protocol == "udp":  # reached at any host address
             backends |= {
                 Backend(published.protocol, port=port) for _, port in published.local_tasks

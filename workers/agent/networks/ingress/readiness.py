@@ -10,14 +10,12 @@ from typing import Final
 from swarmd import api
 from swarmd.api.networking import endpoints
 from swarmd.clock import Clock
-from workers.agent.networks.discovery import Discovery
+from swarmd.concurrency import Watched
 from workers.agent.networks.host import NetworkHost
+from workers.agent.networks.view import RoutingView, TaskPort
 
 _TIMEOUT: Final = 30.0
 _POLL_INTERVAL: Final = 0.1
-
-TaskPort = tuple[str, int]
-"""A task ID and a port number."""
 
 
 class ReadinessTracker:
@@ -53,7 +51,7 @@ class ReadinessTracker:
 
 
 async def wait_listening(
-    task: api.Task, discovery: Discovery, host: NetworkHost, clock: Clock
+    task: api.Task, view: Watched[RoutingView], host: NetworkHost, clock: Clock
 ) -> None:
     """Wait until a start-first replacement listens on one of its published TCP ports.
 
@@ -68,15 +66,15 @@ async def wait_listening(
         if port.protocol == api.PortConfig.TCP
     }
     deadline = clock.monotonic() + _TIMEOUT
-    while ports and _has_predecessor(task, discovery) and clock.monotonic() < deadline:
+    while ports and _has_predecessor(task, view.value) and clock.monotonic() < deadline:
         if (listening := host.listening_ports(pid)) is None or ports & listening:
             return
         await clock.sleep(_POLL_INTERVAL)
 
 
-def _has_predecessor(task: api.Task, discovery: Discovery) -> bool:
+def _has_predecessor(task: api.Task, view: RoutingView) -> bool:
     """Return whether another task serves the same slot, or the same node in a global service."""
     return any(
         other.id != task.id and (other.slot or other.node_id) == (task.slot or task.node_id)
-        for other in discovery.service_tasks(task.service_id)
+        for other in view.service_tasks(task.service_id)
     )

@@ -81,7 +81,9 @@ def _balancing_rules(published: PublishedPort, plan: Plan) -> Iterator[str]:
     if not published.local_tasks:
         yield forward
         return
-    if published.uses_remote_nodes:
+    if published.uses_remote_nodes and published.is_standby:
+        yield f"ip daddr != {FORWARD_ADDRESS} {forward}"
+    elif published.uses_remote_nodes:
         local = len(published.local_tasks)
         total = local + sum(count for _, count in published.remote_nodes)
         yield f"ip daddr != {FORWARD_ADDRESS} numgen inc mod {total} >= {local} {forward}"

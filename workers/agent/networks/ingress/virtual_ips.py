@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd.api.protos.discovery_pb2 import FoundService, FoundTask
-from workers.agent.networks.discovery import Discovery
-from workers.agent.networks.ingress.plan import Attachment, LocalState, Peer
+from workers.agent.networks.ingress.plan import Attachment, Peer
+from workers.agent.networks.view import RoutingView
 from workers.common.nftables.tables import Chain, Elements, Table, round_robin
 
 TABLE: Final = "swarmd-vip"
@@ -45,64 +45,58 @@ class VirtualIP:
     targets: tuple[Target, ...]
 
 
-def node_addresses(discovery: Discovery, node_id: str) -> dict[str, str]:
-    """Return a node's address by network ID. The ingress network only serves published ports."""
-    node = discovery.nodes.get(node_id)
+def node_addresses(view: RoutingView) -> dict[str, str]:
+    """Return this node's address by network ID. The ingress network only serves published ports."""
+    node = view.nodes.get(view.node_id)
     return {
         network.id: node.addresses[network.id]
-        for network in discovery.networks.values()
+        for network in view.networks.values()
         if node is not None and network.id in node.addresses and not network.ingress
     }
 
 
-def list_peers(discovery: Discovery, node_id: str, network_id: str) -> list[Peer]:
+def list_peers(view: RoutingView, network_id: str) -> list[Peer]:
     """Return the other nodes on a network."""
     return [
         Peer(node.host, node.addresses[network_id])
-        for node in discovery.nodes.values()
-        if node.id != node_id and network_id in node.addresses
+        for node in view.nodes.values()
+        if node.id != view.node_id and network_id in node.addresses
     ]
 
 
 def list_virtual_ips(
-    discovery: Discovery,
+    view: RoutingView,
     attachments: Mapping[str, Attachment],
-    local: LocalState,
     unreachable: AbstractSet[str],
 ) -> Iterator[VirtualIP]:
     """Yield the virtual IPs on this node's networks. `unreachable` holds nodes' addresses."""
     down = {
         (node.id, network_id)
-        for node in discovery.nodes.values()
+        for node in view.nodes.values()
         for network_id, address in node.addresses.items()
         if address in unreachable
     }
-    for service in discovery.services.values():
+    for service in view.services.values():
         for network in service.networks:
             if not network.virtual_ip or network.id not in attachments:
                 continue
             attachment = attachments[network.id]
             targets = []
-            for task in _choose_tasks(discovery, service, network.id, local, down):
+            for task in _choose_tasks(view, service, network.id, down):
                 address = task.addresses[network.id]
-                udp_address = attachment.node.address if task.id in local.processes else address
+                udp_address = attachment.node.address if task.id in view.processes else address
                 targets.append(Target(address, udp_address, dict(task.chosen_ports)))
             yield VirtualIP(network.virtual_ip, attachment, tuple(targets))
 
 
 def _choose_tasks(
-    discovery: Discovery,
+    view: RoutingView,
     service: FoundService,
     network_id: str,
-    local: LocalState,
     down: AbstractSet[tuple[str, str]],
 ) -> list[FoundTask]:
-    tasks = [
-        task
-        for task in discovery.service_tasks(service.id)
-        if network_id in task.addresses and task.id not in local.closed
-    ]
-    preferred = [task for task in tasks if service.prefer_local and task.node_id == local.node_id]
+    tasks = [task for task in view.service_tasks(service.id) if network_id in task.addresses]
+    preferred = [task for task in tasks if service.prefer_local and task.node_id == view.node_id]
     reachable = [task for task in tasks if (task.node_id, network_id) not in down]
     return preferred or reachable or tasks  # if all are unreachable, the fault may be on this node
 

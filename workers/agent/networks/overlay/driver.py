@@ -17,6 +17,7 @@ from swarmd.api import networks
 from swarmd.api.networking.endpoints import is_managed
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.clock import Clock
+from swarmd.concurrency import Watched
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
@@ -24,7 +25,6 @@ from swarmd.state.engine_bridges import container_mac
 from workers.agent.executors import AttachedNetwork
 from workers.agent.executors.errors import NotReadyError, RejectedError, TemporaryError
 from workers.agent.executors.supervisor.isolation import is_isolated
-from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.isolation.bound_ports import task_rules
 from workers.agent.networks.isolation.ruleset import Policy, node_sources
@@ -36,6 +36,7 @@ from workers.agent.networks.overlay.peer_addresses import resolve_peers
 from workers.agent.networks.overlay.recent_tasks import LINGER_SECONDS, RecentTasks
 from workers.agent.networks.overlay.saved_node import SavedNode
 from workers.agent.networks.overlay.wireguard import Tunnel
+from workers.agent.networks.view import RoutingView
 from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
@@ -50,7 +51,7 @@ class OverlayDriver:
     def __init__(
         self,
         node_id: str,
-        discovery: Discovery,
+        view: Watched[RoutingView],
         path: Path,
         clock: Clock,
         *,
@@ -74,7 +75,8 @@ class OverlayDriver:
         self._saved = SavedNode(node_id, host.file(path, is_durable=True))
         self._docker_firewall = host.docker_firewall(clock)
         self._keeper = host.connection_keeper
-        self._discovery = discovery
+        self._view = view
+        self._may_change_host = False
         self._clock = clock
         self._kernel = host.kernel
         self._host = host
@@ -191,7 +193,7 @@ class OverlayDriver:
 
     async def update_filter(self, task: api.Task) -> None:
         """Install the rules for a host process that is about to start. Raises TemporaryError."""
-        service = self._discovery.services.get(task.service_id)
+        service = self._view.value.services.get(task.service_id)
         if not (is_isolated(task) or task_rules(task, service)):
             return  # its restart must not wait for a reconciliation
         try:
@@ -206,7 +208,7 @@ class OverlayDriver:
         if any(task.endpoint.ports for task in self._active_tasks()):
             await self._check_support()  # tasks can start before the node has described itself
         if self._is_checked:
-            tasks, services = self._active_tasks(), self._discovery.services
+            tasks, services = self._active_tasks(), self._view.value.services
             await self._bound_ports.apply(tasks, services, self.unavailable_reason)
 
     async def run(
@@ -220,7 +222,7 @@ class OverlayDriver:
         self._active_tasks, self._on_change = active_tasks, on_change
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._watch_discovery())
+                group.create_task(self._watch_view())
                 group.create_task(self._filter.watch(self._on_link_change, self._clock))
                 group.create_task(self._bound_ports.watch(self.wake, self._clock))
                 group.create_task(self._docker_firewall.run())
@@ -236,8 +238,8 @@ class OverlayDriver:
 
     # Events
 
-    async def _watch_discovery(self) -> None:
-        async for _ in self._discovery.changes():
+    async def _watch_view(self) -> None:
+        async for _ in self._view:
             self._loop.wake()
 
     def _on_link_change(self) -> None:
@@ -303,8 +305,9 @@ class OverlayDriver:
 
     async def _update_networks(self, *, is_resync: bool) -> None:
         active_tasks = self._recent.update(self._active_tasks(), self._clock.monotonic())
-        services = self._discovery.services.values()
-        peers = await resolve_peers(self._discovery.nodes, self._dns_cache)
+        view = self._view.value
+        services = view.services.values()
+        peers = await resolve_peers(view.nodes, self._dns_cache)
         required = desired.desired_networks(self.node, active_tasks, peers, services)
         encrypted = [network.id for network in required.values() if network.underlay]
         port = self.node.VXLANUDPPort or DEFAULT_DATA_PATH_PORT
@@ -321,6 +324,7 @@ class OverlayDriver:
         self._has_state |= bool(required)
         try:
             state = await self._kernel.inspect()
+            self._check_peers_known(view, state)
             await self._set_up_networks(required.values(), tunnel, state)
             await self._remove_unused(state, {*required, *used})
             self._members = {**self._members, **plan.bridge_members(state, required.values())}
@@ -342,6 +346,13 @@ class OverlayDriver:
             raise SwarmError("; ".join(f"{item.name}: {self._errors[item.id]}" for item in failed))
         self._applied = required, used, tunnel
 
+    def _check_peers_known(self, view: RoutingView, state: HostState) -> None:
+        """Raise SwarmError if a pass would disconnect the peers that a previous agent set up."""
+        may_change = self._may_change_host or view.is_known
+        if not may_change and plan.plan_removal(state, self.node.id, set()):
+            raise SwarmError("the saved routing view is missing or damaged; waiting for a manager")
+        self._may_change_host = True
+
     async def _set_up_networks(
         self, required: Iterable[HostNetwork], tunnel: Tunnel | None, state: HostState
     ) -> None:
@@ -361,7 +372,7 @@ class OverlayDriver:
         return ""
 
     def _host_mtu(self, state: HostState) -> int:
-        node = self._discovery.nodes.get(self.node.id)
+        node = self._view.value.nodes.get(self.node.id)
         return state.underlay_mtu(node.host if node else "")
 
     async def _set_up_network(self, network: HostNetwork, state: HostState) -> None:
@@ -428,7 +439,7 @@ class OverlayDriver:
             if network.id in self._errors and network.bridge in state.devices
         ]
         # Until the managers announce the data path address, peers send to the previous one.
-        node = self._discovery.nodes.get(self.node.id)
+        node = self._view.value.nodes.get(self.node.id)
         data_path = node.host if node and node.host == self._data_path_address else ""
         attached = (*self._installed.values(), *failed)
         self._policy = Policy(attached, sources, data_path)
