@@ -157,7 +157,10 @@ class StopReason(Enum):
     LOST = "lost"
     """A part of the node that the task needs has exited."""
     EXTERNAL = "stopped externally"
-    """A client of the engine, such as supervisorctl, is stopping or restarting the task."""
+    """A client of the engine, such as supervisorctl, is stopping the task."""
+    RESTART = "restarted externally"
+    """That client has also started it again, which only the agent can do."""
+    NOT_READY = "notify timeout"
     EXITED = "main process exited"
     """Only child processes remain."""
 

@@ -45,6 +45,7 @@ from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.overlay.encryption import Encryption
 from workers.agent.networks.routing import Routing
 from workers.agent.node_shutdown import shut_down
+from workers.agent.probes import Prober
 from workers.agent.problems import Problems
 from workers.agent.remotes import Remotes
 from workers.agent.session import description
@@ -65,6 +66,7 @@ class NodeHost:
         self.state_dir = state_dir
         self.boot = Boot.current()
         self.network = NetworkHost()
+        self.prober = Prober()
 
     def guard(self, engines: Engines) -> Guard:
         return GuardClient(self.state_dir, engines.url_of)
@@ -139,6 +141,7 @@ class Runtime:
             boot=host.boot,
             is_alone=os.path.exists(state_dir.alone),  # noqa: PTH110 - never raises
             guard=host.guard(engines),
+            prober=host.prober,
         )
 
     async def describe(self, node: api.NodeDescription) -> None:

@@ -133,7 +133,7 @@ class Host:
             manager
             for manager in task_set.managers()
             if manager.task.id in self.engine.running
-            and not manager.started_locally
+            and not manager.state.started_locally
             and _always_restarts(manager.task)
             and not node_loss.lease_seconds(manager.task)
         ]

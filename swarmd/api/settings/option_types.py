@@ -203,6 +203,25 @@ def _subpaths(text: str) -> tuple[str, ...]:
     return paths
 
 
+def _check_port(text: str) -> int:
+    try:
+        return 0 if text == "auto" else integer(1, 65535).parse(text)
+    except ValueError as error:
+        raise ValueError("must be a port from 1 to 65535, or auto") from error
+
+
+def _check_path(text: str) -> tuple[int, str]:
+    if not (match := re.fullmatch(r'(?::?([0-9]+))?(/[!"$-~]{0,2000})', text)):
+        raise ValueError("must be a URL-encoded path with an optional port, such as /up or 8080/up")
+    return _check_port(match[1] or "auto"), match[2]
+
+
+def _host_header(text: str) -> str:
+    if not re.fullmatch(r"([-.\w]{1,253}|\[[0-9a-fA-F:.]{2,45}\])(:[0-9]{1,5})?", text, re.ASCII):
+        raise ValueError("must be a host name with an optional port, such as example.com")
+    return text
+
+
 def _dependencies(text: str) -> Mapping[str, Condition]:
     conditions = {}
     for entry in text.replace(",", " ").split():
@@ -235,4 +254,7 @@ RELATIVE_PATHS: Final = OptionType("NAME", _relative_paths, is_list=True)
 FILES: Final = OptionType("[-]PATH", _files, is_list=True)
 SUBPATHS: Final = OptionType("[-]PATH", _subpaths, is_list=True)
 DEPENDENCIES: Final = OptionType("SERVICE[=CONDITION]", _dependencies, is_list=True)
+CHECK_PORT: Final = OptionType("PORT|auto", _check_port)
+CHECK_PATH: Final = OptionType("[PORT]/PATH", _check_path)
+HOST_HEADER: Final = OptionType("HOST", _host_header)
 BIND_ADDRESSES: Final = OptionType("PORT/PROTOCOL=ADDRESS", listening.parse, is_list=True)

@@ -41,7 +41,7 @@ LIFECYCLE_FEATURE: Final = "service.lifecycle"
 _HEALTH: Final = "service.health"
 _MAX_QUOTED_CHARS: Final = 200
 # The agent applies these to containers as well as host processes.
-_MONITORING: Final = ("restart_memory", "health_action")
+_MONITORING: Final = ("restart_memory", "health_http", "health_tcp", "health_host", "health_action")
 _FIXED_AT_START: Final = (*_MONITORING, "docker_socket", "node_loss", "node_loss_lease")
 
 
@@ -254,6 +254,32 @@ class ServiceOptions:
         " the files and send it instead of restarting the tasks",
         example="HUP",
         feature=_SINCE_0_3,
+    )
+    health_http: tuple[int, str] | None = _option(
+        "swarmd.health-http",
+        option_types.CHECK_PATH,
+        Scope.SERVICE,
+        "Check health with a GET request to the task; a status from 200 to 399 passes",
+        example="8080/up",
+        feature=_HEALTH,
+    )
+    health_host: str = _option(
+        "swarmd.health-host",
+        option_types.HOST_HEADER,
+        Scope.SERVICE,
+        "Host header of the HTTP health check, instead of localhost:PORT",
+        unset="",
+        example="example.com",
+        requires="health_http",
+        feature=_HEALTH,
+    )
+    health_tcp: int | None = _option(
+        "swarmd.health-tcp",
+        option_types.CHECK_PORT,
+        Scope.SERVICE,
+        "Check health by connecting to a port of the task",
+        example="6379",
+        feature=_HEALTH,
     )
     health_action: HealthAction = _option(
         "swarmd.health-action",
@@ -641,6 +667,15 @@ class ServiceOptions:
         example="5m",
         requires="notify",
         feature=_SINCE_0_3,
+    )
+    watchdog: float | None = _option(
+        "swarmd.watchdog",
+        option_types.DURATION,
+        Scope.PROCESS,
+        "Fail a task that does not send WATCHDOG=1 with sd_notify for this long",
+        example="30s",
+        rejects_task=True,
+        feature=_HEALTH,
     )
     node_env_file: tuple[str, ...] = _option(
         "swarmd.env-file",

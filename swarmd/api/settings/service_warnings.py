@@ -8,6 +8,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import labels, networks, times
+from swarmd.api.lifecycle import health_checks
 from swarmd.api.networking import listening
 from swarmd.api.releases import artifacts
 from swarmd.api.runtime import data_locks, images, log_drivers
@@ -142,7 +143,11 @@ def _container(spec: api.ServiceSpec) -> Iterator[str]:
     container = spec.task.container
     health = container.healthcheck
     # A container without a command of its own inherits the image's health check.
-    is_off = health.test[0] == "NONE" if health.test else images.is_host(container.image)
+    is_built_in = health_checks.has_built_in(options.of_service(spec))
+    has_other = is_built_in or not images.is_host(container.image)
+    is_off = health.test[0] == "NONE" if health.test else not has_other
+    if is_off and is_built_in:
+        yield "the HTTP or TCP health check is ignored: health checks are disabled"
     periods = (health.interval, health.timeout, health.start_period, health.start_interval)
     if is_off and (health.retries or any(map(times.seconds, periods))):
         yield "health check settings are ignored without a health check command"

@@ -47,7 +47,7 @@ _RESTART: Final = {
     "on-success": ("none", "is converted to a loop in the command"),
     "on-abnormal": ("on-failure", "becomes on-failure, which includes non-zero exit codes"),
     "on-abort": ("on-failure", "becomes on-failure, which includes non-zero exit codes"),
-    "on-watchdog": ("none", "is not converted: use a healthcheck and on-failure"),
+    "on-watchdog": ("on-failure", "becomes on-failure, which includes non-zero exit codes"),
 }
 _KILL_COMMAND: Final = re.compile(
     r'(?:/usr)?(?:/bin/)?kill (?:-s |-)(?:SIG)?(?P<signal>HUP|USR1|USR2) "\$MAINPID"'
@@ -74,10 +74,10 @@ _HINTS: Final = {
     " SecureBits RemoveIPC AppArmorProfile SELinuxContext": (
         "the service runs without this protection"
     ),
-    "ExecReload ExecStop": "a job ends when its command exits",
+    "ExecReload ExecStop WatchdogSec": "a job ends when its command exits",
     "ExecStartPost ExecStopPost": "this command is not run",
     "PermissionsStartOnly": "all commands run with the service's user and protections",
-    "WatchdogSec": "use a healthcheck",
+    "WatchdogSignal": "a task whose watchdog expires gets its stop signal",
     "PIDFile GuessMainPID": "swarmd tracks processes without a PID file",
     "Standard[OE]* Syslog*": "the output goes to one log driver and to `swarmctl service logs`",
     "StartLimit*": "crash loops back off; set restart_policy.max_attempts for a limit",
@@ -190,6 +190,11 @@ def _signal(name: str) -> str:
     return name
 
 
+def _watchdog(unit: Unit) -> str | None:
+    seconds = unit.service.parse(_timeout, "WatchdogSec")
+    return duration(seconds) if seconds and seconds < syntax.YEAR_SECONDS else None
+
+
 def _lifecycle(unit: Unit, setup: Sequence[str]) -> dict[str, Any]:
     """Return the options that start, reload and stop a service that is not a job."""
     reload_command = systemd_command.control_script(unit, "ExecReload", setup)
@@ -201,6 +206,7 @@ def _lifecycle(unit: Unit, setup: Sequence[str]) -> dict[str, Any]:
     return {
         "run_at_boot": True,
         "min_uptime": duration(_START_SECONDS),
+        "watchdog": _watchdog(unit),
         "reload_signal": reload_signal,
         "reload_command": reload_command,
         "stop_command": systemd_command.control_script(unit, "ExecStop", setup),

@@ -10,6 +10,7 @@ from swarmd import api
 from swarmd.api import times
 from tests.support import builders
 from tests.support.docker_engine import DockerEngine, container_task, read_output
+from tests.support.health_checks import next_verdict, wait_unhealthy
 from workers.agent.executors.docker.controller import DockerController
 from workers.agent.executors.errors import (
     AlreadyStartedError,
@@ -283,33 +284,32 @@ async def create_file(engine: DockerEngine, controller: DockerController, path: 
     await asyncio.to_thread(touch)
 
 
-async def test_start_waits_until_healthy(engine: DockerEngine) -> None:
+async def test_first_passing_check_is_healthy(engine: DockerEngine) -> None:
     check = health("test -e /tmp/ok", retries=100)
     command = "sleep 1; touch /tmp/ok; sleep 300"
     controller = await engine.start_task("sh", "-c", command, healthcheck=check)
+    assert "healthy" == await next_verdict(controller)
     assert "healthy" == (await engine.inspect(controller))["State"]["Health"]["Status"]
 
 
-async def test_container_that_never_becomes_healthy_fails(engine: DockerEngine) -> None:
+async def test_container_that_never_becomes_healthy_is_reported(engine: DockerEngine) -> None:
     check = health("echo broken; exit 1")
-    controller = await engine.prepare_task("sleep", "300", healthcheck=check)
-    with pytest.raises(ExitError, match="unhealthy container: broken"):
-        await controller.start()
-    assert (await engine.inspect(controller))["State"]["Status"] == "exited"
+    controller = await engine.start_task("sleep", "300", healthcheck=check)
+    assert "task: unhealthy container: broken" == await next_verdict(controller)
+    assert (await engine.inspect(controller))["State"]["Status"] == "running"
 
 
-async def test_container_that_becomes_unhealthy_fails(engine: DockerEngine) -> None:
+async def test_container_that_becomes_unhealthy_is_reported(engine: DockerEngine) -> None:
     check = health("test ! -e /tmp/sick")
     controller = await engine.start_task("sleep", "300", healthcheck=check)
     await create_file(engine, controller, "/tmp/sick")
-    error = await wait_exit_error(controller)
-    assert "task: non-zero exit (137): unhealthy container" == str(error)
+    assert "task: unhealthy container" == await wait_unhealthy(controller)
 
 
 async def test_pause_and_commit_do_not_fail_the_health_check(engine: DockerEngine) -> None:
     """Docker reports a container as unhealthy while its checks are suspended."""
     controller = await engine.start_task("sleep", "300", healthcheck=health("true"))
-    waiting = asyncio.create_task(controller.wait())
+    waiting = asyncio.create_task(wait_unhealthy(controller))
     with engine.daemon.client() as client:
         await asyncio.to_thread(client.commit, controller._name, "saved")
         await asyncio.to_thread(client.pause, controller._name)
@@ -328,31 +328,17 @@ async def test_paused_container_can_be_stopped(engine: DockerEngine) -> None:
 
 
 async def test_exit_before_healthy_is_reported(engine: DockerEngine) -> None:
-    controller = await engine.prepare_task("sh", "-c", "exit 4", healthcheck=health("false"))
+    controller = await engine.start_task("sh", "-c", "exit 4", healthcheck=health("false"))
     with pytest.raises(ExitError) as caught:
-        await controller.start()
+        await next_verdict(controller)
     assert 4 == caught.value.code
 
 
 async def test_new_agent_keeps_waiting_for_health(engine: DockerEngine) -> None:
     check = health("test -e /tmp/ok", retries=1000)
-    controller = await engine.prepare_task("sleep", "300", healthcheck=check)
-    starting = asyncio.create_task(controller.start())
-    await wait_started(controller)
-    starting.cancel()
-    await asyncio.wait([starting])
+    controller = await engine.start_task("sleep", "300", healthcheck=check)
     adopted = engine.controller(controller._task)
-    read_state = adopted._state
-
-    async def read_and_make_healthy():
-        state = await read_state()
-        await create_file(engine, controller, "/tmp/ok")
-        return state
-
-    adopted._state = read_and_make_healthy
-    await adopted.start()
-    assert "healthy" == (await engine.inspect(controller))["State"]["Health"]["Status"]
-
-
-async def wait_started(controller: DockerController) -> None:
-    await controller._wait_started()
+    with pytest.raises(AlreadyStartedError):
+        await adopted.start()
+    await create_file(engine, controller, "/tmp/ok")
+    assert "healthy" == await next_verdict(adopted)

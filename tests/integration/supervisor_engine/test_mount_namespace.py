@@ -13,6 +13,7 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from swarmd.state.task_dirs import TaskDirs
+from tests.support.health_checks import next_verdict
 from tests.support.host_engine import HostEngine, first_line, host_task, task_pid
 from workers.agent.executors import Dependencies, MountedVolume
 from workers.agent.executors.supervisor import resolver, task_network
@@ -52,7 +53,8 @@ async def test_health_check_does_not_see_mounts_that_the_task_made(engine, share
     task = host_task(*UNSHARE, "sh", "-c", script, user="nobody", healthcheck=health)
     controller, _ = with_volume(engine, task, shared)
     await controller.prepare()
-    await controller.start()  # raises if the task becomes unhealthy
+    await controller.start()
+    assert "healthy" == await next_verdict(controller)
     assert not Path(f"/proc/{await task_pid(controller)}/root{shared}/target/genuine").exists()
 
 

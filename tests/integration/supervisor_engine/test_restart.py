@@ -12,6 +12,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import labels, tasks, times
+from tests.support.health_checks import next_verdict, wait_unhealthy
 from tests.support.host_engine import HostEngine, eventually, first_line, host_task, wait_exit_error
 from workers.agent.executors.errors import GoneError, RejectedError
 
@@ -64,9 +65,12 @@ async def test_task_stays_healthy_after_its_release_is_deleted(
     controller = engine.controller(task)
     await controller.prepare()
     await controller.start()
+    assert "healthy" == await next_verdict(controller)
     shutil.rmtree(release)
     monkeypatch.setattr(pwd, "getpwnam", {}.__getitem__)  # The user is deleted too.
-    waiting = asyncio.create_task((engine.controller(task) if adopted else controller).wait())
+    waiting = asyncio.create_task(
+        wait_unhealthy(engine.controller(task) if adopted else controller)
+    )
     assert await eventually(lambda: waiting.done() or checked.stat().st_size > 3, seconds=60)
     assert not waiting.done(), waiting.exception()
     waiting.cancel()

@@ -16,6 +16,7 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
+from tests.support.health_checks import next_verdict
 from tests.support.host_engine import (
     HostEngine,
     eventually,
@@ -90,7 +91,7 @@ async def test_unprivileged_user_binds_a_low_port(engine: HostEngine) -> None:
 @as_root
 async def test_health_check_has_the_same_restrictions(engine: HostEngine, tmp_path: Path) -> None:
     script = f"(nice; id -G; grep -E 'CapBnd|NoNewPrivs' /proc/self/status) >{tmp_path}/out"
-    await engine.start_task(
+    controller = await engine.start_task(
         *("sleep", "90"),
         healthcheck=api.HealthConfig(test=["CMD-SHELL", script], interval=times.duration(0.05)),
         groups=["4711"],
@@ -98,6 +99,7 @@ async def test_health_check_has_the_same_restrictions(engine: HostEngine, tmp_pa
         privileges=api.Privileges(no_new_privileges=True),
         labels={"swarmd.nice": "19"},
     )
+    assert "healthy" == await next_verdict(controller)
     nice, *_, group, _, bounding, _, no_new_privileges = (tmp_path / "out").read_text().split()
     assert (nice, group, int(bounding, 16), no_new_privileges) == ("19", "4711", 0, "1")
 

@@ -12,6 +12,7 @@ from swarmd.api import times
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
 from tests.support import builders
+from tests.support.health_checks import next_verdict, wait_unhealthy
 from tests.support.host_engine import (
     HostEngine,
     eventually,
@@ -188,6 +189,7 @@ async def test_volume_is_visible_only_to_the_task_and_its_checks(
     controller._task.spec.container.healthcheck.CopyFrom(check)
     await controller.prepare()
     await controller.start()
+    assert "healthy" == await next_verdict(controller)
     assert [] == list(target.iterdir())
 
 
@@ -232,40 +234,37 @@ def health(test: list[str], **seconds: float) -> api.HealthConfig:
     return api.HealthConfig(test=test, retries=retries, **durations)
 
 
-async def test_start_waits_until_healthy(engine: HostEngine, tmp_path: Path) -> None:
+async def test_first_passing_check_is_healthy(engine: HostEngine, tmp_path: Path) -> None:
     check = health(["CMD", "test", "-e", str(tmp_path / "up")], interval=0.1, retries=1000)
-    controller = await engine.prepare_task("sleep", "60", healthcheck=check)
-    starting = asyncio.create_task(controller.start())
+    controller = await engine.start_task("sleep", "60", healthcheck=check)
+    starting = asyncio.create_task(next_verdict(controller))
     marker = engine.state_dir.tasks / controller._task.id / "started"
     assert await eventually(marker.exists)
     assert not starting.done()
     (tmp_path / "up").touch()
-    await starting
+    assert "healthy" == await starting
 
 
-async def test_task_that_never_becomes_healthy_fails(engine: HostEngine) -> None:
+async def test_task_that_never_becomes_healthy_is_reported(engine: HostEngine) -> None:
     check = health(["CMD-SHELL", "echo no answer; exit 1"], interval=0.1)
-    controller = await engine.prepare_task("sleep", "60", healthcheck=check)
-    with pytest.raises(ExecutorError, match=r"unhealthy: 2 health checks failed in a row: no ans"):
-        await controller.start()
-    assert 143 == (await controller.container_status()).exit_code
+    controller = await engine.start_task("sleep", "60", healthcheck=check)
+    assert "unhealthy: 2 health checks failed in a row: no ans" in await next_verdict(controller)
+    assert is_alive((await controller.container_status()).pid)
 
 
-async def test_task_that_becomes_unhealthy_fails(engine: HostEngine, tmp_path: Path) -> None:
+async def test_task_that_becomes_unhealthy_is_reported(engine: HostEngine, tmp_path: Path) -> None:
     (tmp_path / "up").touch()
     check = health(["CMD", "test", "-e", str(tmp_path / "up")], interval=0.1)
     controller = await engine.start_task("sleep", "60", healthcheck=check)
-    waiting = asyncio.create_task(controller.wait())
+    waiting = asyncio.create_task(wait_unhealthy(controller))
     (tmp_path / "up").unlink()
-    with pytest.raises(ExecutorError, match="unhealthy"):
-        await waiting
+    assert "unhealthy" in await waiting
 
 
 async def test_health_check_timeout(engine: HostEngine) -> None:
     check = health(["CMD", "sleep", "60"], interval=0.1, timeout=0.2)
-    controller = await engine.prepare_task("sleep", "60", healthcheck=check)
-    with pytest.raises(ExecutorError, match=r"timed out after 0\.2s"):
-        await controller.start()
+    controller = await engine.start_task("sleep", "60", healthcheck=check)
+    assert "timed out after 0.2s" in await next_verdict(controller)
 
 
 @as_root
@@ -274,7 +273,7 @@ async def test_health_check_has_the_same_user_and_limits(engine: HostEngine) -> 
         "id -u; ulimit -n; grep NoNewPrivs /proc/self/status;"
         " grep -c $SWARMD_TASK_ID /proc/self/cgroup"
     )
-    controller = await engine.prepare_task(
+    controller = await engine.start_task(
         *("sh", "-c", f"{script}; exec sleep 60"),
         healthcheck=health(["CMD-SHELL", f"{script}; exit 1"], interval=0.1, retries=1),
         user="nobody",
@@ -282,14 +281,14 @@ async def test_health_check_has_the_same_user_and_limits(engine: HostEngine) -> 
         ulimits=[api.ContainerSpec.Ulimit(name="nofile", soft=77)],
         spec=limits(memory_bytes=64 << 20),
     )
-    with pytest.raises(ExecutorError) as caught:
-        await controller.start()
+    error = await next_verdict(controller)
+    await controller.shutdown()
     output = b"".join(
         [message.data async for message in controller.logs(api.LogSubscriptionOptions())]
     )
     assert ["65534", "77", "NoNewPrivs:\t1"] == output.decode().splitlines()[:3]
     assert "0" != output.decode().splitlines()[3]
-    assert str(caught.value).endswith(output.decode().strip())
+    assert error.endswith(output.decode().strip())
 
 
 @as_root
@@ -301,6 +300,7 @@ async def test_health_check_children_are_killed_with_the_task(
     script = f"{daemon} while [ ! -s {file} ]; do sleep 0.01; done"
     check = health(["CMD-SHELL", script], interval=0.1, timeout=5)
     controller = await engine.start_task("sleep", "60", healthcheck=check)
+    assert "healthy" == await next_verdict(controller)
     pid = int(file.read_text())
     assert is_alive(pid)
     await controller.shutdown()
@@ -310,7 +310,7 @@ async def test_health_check_children_are_killed_with_the_task(
 async def test_frequent_health_checks_all_pass(engine: HostEngine) -> None:
     check = health(["CMD", "true"], interval=0.001, retries=1)
     controllers = [await engine.start_task("sleep", "60", healthcheck=check) for _ in range(5)]
-    waiting = [asyncio.create_task(controller.wait()) for controller in controllers]
+    waiting = [asyncio.create_task(wait_unhealthy(controller)) for controller in controllers]
     finished, _ = await asyncio.wait(waiting, timeout=1)
     assert set() == finished
     for waiter in waiting:
@@ -319,9 +319,8 @@ async def test_frequent_health_checks_all_pass(engine: HostEngine) -> None:
 
 async def test_missing_health_check_command_is_reported(engine: HostEngine) -> None:
     check = health(["CMD", "no-such-check"], interval=0.1)
-    controller = await engine.prepare_task("sleep", "60", healthcheck=check)
-    with pytest.raises(ExecutorError, match="in a row: command: no-such-check is not found"):
-        await controller.start()
+    controller = await engine.start_task("sleep", "60", healthcheck=check)
+    assert "in a row: command: no-such-check is not found" in await next_verdict(controller)
 
 
 # Output

@@ -101,7 +101,7 @@ async def test_prefork_workers_finish_their_jobs(engine: HostEngine, tmp_path: P
     controller = await engine.start_task("python3", "-c", PREFORK, str(tmp_path / "go"))
     await first_line(controller)
     await controller.shutdown()
-    await controller.wait()
+    assert 0 == (await controller.container_status()).exit_code
     assert [b"ready\n", b"job done\n", b"job done\n"] == await read_log(controller)
 
 

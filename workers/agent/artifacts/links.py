@@ -17,6 +17,7 @@ from typing import Final, Protocol
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import health_checks
 from swarmd.api.releases import artifacts
 from swarmd.api.releases.artifacts import Release
 from swarmd.api.settings import options
@@ -182,5 +183,5 @@ def _is_on_probation(local: LocalTask) -> bool:
     if local.status_age >= MIN_UPTIME_SECONDS or local.status.state != api.TaskState.RUNNING:
         return False
     values = options.of_task(local.task)
-    has_check = local.task.spec.container.healthcheck.test[:1] not in ([], ["NONE"])
+    has_check = health_checks.has_check(local.task)
     return values.artifact is not None and not (has_check or values.notify)

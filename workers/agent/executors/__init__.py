@@ -18,7 +18,9 @@ from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 if TYPE_CHECKING:
     from swarmd import api
+    from swarmd.api.conditions import StopReason
     from workers.agent.artifacts.cache import ArtifactCache
+    from workers.agent.executors.health import Health, Processes, Updates
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +77,7 @@ class Controller(Protocol):
         """Validate and create the task. Raise RejectedError if it can never run on this node."""
 
     async def start(self) -> None:
-        """Start the task and wait until it is running and has passed its health check, if any.
+        """Start the task and wait until it is running, though not necessarily healthy.
 
         Raise AlreadyStartedError if it was started earlier; the caller then proceeds to wait().
         """
@@ -108,6 +110,23 @@ class Controller(Protocol):
 
     def logs(self, options: api.LogSubscriptionOptions) -> AsyncIterator[api.LogMessage]:
         """Stream the task's output, filtered by `options`."""
+
+
+@runtime_checkable
+class Monitored(Controller, Protocol):
+    """A controller that reports on its task during start() and wait(), but never stops it."""
+
+    async def wait_stop_reason(self) -> tuple[StopReason, str] | None:
+        """Wait until the task is stopping or must stop, and return why, with an error or "".
+
+        Return None once that can no longer happen.
+        """
+
+    async def watch_health(self, initial: Health) -> Updates | None:
+        """Return the results of the task's health command, or None if it has none."""
+
+    async def processes(self) -> Processes:
+        """Locate the task for a built-in health check."""
 
 
 @runtime_checkable

@@ -1,6 +1,11 @@
 """Errors raised by executors. The type determines what the agent does with the task."""
 
+from typing import TYPE_CHECKING
+
 from swarmd.errors import SwarmError
+
+if TYPE_CHECKING:  # supervisord imports this module
+    from swarmd.api.conditions import StopReason
 
 
 class ExecutorError(SwarmError):
@@ -31,10 +36,12 @@ class GoneError(ExecutorError):
     """The engine does not have the task, or no longer has it."""
 
 
-class RestartRequestedError(ExecutorError):
-    """An operator restarted the task through its engine, so the agent must run it again."""
+class StoppedError(ExecutorError):
+    """The task has exited, for a reason that its engine could not know in advance."""
 
-    MESSAGE = "restarted through supervisord"
+    def __init__(self, reason: "StopReason") -> None:
+        super().__init__(f"task: {reason.value}")
+        self.reason = reason
 
 
 class ExitError(ExecutorError):

@@ -18,7 +18,7 @@ from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.node_loss_pb2 import RenewLeasesRequest, RenewLeasesResponse
 from swarmd.api.protos.node_loss_pb2_grpc import NodeLossStub
 from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.concurrency import Changes, wait_event
 from swarmd.errors import SwarmError, UnimplementedError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.errors import from_rpc_error
@@ -96,7 +96,7 @@ class LeaseHolder:
         self._leases: dict[str, _Lease] = {}
         self._released: dict[str, None] = {}
         self._changed = asyncio.Event()
-        self._answered = asyncio.Event()  # replaced each time it is set
+        self._answered = Changes()
         self._needs_guard = asyncio.Event()
 
     @property
@@ -128,7 +128,7 @@ class LeaseHolder:
         lease = self._leases.setdefault(task.id, _Lease(task))
         if lease.deadline is None:
             self._changed.set()
-            await wait_event(self._answered, self._clock, _ANSWER_SECONDS)
+            await wait_event(self._answered.next, self._clock, _ANSWER_SECONDS)
         if lease.deadline is None:
             raise NotReadyError(lease.refusal)
         try:
@@ -141,14 +141,10 @@ class LeaseHolder:
             await self._clock.sleep(remaining + node_loss.KILL_SECONDS)
             raise ExecutorError("the task's lease has expired")
 
-    def explain_exit(self, task_id: str, status: api.TaskStatus) -> None:
-        """Replace a final status if the guard stopped the task, whatever its exit code."""
+    def has_lapsed(self, task_id: str) -> bool:
+        """Return whether the guard has begun to stop the task."""
         lease = self._leases.get(task_id)
-        if lease is not None and lease.has_lapsed(self._guard.now()):
-            is_explained = tasks.was_interrupted(api.Task(status=status))
-            if not is_explained and status.state != api.TaskState.SHUTDOWN:
-                log.warning("task stopped: its lease expired", extra=fields(task=task_id))
-                tasks.mark_lease_expired(status)
+        return lease is not None and lease.has_lapsed(self._guard.now())
 
     def release(self, task_id: str) -> None:
         """Give up the lease of a task that has exited, so that its replacement can start."""
@@ -158,8 +154,8 @@ class LeaseHolder:
             self._released[task_id] = None
             self._changed.set()
 
-    async def keep_guard_running(self) -> None:
-        """Restart the guard if it exits while a lease is held, until cancelled."""
+    async def keep_guard_running(self, on_lapsed: Callable[[str], None]) -> None:
+        """Restart the guard if it exits, and report the tasks that it stops, until cancelled."""
         with Failures("start the lease guard", self._clock) as failures:
             while True:
                 await self._needs_guard.wait()
@@ -167,6 +163,8 @@ class LeaseHolder:
                     self._needs_guard.clear()
                     failures.clear()
                     continue
+                for task_id in list(filter(self.has_lapsed, self._leases)):
+                    on_lapsed(task_id)
                 try:
                     await self._guard.ensure_running()
                 except OSError as error:
@@ -214,8 +212,7 @@ class LeaseHolder:
                 granted = response.seconds.get(task.id) or node_loss.min_lease_seconds(task)
                 deadline = sent_at + min(granted, node_loss.lease_seconds(task))
                 self._set_deadline(lease, deadline, is_new=lease.deadline is None)
-        self._answered.set()
-        self._answered = asyncio.Event()
+        self._answered.notify()
         return None
 
     def _set_deadline(self, lease: _Lease, deadline: float, *, is_new: bool) -> None:

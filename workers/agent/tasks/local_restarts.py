@@ -106,7 +106,8 @@ class LocalRestarts:
         """Take over a task from the previous agent process."""
         recorded_at = times.seconds(manager.status.timestamp)
         # For a RUNNING task, the engine's state is more reliable than the timestamp.
-        if self._boot.follows(manager.status) and manager.status.state != api.TaskState.RUNNING:
+        is_running = manager.status.state == api.TaskState.RUNNING and not manager.state.stop_reason
+        if self._boot.follows(manager.status) and not is_running:
             self._from_previous_boot.add(manager.task.id)
         if _is_due_at_boot(manager):
             now = self._clock.monotonic()
@@ -133,7 +134,7 @@ class LocalRestarts:
         if not restarts.should_restart(task, _attempts(task, history)):
             return
         is_interruption = tasks.was_interrupted(task)
-        if is_interruption and not manager.started_locally:
+        if is_interruption and not manager.state.started_locally:
             self._from_previous_boot.add(task.id)
             delay = 0.0
         else:
@@ -284,7 +285,7 @@ class LocalRestarts:
         any_waiting = False
         for manager in self._managers.values():
             task = manager.task
-            if manager.desired_state != api.TaskState.READY or tasks.belongs_to_job(task):
+            if manager.state.desired != api.TaskState.READY or tasks.belongs_to_job(task):
                 continue
             previous = _predecessor(task, self._managers.values())
             if previous is None or self.may_have_moved(task) or node_loss.lease_seconds(task):

@@ -28,6 +28,10 @@ class Statuses:
         self._unreported[task_id] = status
         self._wake.set()
 
+    def announce(self, task_id: str, status: api.TaskStatus) -> None:
+        """Report a final status that a saved stop reason has already decided."""
+        self._reporter.update(task_id, status)
+
     async def wait_saved(self) -> None:
         """Wait until all statuses recorded so far would survive a crash of the agent."""
         await self._db.flush()

@@ -5,13 +5,13 @@ deleted from the database. If the agent crashes in between, the next one complet
 """
 
 import asyncio
-from collections import Counter
+from collections import ChainMap, Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Iterator
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import Final
+from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import conditions, tasks
@@ -19,7 +19,7 @@ from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.lifecycle.dependencies import Condition
 from swarmd.api.settings import options
 from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.concurrency import Changes, wait_event
 from swarmd.csi.driver import Drivers
 from swarmd.logs import fields, get_logger
 from swarmd.state.task_dirs import TaskDirs
@@ -32,6 +32,7 @@ from workers.agent.executors.errors import TemporaryError
 from workers.agent.leases.holder import Guard, LeaseHolder
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.router import TrafficRouter
+from workers.agent.probes import Prober
 from workers.agent.session.assignments import changes
 from workers.agent.session.manager_contact import ManagerContact
 from workers.agent.session.reporter import Reporter
@@ -74,6 +75,7 @@ class TaskSet:
         boot: boots.Boot | None = None,
         is_alone: bool = False,
         guard: Guard | None = None,
+        prober: Prober | None = None,
     ) -> None:
         """Initialize the set. Omit `volumes` or `networks` to disable CSI or overlay networks."""
         self._networks = networks
@@ -86,6 +88,7 @@ class TaskSet:
         self._clock = clock
         self._rng = rng
         self._router = router or TrafficRouter()
+        self._prober = prober or Prober()
         self._retain_logs = retain_logs
         self._boot = boot or boots.Boot()
         self._statuses = Statuses(db, reporter, self._boot)
@@ -96,10 +99,10 @@ class TaskSet:
         self._managers: dict[str, TaskManager] = {}
         self._removing: dict[str, TaskManager] = {}
         self._reassigned: dict[str, api.Task] = {}  # assigned again during their removal
-        self._task_added = asyncio.Event()  # replaced each time it is set
+        self._task_added = Changes()
         self._group = asyncio.TaskGroup()
         self._config_cache = config_cache
-        self._changed = asyncio.Event()  # replaced each time it is set
+        self._changed = Changes()
         # Tasks that a manager may consider stopped although they are still running.
         self._unsupervised: dict[str, TaskManager] = {}
         self.is_shutting_down = False
@@ -132,12 +135,12 @@ class TaskSet:
                 self._group.create_task(self._config_cache.run())
             self._adopt(self._db.records)
             self._group.create_task(self._remove_orphans())
-            self._group.create_task(self.leases.keep_guard_running())
+            self._group.create_task(self.leases.keep_guard_running(self._expire_lease))
             if self._networks is not None:
                 self._group.create_task(self._networks.run(self.live, self._retry_on_networks))
             while True:
                 seconds = None if self.is_shutting_down else self.restarts.reconcile()
-                await wait_event(self._changed, self._clock, seconds)
+                await wait_event(self._changed.next, self._clock, seconds)
 
     def apply(self, message: api.AssignmentsMessage) -> None:
         """Apply an assignments message. `run` must be active."""
@@ -147,7 +150,7 @@ class TaskSet:
             return
         update = changes(
             message,
-            tasks=self._managers,
+            tasks=ChainMap[str, Any](self._managers, self._reassigned),
             secrets=self._dependencies.secrets,
             configs=self._dependencies.configs,
         )
@@ -205,12 +208,9 @@ class TaskSet:
         if to_manager:
             await self._reporter.wait_acknowledged()
 
-    async def changes(self) -> AsyncIterator[None]:
+    def changes(self) -> AsyncIterator[None]:
         """Yield immediately, then whenever statuses, assignments or manager contact change."""
-        while True:
-            changed = self._changed
-            yield
-            await changed.wait()
+        return aiter(self._changed)
 
     def managers(self) -> Collection[TaskManager]:
         """Return the managers of the assigned tasks."""
@@ -239,7 +239,7 @@ class TaskSet:
 
     async def wait_assigned(self) -> None:
         """Wait until another task is assigned."""
-        await self._task_added.wait()
+        await self._task_added.next.wait()
 
     async def output(
         self, task_id: str, options: api.LogSubscriptionOptions
@@ -277,7 +277,7 @@ class TaskSet:
         """Remove what belongs to no task. If the database was lost, a manager must list them."""
         with_files = await asyncio.to_thread(self._dirs.task_ids)
         while self._db.was_lost and not self._dependencies.is_complete:
-            await self._changed.wait()
+            await self._changed.next.wait()
         known = {task.id for task in self.known()}
         self._engines.adopt(sorted(known))
         for task_id in with_files - known:
@@ -325,15 +325,16 @@ class TaskSet:
             starts=self._starts,
             router=self._router,
             on_status=self._on_status,
-            explain_exit=self.leases.explain_exit,
+            prober=self._prober,
+            has_lease_lapsed=self.leases.has_lapsed,
             before_start=self._wait_until_startable,
             before_remove=self._before_remove,
             clock=self._clock,
             rng=self._rng,
         )
         self._group.create_task(self._run_manager(manager))
-        self._task_added.set()
-        self._task_added = asyncio.Event()
+        self._task_added.notify()
+        self._router.refresh()
         return manager
 
     async def _run_manager(self, manager: TaskManager) -> None:
@@ -344,6 +345,7 @@ class TaskSet:
         self.leases.release(task_id)
         self._unsupervised.pop(task_id, None)
         self._notify()
+        self._router.refresh()
         self._db.delete(task_id)
         reassigned = self._reassigned.pop(task_id, None)
         if reassigned is not None:
@@ -354,18 +356,18 @@ class TaskSet:
         return [manager for manager in managers if not manager.has_exited]
 
     def _notify(self) -> None:
-        self._changed.set()
-        self._changed = asyncio.Event()
+        self._changed.notify()
 
     def _on_status(self, manager: TaskManager) -> None:
         if manager.has_exited:
             self._unsupervised.pop(manager.task.id, None)
             self.leases.release(manager.task.id)
             self.restarts.record_exit(manager)
-            self._refresh_networking()
-        elif manager.started_locally:
+            if self._networks is not None:
+                self._networks.wake()
+        elif manager.state.started_locally:
             self._unsupervised[manager.task.id] = manager
-            self._router.refresh()
+        self._router.refresh()
         self._notify()
 
     async def _wait_until_startable(self, task: api.Task) -> None:
@@ -374,11 +376,13 @@ class TaskSet:
             self.restarts.may_have_moved(task)
             or self._awaits_local_boot_job(task)
             or any(
-                same_replica(task, other.task) and other.desired_state >= api.TaskState.SHUTDOWN
+                same_replica(task, other.task)
+                and other.state.desired >= api.TaskState.SHUTDOWN
+                and not other.state.is_replaceable
                 for other in self._unsupervised.values()
             )
         ):
-            await wait_event(self._changed, self._clock, _RECHECK_SECONDS)
+            await wait_event(self._changed.next, self._clock, _RECHECK_SECONDS)
         if self._networks is not None:
             self._networks.require_isolation(task)
         if (manager := self._managers.get(task.id)) and self.contact.is_connected:
@@ -403,7 +407,7 @@ class TaskSet:
             return
         old = holder.snapshot()
         is_kept = tasks.is_wanted(old) and holder.status_age >= _SURPLUS_SECONDS
-        if is_kept and tasks.is_running(old) and not waiting.started_locally:
+        if is_kept and tasks.is_running(old) and not waiting.state.started_locally:
             log.info("stopping a task for its replacement", extra=fields(task=tasks.name(old)))
             old.desired_state = api.TaskState.SHUTDOWN
             self._assign(old)
@@ -415,6 +419,14 @@ class TaskSet:
     def _retry(self, task_id: str) -> None:
         if manager := self._managers.get(task_id):
             manager.retry()
+
+    def _expire_lease(self, task_id: str) -> None:
+        if manager := self._managers.get(task_id):
+            manager.expire_lease()
+
+    def _report_delay(self, task_id: str, error: str) -> None:
+        if manager := self._managers.get(task_id):
+            manager.report_delay(error)
 
     async def _before_remove(self, task: api.Task, controller: Controller) -> None:
         if self._retain_logs is not None:
@@ -448,12 +460,6 @@ class TaskSet:
         for task in tasks_using(self.assigned(), volume_id):
             self._managers[task.id].retry()
 
-    def _refresh_networking(self) -> None:
-        """Release the ports and networks that an exited task no longer needs."""
-        self._router.refresh()
-        if self._networks is not None:
-            self._networks.wake()
-
     def _retry_on_networks(self) -> None:
         for manager in self._managers.values():
             if manager.task.networks:
@@ -473,7 +479,8 @@ class TaskSet:
         if self._networks is not None:
             update_filter = partial(self._networks.update_filter, task)
             dependencies = replace(dependencies, update_filter=update_filter)
-        dependencies = replace(dependencies, find_task=self._find_task)
+        report_delay = partial(self._report_delay, task.id)
+        dependencies = replace(dependencies, find_task=self._find_task, report_delay=report_delay)
         return self._engines.controller(task, dependencies, self._directory / task.id)
 
 

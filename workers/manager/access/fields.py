@@ -168,7 +168,8 @@ OPTIONS: Final[Mapping[str, Rule]] = {
     **_allowed("pin auto_rebalance drain_timeout node_loss node_loss_delay node_loss_lease"),
     **_allowed("restart_max_delay restart_memory breaker reload_signal stop_delay"),
     **_allowed("run_at_boot min_uptime"),
-    **_allowed("health_action"),
+    # A built-in check connects only to a socket of the task itself.
+    **_allowed("health_http health_host health_tcp health_action watchdog"),
     **_allowed("log_retention log_retention_size listen prefer_local auto_port"),
     **_allowed("umask exit_codes stop_as_group notify notify_timeout wait_for_children"),
     **_allowed("sandbox hidden_path private_tmp private_devices"),

@@ -8,7 +8,7 @@ from typing import Final
 from swarmd import api, ids
 from swarmd.api import networks, services, times
 from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import moves, stopping
+from swarmd.api.lifecycle import health_checks, moves, stopping
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StartCanaryRequest
 from swarmd.api.releases import canaries, revisions
 from swarmd.api.runtime import confinement, images
@@ -78,6 +78,7 @@ def check_new_spec(spec: api.ServiceSpec, now: float) -> None:
     check_service_spec(spec)
     check_size(spec)
     options.check_spec(spec)
+    health_checks.check_spec(spec)
     check_schedule(spec, now)
 
 
@@ -310,6 +311,7 @@ def _check_change(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> No
     old = service.spec
     check_size(spec, old)
     options.check_spec(spec, old)
+    health_checks.check_spec(spec)
     check_host_process(spec, old, networked=_has_networks(tx, spec))
     check_dependencies(tx, spec, old)
     if spec.HasField("endpoint") and spec.endpoint != old.endpoint:

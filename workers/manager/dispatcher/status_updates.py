@@ -181,7 +181,12 @@ def apply_status(task: api.Task, status: api.TaskStatus, manager_id: str, now: f
     if after == before:
         return False
     after.applied_by = manager_id
-    if not (TaskCondition.BEFORE_BOOT.holds(after) and tasks.is_terminal(task)):
+    # The time of a start or failure must survive the later reports of the same stop.
+    is_same_stop = before.state == after.state and (
+        TaskCondition.TERMINATING.holds(after) or (tasks.is_terminal(task) and not is_boot_result)
+    )
+    is_before_boot = TaskCondition.BEFORE_BOOT.holds(after) and tasks.is_terminal(task)
+    if not (is_before_boot or (is_same_stop and before.HasField("applied_at"))):
         after.applied_at.CopyFrom(times.timestamp(now))
     restarts.record_uptime(task, after)
     task.status.CopyFrom(after)

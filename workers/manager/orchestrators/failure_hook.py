@@ -11,6 +11,7 @@ from swarmd import api, ids
 from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
+from swarmd.api.settings.options import OPTIONS
 from swarmd.store import WriteTx, by, get_cluster
 from workers.manager.orchestrators import new_task
 from workers.manager.orchestrators.restarts import shut_down
@@ -27,6 +28,9 @@ def start(tx: WriteTx, service: api.Service, command: str, now: float, rng: Rand
     container = template.spec.container
     container.ClearField("args")
     container.ClearField("healthcheck")
+    for name in ("health_http", "health_tcp", "watchdog"):
+        for labels in (template.service_annotations.labels, container.labels):
+            labels.pop(OPTIONS[name].label, None)
     container.command[:] = ["sh", "-c", command]
     container.env.append(
         f"{runs.FAILURE_VARIABLE}={service.update_status.message.replace('{{', '{ {')}"

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.conditions import StartReason, TaskLabel
+from swarmd.api.conditions import StartReason, TaskCondition, TaskLabel
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.lifecycle.dependencies import Condition
 from swarmd.api.releases import canaries
@@ -71,9 +71,10 @@ def _has_boot_run_ahead(
         return False
     if tasks.has_outcome(task) and last_runs.is_last(tx, service, task):
         return task.status.state != api.TaskState.COMPLETE
+    is_away = tasks.is_unreachable(task) and not TaskCondition.TERMINATING.holds(task.status)
     return (
         tasks.is_wanted_job(task)
-        and not (tasks.has_completed(task) or tasks.is_unreachable(task) or _has_no_node(task))
+        and not (tasks.has_completed(task) or is_away or _has_no_node(task))
         and not _is_blocked(tx, service, task)
     )
 

@@ -6,6 +6,8 @@ from typing import Any
 from swarmd.state.state_dir import StateDir
 from swarmd.system.trees import remove_tree
 from workers.agent.executors.choose import Engines
+from workers.agent.executors.health import Processes
+from workers.agent.probes import Prober
 from workers.agent.runtime import NodeHost
 from workers.agent.tasks.boots import Boot
 from workers.simulation.fakes.network_host import ABSENT, SimulatedNetworkHost
@@ -16,6 +18,11 @@ class _StateDir(StateDir):
     @property
     def volatile(self) -> StateDir:
         return StateDir(self.root / "tmpfs")
+
+
+class _Prober(Prober):
+    async def has_exclusive_resource(self, task: Processes) -> bool:
+        return not task.port
 
 
 class SimulatedNodeHost(NodeHost):
@@ -29,6 +36,7 @@ class SimulatedNodeHost(NodeHost):
         self.state_dir = _StateDir(directory)
         self.boot = Boot("0")
         self.network = network
+        self.prober = _Prober()
         self._guard = guard
         _create(self.state_dir)
         _create(self.state_dir.volatile)

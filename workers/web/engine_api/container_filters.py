@@ -5,7 +5,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.runtime import host_tasks
+from swarmd.api.lifecycle import health_checks
 from swarmd.docker_json.enums import PROTOCOLS
 from swarmd.docker_json.tables import JsonObject
 from workers.web.engine_api import queries
@@ -54,7 +54,7 @@ def matches(task: api.Task, summary: JsonObject, filters: queries.Filters) -> bo
 
 
 def _health(task: api.Task) -> str:
-    if not host_tasks.health_command(task.spec.container.healthcheck):
+    if not health_checks.has_check(task):
         return "none"
     if tasks.is_terminal(task):
         return "unhealthy"

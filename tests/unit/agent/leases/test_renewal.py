@@ -8,7 +8,6 @@ import pytest
 from grpc import aio
 
 from swarmd import api
-from swarmd.api import tasks
 from swarmd.api.protos.node_loss_pb2 import RenewLeasesResponse
 from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock
@@ -24,7 +23,6 @@ from workers.agent.leases.guard_client import GuardClient
 from workers.agent.leases.holder import LeaseHolder
 
 State = api.TaskState
-EXPIRED = "lease expired: the node lost contact with the managers"
 
 
 def leased_task(seconds=30, state=State.READY, grace=10):
@@ -39,6 +37,7 @@ class Node:
     """A lease holder and the leader that it calls. The guard process is only counted."""
 
     def __init__(self, path):
+        self.lapsed = set()
         self.clock = FakeClock()
         self.requests, self.granted, self.guard_checks = [], [], []
         self.refusal, self.status, self.latency, self.guard_error = "", None, 0, None
@@ -56,7 +55,10 @@ class Node:
             self.holder.adopt(task)
         channel = SimpleNamespace(unary_unary=lambda *_, **__: self.renew_leases)
         channel.unary_stream = channel.unary_unary
-        loops = self.holder.renew(channel, "session"), self.holder.keep_guard_running()
+        loops = (
+            self.holder.renew(channel, "session"),
+            self.holder.keep_guard_running(self.lapsed.add),
+        )
         self.loops = list(map(asyncio.create_task, loops))
         await self.advance(0)
 
@@ -100,10 +102,8 @@ class Node:
     def request_times(self):
         return [at for at, _ in self.requests]
 
-    def explained(self, task, **fields):
-        status = api.TaskStatus(**{"state": State.COMPLETE} | fields)
-        self.holder.explain_exit(task.id, status)
-        return status.err
+    def has_lapsed(self, task):
+        return self.holder.has_lapsed(task.id)
 
 
 @pytest.fixture
@@ -120,7 +120,7 @@ async def test_ordinary_task_needs_no_lease(node):
     await node.acquire(task)
     node.holder.release(task.id)
     await node.advance(60)
-    assert ([], [], "") == (node.requests, node.guard_checks, node.explained(task))
+    assert ([], [], False) == (node.requests, node.guard_checks, node.has_lapsed(task))
 
 
 async def test_lease_counts_from_the_request_and_not_from_the_response(node):
@@ -143,7 +143,11 @@ async def test_refused_task_waits_and_starts_once_the_lease_is_granted(node):
     with pytest.raises(NotReadyError, match="waiting for the old task"):
         await node.acquire(task := leased_task())
     await node.advance(1)
-    assert ([0, 0.5, 1], [], "") == (node.request_times(), node.guard_checks, node.explained(task))
+    assert ([0, 0.5, 1], [], False) == (
+        node.request_times(),
+        node.guard_checks,
+        node.has_lapsed(task),
+    )
     node.refusal = ""
     await node.advance(0.5)
     assert [task.id] == node.granted
@@ -174,9 +178,9 @@ async def test_lease_lapses_one_grace_period_early_but_at_most_a_third(node, gra
     task = await node.acquire(leased_task(grace=grace))
     node.refusal = "no"
     await node.advance(lapses_at - 0.5)
-    assert "" == node.explained(task)
+    assert not node.has_lapsed(task)
     await node.advance(0.5)
-    assert EXPIRED == node.explained(task)
+    assert node.has_lapsed(task)
 
 
 async def test_lapsed_lease_is_never_renewed(node):
@@ -187,13 +191,13 @@ async def test_lapsed_lease_is_never_renewed(node):
     assert [] == node.requests[-1][1].task_ids
 
 
-async def test_requested_stop_and_engine_loss_are_not_blamed_on_the_lease(node):
+async def test_lapsed_lease_is_reported(node):
     task = await node.acquire(leased_task())
     node.refusal = "no"
-    await node.advance(20)
-    lost = tasks.engine_lost_message(task.id)
-    assert "" == node.explained(task, state=State.SHUTDOWN)
-    assert lost == node.explained(task, state=State.FAILED, err=lost)
+    await node.advance(19)
+    assert not node.lapsed
+    await node.advance(2)
+    assert {task.id} == node.lapsed
 
 
 @pytest.mark.parametrize(("elapsed", "wait"), [(25, 7), (40, 2)])
@@ -240,10 +244,10 @@ async def test_new_agent_continues_to_renew_and_guard_a_lease(node):
 
 async def test_running_task_without_a_lease_file_is_stopped_at_once(node):
     await node.start_agent(task := leased_task(state=State.RUNNING))
-    assert (0, [0], EXPIRED) == (
+    assert (0, [0], True) == (
         node.guard.deadline(task.id),
         node.guard_checks,
-        node.explained(task),
+        node.has_lapsed(task),
     )
 
 
@@ -283,7 +287,7 @@ async def test_lease_is_not_extended_after_its_file_was_deleted(node):
     task = await node.acquire(leased_task())
     lease_file.path_of(node.directory, task.id).unlink()
     await node.advance(20)
-    assert EXPIRED == node.explained(task)
+    assert node.has_lapsed(task)
 
 
 async def test_task_is_rejected_if_the_guard_cannot_reach_its_engine(node):

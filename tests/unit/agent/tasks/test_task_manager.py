@@ -381,12 +381,21 @@ async def test_missing_task_is_removed_immediately(host, task) -> None:
 
 
 async def test_concurrent_starts_are_limited(host) -> None:
-    tasks = [builders.task(state=State.ASSIGNED) for _ in range(100)]
+    tasks = [builders.task(state=State.ASSIGNED, service_id=f"s{n % 4}") for n in range(100)]
     for task in tasks:
         host.assign(task)
     for task in tasks:
         await host.statuses.wait_state(task, State.RUNNING)
     assert 8 == host.engine.max_starting
+
+
+async def test_hung_service_leaves_start_slots_to_others(host, task) -> None:
+    hung = [builders.task(state=State.ASSIGNED, service_id="hung") for _ in range(50)]
+    host.engine.overrides = {other.id: TaskBehaviour(prepare_hangs=True) for other in hung}
+    for other in (*hung, task):
+        host.assign(other)
+    await host.statuses.wait_state(task, State.RUNNING)
+    assert 7 == host.engine.count("prepare")
 
 
 async def test_slow_starts_do_not_block_others(host) -> None:

@@ -133,6 +133,19 @@ async def test_task_reassigned_during_removal_starts_again(node) -> None:
     assert 2 == node.engine.starts[task.id]
 
 
+async def test_reassigned_task_is_dropped_by_a_complete_message(node) -> None:
+    task = make_task()
+    async with node.running() as tasks:
+        tasks.apply(complete(task))
+        await node.wait_states(RUNNING=1)
+        for message in (complete(), complete(task), complete()):
+            tasks.apply(message)
+        async for _ in tasks.changes():
+            if tasks.assigned() or not tasks.known():
+                break
+        assert [] == tasks.assigned()
+
+
 async def test_task_waits_for_its_secret_after_an_agent_restart(node) -> None:
     secret = builders.secret()
     reference = api.SecretReference(secret_id=secret.id)

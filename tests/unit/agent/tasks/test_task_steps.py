@@ -1,17 +1,37 @@
 """Tests for the task state transition table."""
 
+from dataclasses import replace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from workers.agent.tasks.task_steps import STEPS, Call, after_failure, is_terminal, next_step
+from swarmd.api import conditions, tasks
+from swarmd.api.conditions import StopReason
+from tests.support import builders
+from workers.agent.tasks import task_steps
+from workers.agent.tasks.task_steps import STEPS, Call, Lifecycle, after_failure, is_terminal
 
 State = api.TaskState
 STATES = list(State.values())
 AGENT_STATES = [state for state in STATES if state <= State.REJECTED]
 states = st.sampled_from(STATES)
 observable = st.sampled_from(AGENT_STATES)
+RUNNING = Lifecycle(State.RUNNING, State.RUNNING)
+EXITED = Lifecycle(State.FAILED, State.RUNNING)
+VERDICTS = [StopReason.UNHEALTHY, StopReason.WATCHDOG, StopReason.LOST]
+BY_AGENT = [*VERDICTS, StopReason.REQUESTED, StopReason.NODE_SHUTDOWN]
+BY_ENGINE = [StopReason.EXTERNAL, StopReason.EXITED, StopReason.NOT_READY]
+
+
+def next_step(observed, desired):
+    return task_steps.next_step(Lifecycle(observed, State.NEW).assign(desired))
+
+
+def next_call(state):
+    step = task_steps.next_step(state)
+    return step and step.call
 
 
 @pytest.mark.parametrize(
@@ -39,7 +59,7 @@ def test_desired_ready_stops_after_prepare() -> None:
 
 
 def test_controller_calls_are_made_at_the_desired_state() -> None:
-    for observed in (State.PREPARING, State.STARTING, State.RUNNING):
+    for observed in (State.STARTING, State.RUNNING):
         assert STEPS[observed] == next_step(observed, observed)
 
 
@@ -63,7 +83,7 @@ def test_states_only_move_forward(observed, desired) -> None:
     if step is not None:
         assert step.state > observed
         assert observed <= max(desired, State.RUNNING)
-    assert after_failure(observed) >= observed
+        assert after_failure(observed) > observed
 
 
 @given(observed=states, desired=states, failures=st.sets(st.sampled_from(list(Call))))
@@ -93,5 +113,100 @@ def test_failure_state_depends_on_whether_the_task_started(observed) -> None:
 
 def test_terminal_states_never_change() -> None:
     for observed in (State.COMPLETE, State.SHUTDOWN, State.FAILED, State.REJECTED):
-        assert observed == after_failure(observed)
         assert all(next_step(observed, desired) is None for desired in STATES)
+
+
+@pytest.mark.parametrize(
+    ("state", "call"),
+    [
+        *((RUNNING.stop(reason), Call.SHUTDOWN) for reason in BY_AGENT),
+        *((RUNNING.stop(reason), Call.WAIT_STOPPED) for reason in BY_ENGINE),
+        (RUNNING.stop(StopReason.LEASE_EXPIRED), Call.WAIT_STOPPED),
+        (RUNNING.stop(StopReason.RESTART), Call.RESET),
+        (RUNNING.unassign(), Call.SHUTDOWN),
+        (RUNNING.unassign().reach(State.SHUTDOWN), Call.REMOVE),
+        (replace(RUNNING, is_frozen=True), Call.WAIT),
+        (Lifecycle(State.STARTING, State.RUNNING, is_frozen=True), Call.START),
+        (Lifecycle(State.READY, State.RUNNING, is_frozen=True).shut_down_node(), None),
+        (Lifecycle(State.READY, State.READY, started_locally=True), Call.NOTHING),
+        (Lifecycle(State.READY, State.READY, started_locally=True).shut_down_node(), Call.SHUTDOWN),
+        (RUNNING.shut_down_node(), Call.SHUTDOWN),
+        (EXITED.restart(is_attempt=True), Call.RESET),
+        (EXITED.assign(State.READY).restart(is_attempt=True), Call.RESET),
+        (EXITED.restart(is_attempt=True).assign(State.SHUTDOWN), None),
+        (EXITED.restart(is_attempt=True).unassign(), Call.REMOVE),
+        (replace(EXITED, is_frozen=True).restart(is_attempt=True), None),
+    ],
+)
+def test_rules(state, call) -> None:
+    assert call == next_call(state)
+
+
+@pytest.mark.parametrize("first", StopReason)
+def test_only_a_stronger_reason_replaces_the_saved_one(first) -> None:
+    groups = [BY_ENGINE, [StopReason.RESTART], [StopReason.LEASE_EXPIRED], BY_AGENT]
+    rank = {reason: index for index, group in enumerate(groups) for reason in group}
+    for second in StopReason:
+        assert max(first, second, key=rank.get) is RUNNING.stop(first).stop(second).stop_reason
+    assert EXITED == EXITED.stop(first)
+
+
+def test_desired_state_reflects_local_decisions() -> None:
+    assert RUNNING.stop(StopReason.UNHEALTHY).should_run
+    assert State.SHUTDOWN == RUNNING.unassign().desired == RUNNING.shut_down_node().desired
+    assert RUNNING.shut_down_node().reach(State.FAILED).should_run  # It resumes after the boot.
+
+
+def test_reason_lasts_until_the_exit() -> None:
+    stopping = replace(RUNNING.stop(StopReason.UNHEALTHY), is_replaceable=True)
+    assert stopping == stopping.reach(State.RUNNING)
+    assert EXITED == stopping.reach(State.FAILED)
+
+
+def test_new_run_keeps_only_the_restart_count() -> None:
+    new = Lifecycle(State.PREPARING, State.RUNNING, started_locally=True)
+    assert new == RUNNING.stop(StopReason.RESTART).reach(State.PREPARING)
+    assert new == EXITED.restart(is_attempt=False).reach(State.PREPARING)
+    assert replace(new, restarts=1) == EXITED.restart(is_attempt=True).reach(State.PREPARING)
+
+
+@pytest.mark.parametrize("reason", StopReason)
+def test_state_is_restored_from_the_saved_status(reason) -> None:
+    task = builders.task(state=State.RUNNING)
+    task.status.err = "the engine is down"
+    conditions.set_local_restarts(task.status, 2)
+    task_steps.apply_stop_reason(task.status, reason, task, "verdict")
+    assert replace(RUNNING, stop_reason=reason, restarts=2) == Lifecycle.of(task)
+    assert ("verdict" if reason in VERDICTS else "the engine is down") == task.status.err
+
+
+@pytest.mark.parametrize("observed", [State.READY, State.STARTING, State.RUNNING, State.FAILED])
+def test_task_that_runs_before_its_turn_was_started_locally(observed) -> None:
+    state = Lifecycle.of(api.Task(desired_state=State.READY, status={"state": observed}))
+    assert (observed in (State.STARTING, State.RUNNING)) == state.started_locally
+
+
+def final_status(reason, state, err="", code=0, image="host"):
+    task = api.Task(id="t", spec={"container": {"image": image}})
+    status = api.TaskStatus(state=state, err=err, container={"exit_code": code})
+    task_steps.apply_stop_reason(status, reason, task, "task: bad: task: x")
+    return status.state, status.err
+
+
+@pytest.mark.parametrize("reason", VERDICTS)
+def test_verdict_fails_the_task_whatever_its_exit_code(reason) -> None:
+    failed = (State.FAILED, "task: bad: task: x")
+    assert failed == final_status(reason, State.SHUTDOWN, image="nginx")
+    assert failed == final_status(reason, State.SHUTDOWN, "unclean stop: killed", 137)
+    killed = (State.FAILED, "task: non-zero exit (137): bad: task: x")
+    assert killed == final_status(reason, State.SHUTDOWN, code=137, image="nginx")
+
+
+def test_other_reasons_decide_the_final_status() -> None:
+    lost, expired = tasks.engine_lost_message("t", "node"), StopReason.LEASE_EXPIRED
+    assert (State.FAILED, lost) == final_status(StopReason.NODE_SHUTDOWN, State.SHUTDOWN)
+    assert (State.FAILED, lost) == final_status(expired, State.FAILED, lost)
+    text = conditions.TaskCondition.LEASE_EXPIRED.text()
+    assert (State.FAILED, text) == final_status(expired, State.COMPLETE)
+    assert (State.SHUTDOWN, "") == final_status(StopReason.REQUESTED, State.SHUTDOWN)
+    assert (State.COMPLETE, "") == final_status(StopReason.EXITED, State.COMPLETE)

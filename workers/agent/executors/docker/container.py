@@ -13,6 +13,7 @@ from docker.utils import parse_repository_tag
 from swarmd import api
 from swarmd.api import defaults, networks, tasks, times
 from swarmd.api.enums import enum_name
+from swarmd.api.lifecycle import health_checks
 from swarmd.api.scheduling import resources
 from swarmd.state import engine_bridges
 from swarmd.state.engine_bridges import container_mac
@@ -90,7 +91,9 @@ def config(
         body["Cmd"] = list(spec.args)
     if spec.stop_signal:
         body["StopSignal"] = spec.stop_signal
-    if spec.HasField("healthcheck"):
+    if health_checks.request_of(task):  # The agent's check replaces that of the image.
+        body["Healthcheck"] = {"Test": ["NONE"]}
+    elif spec.HasField("healthcheck"):
         body["Healthcheck"] = _health_check(spec.healthcheck)
     return body
 

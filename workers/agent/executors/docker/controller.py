@@ -3,14 +3,15 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import defaults, tasks
+from swarmd.api.conditions import StopReason
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
+from swarmd.concurrency import Watched, first_of, time_limit
 from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.task_dirs import TaskDirs
@@ -46,6 +47,7 @@ from workers.agent.executors.errors import (
     TemporaryError,
 )
 from workers.agent.executors.exec import ExecProcess
+from workers.agent.executors.health import Health, HealthState, Processes, Updates
 from workers.agent.executors.payloads import Payloads
 from workers.agent.executors.templates import expand_spec
 
@@ -102,6 +104,7 @@ class DockerController:
         self._pid = task.status.container.pid
         self._progress = outages.progress_of(task.status)
         self._reported_outage: float | None = None
+        self._seen = Watched(ContainerState("", "unknown", 0, 0))
 
     async def update(self, task: api.Task) -> None:
         self._task = task
@@ -111,12 +114,39 @@ class DockerController:
         await self._across_outages(self._prepare)
 
     async def start(self) -> None:
-        """Start the container and wait until it is healthy."""
-        await self._across_outages(self._start_and_wait)
+        await self._across_outages(self._start_once)
 
     async def wait(self) -> None:
-        """Wait for the container to exit. Stop it and raise if it becomes unhealthy."""
         await self._across_outages(self._supervise, is_quiet=True)
+
+    async def wait_stop_reason(self) -> tuple[StopReason, str] | None:
+        if not self._task.spec.container.mounts:
+            return None
+        if socket := await asyncio.to_thread(self._context.sockets.find, self._task.id):
+            await self._seen.wait_until(lambda: self._seen.value.pid)
+            await wait_relay_exit(socket)
+            with suppress(GoneError, TemporaryError):
+                await self._state()
+            if not self._seen.value.has_exited:
+                error = tasks.engine_lost_message(self._task.id, "Docker socket relay")
+                return StopReason.LOST, error
+        return None
+
+    async def watch_health(self, initial: Health) -> Updates | None:  # noqa: ARG002 - the engine has it
+        async def follow() -> Updates:
+            while True:
+                changed, current = self._seen.next, self._seen.value
+                if current.has_health_check and not current.has_exited:
+                    yield Health(HealthState(current.health), output=current.health_output)
+                await changed.wait()
+
+        await self._seen.wait_until(lambda: self._seen.value.id)
+        return follow() if self._seen.value.has_health_check else None
+
+    async def processes(self) -> Processes:
+        await self._seen.wait_until(lambda: self._seen.value.id)
+        is_rootless = "rootless" in self._context.features().security
+        return processes.locate(self._seen.value, is_rootless=is_rootless)
 
     async def shutdown(self) -> None:
         """Send the stop signal, then SIGKILL after the grace period, and wait for the exit."""
@@ -219,15 +249,9 @@ class DockerController:
                 if not is_quiet and self._reported_outage != self._engine.outage_start:
                     self._reported_outage = self._engine.outage_start
                     raise InProgressError(self._engine.error) from error
-            lost = asyncio.ensure_future(self._wait_lost())
-            reachable = asyncio.ensure_future(self._engine.wait_reachable())
-            try:
-                await asyncio.wait([lost, reachable], return_when=asyncio.FIRST_COMPLETED)
-            finally:
-                lost.cancel()
-                reachable.cancel()
-            if lost.done() and self._engine.outage_start is not None:
-                if not lost.result():
+            has_exited = await first_of(self._engine.wait_reachable(), self._wait_lost())
+            if has_exited is not None and self._engine.outage_start is not None:
+                if not has_exited:
                     self._context.on_abandon(self._task.id)
                 await self._mark_exited()
                 raise EngineLostError(self._task.id)
@@ -267,29 +291,30 @@ class DockerController:
             await self._context.networks.connect(self._name, self._dependencies.networks)
         await self._dns.prepare(spec)
 
-    async def _start_and_wait(self) -> None:
+    async def _start_once(self) -> None:
         current = await self._state()
         if current.is_created or await self._is_marked(RunMarker.DISCARDED, current):
             await self._start()
-        elif current.has_exited or current.health != "starting":
+            await self._follow_runs(lambda _: True)
+        else:
             raise AlreadyStartedError(f"task {self._task.id} was already started")
-        current = await self._follow_runs(lambda s: s.has_exited or s.health != "starting")
-        if current.has_health_check:
-            await self._raise_if_failed(current)
 
     async def _supervise(self) -> None:
         self._progress = Progress.STARTED
         try:
             if not (self._container_id and self._context.processes.are_visible):
                 await self._state()  # An adopted container has not been observed yet.
-            current = await self._monitor()
+            current = await self._follow_runs(lambda s: s.has_exited)
             while current.has_exited and await self._is_restarted():
-                current = await self._monitor()
+                current = await self._follow_runs(lambda s: s.has_exited)
         except GoneError:  # A renamed container may still be running.
             await self._mark_exited()
             raise
-        await self._raise_if_failed(current)
+        is_lost = await self._is_marked(RunMarker.INTERRUPTED, current)
+        is_lost = is_lost or await self._engine.was_stopped_by_engine(current)
         await self._mark_exited()
+        if error := EngineLostError(self._task.id) if is_lost else state.exit_error(current):
+            raise error
 
     async def _shut_down(self) -> None:
         try:
@@ -298,27 +323,6 @@ class DockerController:
         except GoneError:
             log.debug("nothing to shut down", extra=fields(task=self._name))
         await self._mark_exited()
-
-    async def _monitor(self) -> ContainerState:
-        """Wait until the container exits or is unhealthy. Fail it if its Docker socket breaks."""
-
-        def has_ended(current: ContainerState) -> bool:
-            return current.has_exited or current.health == "unhealthy"
-
-        socket = await asyncio.to_thread(self._context.sockets.find, self._task.id)
-        if socket is None:
-            return await self._follow_runs(has_ended)
-        ended = asyncio.ensure_future(self._follow_runs(has_ended))
-        relay_exited = asyncio.ensure_future(wait_relay_exit(socket))
-        try:
-            await asyncio.wait({ended, relay_exited}, return_when=asyncio.FIRST_COMPLETED)
-            if ended.done() or has_ended(await self._state()):
-                return await ended
-        finally:
-            ended.cancel()
-            relay_exited.cancel()
-        await self._shut_down()
-        raise ExecutorError(tasks.engine_lost_message(self._task.id, "Docker socket relay"))
 
     async def _exists(self) -> bool:
         """Return whether the container exists. Raise RejectedError on a name conflict."""
@@ -445,28 +449,12 @@ class DockerController:
         log.info("container was restarted manually", extra=fields(task=self._name))
         return True
 
-    async def _raise_if_failed(self, current: ContainerState) -> None:
-        """Raise if the container failed or is unhealthy. Stop an unhealthy container first."""
-        if current.has_exited and (
-            await self._is_marked(RunMarker.INTERRUPTED, current)
-            or await self._engine.was_stopped_by_engine(current)
-        ):
-            await self._mark_exited()
-            raise EngineLostError(self._task.id)
-        is_unhealthy = not current.has_exited and current.health == "unhealthy"
-        if is_unhealthy:
-            log.info("stopping an unhealthy container", extra=fields(task=self._name))
-            await self._shut_down()
-            current = replace(await self._state(), health_output=current.health_output)
-        if current.has_exited and (error := state.exit_error(current, is_unhealthy=is_unhealthy)):
-            await self._mark_exited()
-            raise error
-
     async def _stop(self, current: ContainerState) -> None:
         if current.has_exited or current.is_created:
             return
         await self._kill(current.stop_signal or _DEFAULT_STOP_SIGNAL)
-        if not await self._exits_within(defaults.stop_grace(self._task.spec)):
+        grace = defaults.stop_grace(self._task.spec)
+        if not await first_of(self._wait_exited(), self._context.clock.sleep(grace)):
             await self._kill("SIGKILL")
             await self._wait_exited()
 
@@ -475,18 +463,6 @@ class DockerController:
             await self._engine.call(lambda client: client.kill(self._name, signal))
         except ConflictError:
             log.debug("container is not running", extra=fields(task=self._name))
-
-    async def _exits_within(self, seconds: float) -> bool:
-        exited = asyncio.ensure_future(self._wait_exited())
-        timer = asyncio.ensure_future(self._context.clock.sleep(seconds))
-        try:
-            await asyncio.wait({exited, timer}, return_when=asyncio.FIRST_COMPLETED)
-            if exited.done():
-                await exited
-            return exited.done()
-        finally:
-            exited.cancel()
-            timer.cancel()
 
     async def _wait_started(self) -> None:
         with self._engine.watch(self._task.id) as changed:
@@ -511,13 +487,18 @@ class DockerController:
         return await self._wait(lambda s: s.has_exited or s.is_created)
 
     async def _wait(self, until: Callable[[ContainerState], bool]) -> ContainerState:
-        return await self._observe(await self._engine.wait(self._name, self._task.id, until))
+        def is_reached(current: ContainerState) -> bool:
+            self._seen.set(current)
+            return until(current)
+
+        return await self._observe(await self._engine.wait(self._name, self._task.id, is_reached))
 
     async def _state(self) -> ContainerState:
         return await self._observe(await self._engine.state(self._name))
 
     async def _observe(self, current: ContainerState) -> ContainerState:
         """Remember what is needed to find the container's processes without the engine."""
+        self._seen.set(current)
         self._container_id, self._pid = current.id, current.pid
         if current.pid:
             self._progress = Progress.STARTED

@@ -21,6 +21,7 @@ from swarmd.state.mirror import MirroredFile
 from swarmd.state.state_dir import StateDir
 from swarmd.system import libc
 from workers.agent.executors.docker.state import ContainerState
+from workers.agent.executors.health import Processes
 
 _RETRY_SECONDS: Final = 1.0
 
@@ -45,17 +46,29 @@ class ContainerProcesses:
                 await asyncio.to_thread(self._record.write, namespace)
 
 
+def locate(container: ContainerState, *, is_rootless: bool) -> Processes:
+    """Describe a container. On this host, another engine's PIDs and addresses mean nothing."""
+    is_visible = _belongs_to(container.pid, container.id)
+    return Processes(
+        pid=container.pid if is_visible else 0,
+        started_at=container.started[0] + container.started[1] / 1e9,
+        container_id=container.id,
+        has_own_network=not container.uses_host_network,
+        address=container.address if is_visible and not is_rootless else "",
+    )
+
+
 @contextlib.contextmanager
-def network_namespace(container: ContainerState) -> Iterator[int]:
+def network_namespace(pid: int, container_id: str) -> Iterator[int]:
     """Open a container's network namespace. Raise ProcessLookupError if it is not visible."""
     try:
-        descriptor = os.open(f"/proc/{container.pid}/ns/net", os.O_RDONLY)
+        descriptor = os.open(f"/proc/{pid}/ns/net", os.O_RDONLY)
     except FileNotFoundError as error:
-        raise ProcessLookupError(container.pid) from error
+        raise ProcessLookupError(pid) from error
     try:
         is_host = os.path.samestat(os.fstat(descriptor), Path("/proc/self/ns/net").stat())
-        if is_host or not _belongs_to(container.pid, container.id):
-            raise ProcessLookupError(container.pid)
+        if is_host or not _belongs_to(pid, container_id):
+            raise ProcessLookupError(pid)
         yield descriptor
     finally:
         os.close(descriptor)

@@ -4,11 +4,13 @@ The engine ignores unknown fields and drops limits that its kernel lacks. Withou
 task would silently run without the settings it requested.
 """
 
+import copy
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.api.lifecycle import health_checks
 from workers.agent.executors.errors import RejectedError
 
 _Version = tuple[int, ...]
@@ -81,6 +83,11 @@ def parse_features(info: Mapping[str, Any], api_version: str, *, is_local: bool)
 
 def check(task: api.Task, spec: api.ContainerSpec, features: EngineFeatures) -> None:
     """Raise RejectedError for the first field that the engine does not support."""
+    if health_checks.request_of(task):
+        if not features.is_local:
+            raise RejectedError("healthcheck: use a command, because the engine is on another host")
+        spec = copy.deepcopy(spec)
+        spec.ClearField("healthcheck")  # The engine does not receive it.
     for problem in (*_problems(spec, features), *_missing_limits(task, spec, features)):
         raise RejectedError(problem)
 

@@ -7,7 +7,7 @@ from typing import Any, Final
 from swarmd import api
 from workers.agent.executors.docker import timestamps
 from workers.agent.executors.docker.timestamps import Timestamp
-from workers.agent.executors.errors import ExecutorError, ExitError
+from workers.agent.executors.errors import ExitError
 
 _EXITED_STATUSES: Final = ("exited", "dead")
 _DEFAULT_RETRIES: Final = 3  # Docker's default if neither the spec nor the image sets a value.
@@ -28,6 +28,8 @@ class ContainerState:
     stop_signal: str = ""
     tty: bool = False
     started: Timestamp = (0, 0)
+    uses_host_network: bool = False
+    address: str = ""
 
     @property
     def is_created(self) -> bool:
@@ -40,7 +42,7 @@ class ContainerState:
 
     @property
     def has_health_check(self) -> bool:
-        return self.health not in ("", "none")
+        return self.health in ("starting", "healthy", "unhealthy")
 
     def to_status(self) -> api.ContainerStatus:
         return api.ContainerStatus(container_id=self.id, pid=self.pid, exit_code=self.exit_code)
@@ -51,6 +53,7 @@ def read(inspected: Mapping[str, Any]) -> ContainerState:
     state, config = inspected["State"], inspected["Config"]
     health = state.get("Health") or {}
     checks = health.get("Log") or [{}]
+    networks = (inspected.get("NetworkSettings") or {}).get("Networks") or {}
     return ContainerState(
         id=inspected["Id"],
         status=state["Status"],
@@ -63,6 +66,8 @@ def read(inspected: Mapping[str, Any]) -> ContainerState:
         stop_signal=config.get("StopSignal") or "",
         tty=config.get("Tty", False),
         started=timestamps.parse(state.get("StartedAt", "")) or (0, 0),
+        uses_host_network="host" in networks,
+        address=(networks.get("bridge") or {}).get("IPAddress", ""),
     )
 
 
@@ -79,22 +84,10 @@ def _health_status(health: Mapping[str, Any], check: Mapping[str, Any]) -> str:
     return status
 
 
-def exit_error(state: ContainerState, *, is_unhealthy: bool = False) -> ExecutorError | None:
+def exit_error(state: ContainerState) -> ExitError | None:
     """Return the error for an exited container, or None if it succeeded."""
-    cause = _cause(state, is_unhealthy=is_unhealthy)
-    if state.exit_code:
-        message = f"task: non-zero exit ({state.exit_code})"
-        return ExitError(state.exit_code, f"{message}: {cause}" if cause else message)
-    return ExecutorError(f"task: {cause}") if is_unhealthy else None
-
-
-def _cause(state: ContainerState, *, is_unhealthy: bool) -> str:
-    if is_unhealthy:
-        return (
-            f"unhealthy container: {state.health_output}"
-            if state.health_output
-            else "unhealthy container"
-        )
-    if state.out_of_memory:
-        return "out of memory: it reached its memory limit"
-    return state.failure
+    if not state.exit_code:
+        return None
+    cause = "out of memory: it reached its memory limit" if state.out_of_memory else state.failure
+    message = f"task: non-zero exit ({state.exit_code})"
+    return ExitError(state.exit_code, f"{message}: {cause}" if cause else message)

@@ -8,8 +8,8 @@ from typing import Any
 
 from swarmd.launcher import python_command
 from workers.agent.executors.errors import TemporaryError
+from workers.agent.executors.health import HealthCheck, Result
 from workers.agent.executors.supervisor import command, lookup, private_supervisord
-from workers.agent.executors.supervisor.health import HealthCheck, Result
 from workers.agent.executors.supervisor.leftovers import (
     INSTANCE_VARIABLE,
     TASK_VARIABLE,

@@ -11,21 +11,20 @@ from collections.abc import (
     Collection,
     Coroutine,
 )
-from contextlib import aclosing
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import conditions, tasks, times
-from swarmd.api.conditions import TaskLabel
-from swarmd.api.lifecycle import node_loss, reloads
+from swarmd.api.conditions import StopReason, TaskLabel
+from swarmd.api.lifecycle import node_loss, overlap, reloads
 from swarmd.api.protos.exec_pb2 import ExecRequest
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.concurrency import background, time_limit
 from swarmd.state.task_dirs import TaskDirs
+from workers.agent.executors import health
 from workers.agent.executors.errors import (
     AlreadyStartedError,
     ExecutorError,
@@ -33,13 +32,12 @@ from workers.agent.executors.errors import (
     GoneError,
     InProgressError,
     RejectedError,
-    RestartRequestedError,
-    TemporaryError,
+    StoppedError,
 )
 from workers.agent.executors.exec import ExecProcess
+from workers.agent.executors.health import Health, HealthCheck
 from workers.agent.executors.path_calls import HungPathError
 from workers.agent.executors.supervisor import (
-    health,
     main_process,
     output,
     program,
@@ -47,17 +45,15 @@ from workers.agent.executors.supervisor import (
 )
 from workers.agent.executors.supervisor.checks import Checks
 from workers.agent.executors.supervisor.credentials import TaskCredentials
-from workers.agent.executors.supervisor.health import Health, HealthCheck, HealthState
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.messages import (
+    RESTARTED,
     ProgramStatus,
 )
 from workers.agent.executors.supervisor.planner import Plan, Planner
 from workers.agent.executors.supervisor.task_files import TaskFiles
 from workers.agent.executors.supervisor.task_network import TaskNetwork
-from workers.common.reconcile import Failures
 
-_CHECK_RETRY_SECONDS: Final = 1.0
 _STOP_STATES: Final = ("STOPPING", "STOPPED")
 
 
@@ -90,7 +86,6 @@ class SupervisorController:
         self._checks = checks
         self._network = network
         self._lock_directories = lock_directories
-        self._stop_requested = False
         self._prepares_at_start = False
 
     async def update(self, task: api.Task) -> None:
@@ -107,7 +102,7 @@ class SupervisorController:
             self._prepares_at_start = True  # A dependency may create the missing file or user.
 
     async def start(self) -> None:
-        """Start the process, and return once it is ready and its health check has passed."""
+        """Start the process, and return once it is ready."""
         if self._prepares_at_start:
             await self._prepare()
             self._prepares_at_start = False
@@ -126,17 +121,32 @@ class SupervisorController:
         )
         if status.failure or (_main_has_exited(status) and service.notify):
             await self._raise_for_exit(await self._wait_replaceable())
-        if not _main_has_exited(status):
-            await self._watch_health(Health(), {HealthState.HEALTHY, HealthState.UNHEALTHY})
         if was_started:
             raise AlreadyStartedError(f"task {self._task.id} was already started")
 
     async def wait(self) -> None:
-        """Wait for the process to exit. Stop it and raise if it becomes unhealthy."""
         async with background(self._planner.follow_paths(self._clock)):
-            if not (await self._require_status()).ended:
-                await self._watch_health(Health(HealthState.HEALTHY), {HealthState.UNHEALTHY})
             await self._raise_for_exit(await self._wait_replaceable())
+
+    async def wait_stop_reason(self) -> tuple[StopReason, str] | None:
+        with contextlib.suppress(GoneError):
+            status = await self._link.wait(self._task.id, lambda s: s.ended or bool(_stop_of(s)))
+            return None if status.ended else _stop_of(status)
+        return None
+
+    async def watch_health(self, initial: Health) -> health.Updates | None:
+        config = self._task.spec.container.healthcheck
+        if not (argv := program.health_command(config)):
+            return None
+        check, clock = health.schedule(config, argv), self._clock
+        probe = partial(health.probe_until_result, partial(self._probe, check), self._task, clock)
+        started_at = (await self._require_status()).started_at
+        return health.monitor(initial, check, probe, clock, started_at)
+
+    async def processes(self) -> health.Processes:
+        status = await self._require_status()
+        cgroup = status.cgroups[0].rpartition("/")[0] if status.cgroups else ""
+        return health.Processes(status.pid, status.started_at, cgroup, self._network.port)
 
     async def shutdown(self) -> None:
         """Send the stop signal, then SIGKILL after the grace period; wait for all processes."""
@@ -178,7 +188,6 @@ class SupervisorController:
         await self.terminate()
         await self._link.release_id(self._task.id)
         await self._planner.reset()
-        self._stop_requested = False
 
     async def remove(self) -> None:
         status = await self._link.status(self._task.id)
@@ -247,9 +256,9 @@ class SupervisorController:
 
     async def _raise_for_exit(self, status: ProgramStatus) -> None:
         """Raise unless the process finished successfully. An interrupted process never has."""
-        if status.failure == RestartRequestedError.MESSAGE:
-            raise RestartRequestedError(f"task: {status.failure}")
-        was_interrupted = status.state == "STOPPED" and not self._stop_requested
+        if status.failure == RESTARTED:
+            raise StoppedError(StopReason.RESTART)
+        was_interrupted = status.state == "STOPPED"
         if was_interrupted and await self._link.is_shutting_down():
             raise _gone_error(self._task.id)
         if error := exit_error(status, options.of_task(self._task).exit_codes):
@@ -257,61 +266,12 @@ class SupervisorController:
         if was_interrupted:
             raise ExitError(status.exit_code, "task: stopped through supervisord")
 
-    async def _watch_health(self, initial: Health, states: set[HealthState]) -> None:
-        """Run health checks until the task reaches one of `states` or exits.
-
-        Raise if it fails or becomes unhealthy. An unhealthy task is stopped first.
-        """
-        check = health.parse(self._task.spec.container.healthcheck)
-        if check is None:
-            return
-        health_waiter = asyncio.create_task(self._wait_health(check, initial, states))
-        exit_waiter = asyncio.create_task(self._wait_main_exited())
-        try:
-            await asyncio.wait({health_waiter, exit_waiter}, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            for waiter in (health_waiter, exit_waiter):
-                waiter.cancel()
-            await asyncio.gather(health_waiter, exit_waiter, return_exceptions=True)
-        if not exit_waiter.cancelled():
-            exit_waiter.result()
-            await self._raise_for_exit(await self._wait_replaceable())
-            return
-        current = health_waiter.result()
-        if current.state is HealthState.UNHEALTHY:
-            await self.shutdown()
-            raise ExecutorError(_unhealthy_message(current))
-
-    async def _wait_health(
-        self, check: HealthCheck, initial: Health, states: set[HealthState]
-    ) -> Health:
-        status = await self._link.wait(self._task.id, lambda s: s.started)
-        probe = partial(self._probe, check)
-        async with aclosing(
-            health.monitor(initial, check, probe, self._clock, status.started_at)
-        ) as updates:
-            async for current in updates:
-                if current.state in states:
-                    return current
-        return initial
-
     async def _probe(self, check: HealthCheck) -> health.Result:
-        # Skip checks while an operator stops the task: a failure would cancel a restart.
-        await self._link.wait(self._task.id, lambda s: s.ended or s.state not in _STOP_STATES)
-        action = f"run the health check of task {tasks.name(self._task)}"
-        with Failures(action, self._clock, ProblemKind.TASKS) as failures:
-            while True:
-                status = await self._require_status()
-                try:
-                    child = await self._planner.check_child(check, status)
-                    return await self._checks.run(check, child)
-                except (RejectedError, HungPathError) as error:
-                    return health.Result(passed=False, output=str(error))
-                except (
-                    TemporaryError
-                ) as error:  # Not the task's fault, so it is not a failed check.
-                    failures.add(error)
-                    await self._clock.sleep(_CHECK_RETRY_SECONDS)
+        try:
+            child = await self._planner.check_child(check, await self._require_status())
+            return await self._checks.run(check, child)
+        except (RejectedError, HungPathError) as error:
+            return health.Result(passed=False, output=str(error))
 
     async def _stop(self, request_stop: Callable[[str], Coroutine[Any, Any, None]]) -> None:
         if self._files is not None:
@@ -320,7 +280,6 @@ class SupervisorController:
         if status is None or status.ended:
             await self._credentials.discard()
             return
-        self._stop_requested = True
         try:
             await request_stop(self._task.id)
             await self._wait_exited()
@@ -345,7 +304,7 @@ class SupervisorController:
     async def _wait_replaceable(self) -> ProgramStatus:
         """Wait until the main process has exited and another task can take its place."""
         status = await self._wait_main_exited()
-        if not (status.ended or survivors.must_finish(self._task)):
+        if not (status.ended or overlap.must_finish(self._task)):
             status = await self._wait_briefly(lambda s: s.ended)
             if killed := await asyncio.to_thread(survivors.kill_listeners, status.survivors):
                 status = await self._wait_briefly(lambda s: killed.isdisjoint(s.survivors))
@@ -385,6 +344,18 @@ def _main_has_exited(status: ProgramStatus) -> bool:
     return status.ended or bool(status.survivors)
 
 
+def _stop_of(status: ProgramStatus) -> tuple[StopReason, str] | None:
+    """Return why a program that has not ended is stopping, or must stop."""
+    if status.survivors:
+        return StopReason.EXITED, ""
+    if status.started and status.state in _STOP_STATES:
+        is_unready = status.failure not in ("", RESTARTED)
+        return StopReason.NOT_READY if is_unready else StopReason.EXTERNAL, ""
+    if status.watchdog_failure:
+        return StopReason.WATCHDOG, f"task: unhealthy: {status.watchdog_failure}"
+    return None
+
+
 def _waits_for_dependencies(task: api.Task) -> bool:
     """Return whether the task's dependencies may still have to run.
 
@@ -422,11 +393,6 @@ def _signal_name(number: int) -> str:
         return signal.Signals(number).name
     except ValueError:
         return f"signal {number}"
-
-
-def _unhealthy_message(current: Health) -> str:
-    detail = f": {current.output}" if current.output else ""
-    return f"task: unhealthy: {current.failures} health checks failed in a row{detail}"
 
 
 def _gone_error(task_id: str) -> GoneError:

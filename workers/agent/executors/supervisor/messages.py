@@ -19,6 +19,9 @@ from dataclasses import MISSING, dataclass, field, fields, replace
 from enum import StrEnum
 from typing import Any, Final, NamedTuple, Self
 
+RESTARTED: Final = "restarted through supervisord"
+"""The `failure` of a program that an operator has stopped and started."""
+
 
 @dataclass(frozen=True, slots=True)
 class Limits:
@@ -122,6 +125,7 @@ class ProgramSettings:
     path_rules: list[PathRule] = field(default_factory=list)
     sandbox: bool = False  # use Landlock, and PID and IPC namespaces
     stop_command: str = ""
+    watchdog: float = 0.0  # the longest time between two WATCHDOG=1; 0 disables it
 
     def to_dict(self) -> dict[str, Any]:
         """Return the non-default fields, plus `limits`, which the 0.1.0 plugin requires."""
@@ -168,6 +172,7 @@ class ProgramStatus:
     announced_pid: int = 0  # from MAINPID= in a notification; not verified
     survivors: list[int] = field(default_factory=list)  # after the main process exited by itself
     stop_problem: str = ""  # why the stop was not graceful
+    watchdog_failure: str = ""  # the agent stops such a program
 
     def to_dict(self) -> dict[str, Any]:
         values = _fields(self).items()
@@ -220,13 +225,13 @@ class PluginInfo:
         return cls(received["version"], frozenset(received["settings"]))
 
 
-_ADDED_STATUS: Final = ("announced_pid", "survivors", "stop_problem")
+_ADDED_STATUS: Final = ("announced_pid", "survivors", "stop_problem", "watchdog_failure")
 _ADDED_SETTINGS: Final = frozenset(  # Settings introduced after 0.1.0.
     {
         "exit_codes",
         *("stop_as_group", "umask", "nice", "capability_add", "capability_drop", "notify"),
         *("notify_timeout", "runtime_directories", "runtime_directory_mode", "wait_for_children"),
-        *("log_targets", "path_rules", "sandbox", "stop_command"),
+        *("log_targets", "path_rules", "sandbox", "stop_command", "watchdog"),
     }
 )
 FIRST_PLUGIN: Final = PluginInfo(  # This version has no `getPlugin` method.

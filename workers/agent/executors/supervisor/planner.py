@@ -26,6 +26,7 @@ from workers.agent.executors.errors import (
     TemporaryError,
 )
 from workers.agent.executors.exec import ExecProcess
+from workers.agent.executors.health import HealthCheck
 from workers.agent.executors.path_calls import STALL_SECONDS, TaskCalls, probe
 from workers.agent.executors.supervisor import (
     directories,
@@ -36,7 +37,6 @@ from workers.agent.executors.supervisor import (
 )
 from workers.agent.executors.supervisor.checks import build_child
 from workers.agent.executors.supervisor.credentials import TaskCredentials
-from workers.agent.executors.supervisor.health import HealthCheck
 from workers.agent.executors.supervisor.host import ProcessHost
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.log_targets import check_files

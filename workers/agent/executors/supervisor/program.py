@@ -231,6 +231,7 @@ def settings(
         runtime_directories=context.runtime_directories,
         runtime_directory_mode=service.runtime_directory_mode,
         notify=service.notify,
+        watchdog=service.watchdog or 0.0,
         notify_timeout=service.notify_timeout if service.notify else 0.0,
         wait_for_children=service.wait_for_children,
     )

@@ -12,8 +12,6 @@ from typing import Any, Final
 import psutil
 
 from swarmd import api
-from swarmd.api import tasks
-from swarmd.api.runtime import data_locks
 from swarmd.api.settings import options
 from swarmd.api.settings.option_types import NodeLoss
 from workers.agent.executors.supervisor.isolation import is_isolated
@@ -23,22 +21,8 @@ WAIT_SECONDS: Final = 1.0
 _FIRST_EPHEMERAL_PORT: Final = 32768
 
 
-def must_finish(task: api.Task) -> bool:
-    """Return whether the task waits for all of them, and kills none before its grace period."""
-    values = options.of_task(task)
-    has_data = (
-        data_locks.has_data(values)
-        or bool(values.writable_path)
-        or any(
-            mount.type != api.Mount.TMPFS and not mount.readonly
-            for mount in task.spec.container.mounts
-        )
-    )
-    return tasks.belongs_to_job(task) or (has_data and not values.shared_data)
-
-
 def may_overlap(task: api.Task) -> bool:
-    """Return whether any other task can be reported as exited while some of them remain."""
+    """Return whether a task without data can be reported as exited while some of them remain."""
     # The packet filter covers only tasks that have not exited.
     return options.of_task(task).node_loss is NodeLoss.REPLACE and not is_isolated(task)
 
@@ -49,13 +33,13 @@ def kill_listeners(pids: Iterable[int]) -> set[int]:
     for pid in pids:
         with contextlib.suppress(psutil.Error):
             process = psutil.Process(pid)
-            if any(map(_is_server_socket, process.net_connections("all"))):
+            if any(map(is_server_socket, process.net_connections("all"))):
                 process.kill()
                 killed.add(pid)
     return killed
 
 
-def _is_server_socket(connection: Any) -> bool:
+def is_server_socket(connection: Any) -> bool:
     if connection.family == socket.AF_UNIX:
         return bool(connection.laddr.startswith("/"))
     if connection.type == socket.SOCK_DGRAM and connection.laddr and not connection.raddr:

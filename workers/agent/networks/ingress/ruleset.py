@@ -18,6 +18,7 @@ from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Address
 from typing import Final
 
+from swarmd.api.lifecycle.health_checks import PACKET_MARK
 from workers.agent.networks.ingress import plan
 from workers.agent.networks.ingress.listeners import ANY_ADDRESS
 from workers.agent.networks.ingress.plan import Peer, Plan, PublishedPort
@@ -189,7 +190,9 @@ def _build_fixed_chains(plan: Plan) -> dict[str, Chain]:
         ),
         # Entry points for incoming and for locally opened connections.
         "sw-arriving": Chain(arriving, "type nat hook prerouting priority -105;"),
-        "sw-asking": Chain((dispatch,), "type nat hook output priority -105;"),
+        "sw-asking": Chain(
+            (f"meta mark != {PACKET_MARK:#x} {dispatch}",), "type nat hook output priority -105;"
+        ),
         # Assign conntrack zones before connection tracking runs.
         "sw-early": Chain(
             (

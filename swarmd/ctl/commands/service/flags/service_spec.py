@@ -94,6 +94,7 @@ def merge(spec: api.ServiceSpec, flags: Flags) -> None:
     if flags.get("force"):
         spec.task.force_update += 1
     for step in (
+        _remove_replaced_check,
         _merge_annotations,
         _merge_service_options,
         merge_mode,
@@ -224,6 +225,15 @@ def _credential_spec(container: api.ContainerSpec, text: str) -> None:
             param_hint="--credential-spec",
         )
     setattr(container.privileges.credential_spec, kind, value)
+
+
+def _remove_replaced_check(spec: api.ServiceSpec, flags: Flags) -> None:
+    """Remove the service's health check if the flags set one, because it can have only one."""
+    if any(map(flags.get, ("no_healthcheck", "health_cmd", "health_http", "health_tcp"))):
+        if test := spec.task.container.healthcheck.test:
+            del test[:]
+        for name in ("health_http", "health_tcp"):
+            spec.annotations.labels.pop(OPTIONS[name].label, None)
 
 
 def _merge_health_check(spec: api.ServiceSpec, flags: Flags) -> None:

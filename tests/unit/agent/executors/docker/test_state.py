@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from workers.agent.executors.docker import state
-from workers.agent.executors.errors import ExecutorError, ExitError
+from workers.agent.executors.errors import ExitError
 
 
 def inspect_response(**changes: Any) -> dict[str, Any]:
@@ -55,8 +55,3 @@ def test_unhealthy_requires_enough_failed_checks(streak: int, retries: int, heal
 
 def test_zero_exit_is_not_an_error() -> None:
     assert state.exit_error(state.read(inspect_response(Status="exited"))) is None
-
-
-def test_unhealthy_container_fails_despite_a_zero_exit() -> None:
-    error = state.exit_error(state.read(inspect_response(Status="exited")), is_unhealthy=True)
-    assert (ExecutorError, "task: unhealthy container") == (type(error), str(error))

@@ -88,7 +88,7 @@ class TaskDns:
         with (
             self._warn_on_failure(),
             contextlib.suppress(ProcessLookupError),
-            processes.network_namespace(current) as namespace,
+            processes.network_namespace(current.pid, current.id) as namespace,
         ):
             await redirect.install(namespace, await self._node_address())
         self._redirected_pid = current.pid

@@ -26,7 +26,11 @@ class TaskGroup(ProcessGroup):  # type: ignore[misc]
 
     def transition(self) -> None:
         # Most tasks are skipped in each iteration. A transition can remove a task from the table.
-        changing = [task for task in self.processes.values() if task.state in _TRANSITIONAL_STATES]
+        changing = [
+            task
+            for task in self.processes.values()
+            if task.state in _TRANSITIONAL_STATES or task.settings.watchdog
+        ]
         for process in changing:
             with process.config.owner.guard(process):
                 process.transition()

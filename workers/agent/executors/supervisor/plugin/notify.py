@@ -1,6 +1,6 @@
 """The receiving end of sd_notify(3) for one task.
 
-Runs inside supervisord, so a task can report readiness while the agent restarts.
+Runs inside supervisord, so readiness and the watchdog do not depend on the agent.
 """
 
 import math
@@ -10,6 +10,8 @@ import struct
 import time
 from collections.abc import Callable
 from typing import Final
+
+from workers.agent.executors.supervisor.messages import ProgramSettings
 
 _CREDENTIALS: Final = struct.Struct("iII")  # struct ucred: PID, UID, GID
 _MAX_MESSAGE_BYTES: Final = 4096
@@ -25,19 +27,38 @@ class NotifySocket:
 
     def __init__(
         self,
-        timeout: float,
+        settings: ProgramSettings,
         accepts: Callable[[int, int], bool],
         on_main_pid: Callable[[int], None],
     ) -> None:
         self._on_main_pid = on_main_pid
         self._accepts = accepts
-        self._deadline = time.monotonic() + (timeout or math.inf)
+        self._deadline = time.monotonic() + (settings.notify_timeout or math.inf)
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
         self._socket.bind("")  # The kernel picks an unused name.
         self.address: str = "@" + self._socket.getsockname()[1:].decode()
-        self.is_ready = False
+        self.is_ready = not settings.notify
         self.status = ""
+        self._has_watchdog = bool(settings.watchdog)
+        self._watchdog_seconds = settings.watchdog
+        self._fed_at = time.monotonic()
+        self._is_triggered = False
+
+    @property
+    def watchdog_remaining(self) -> float:
+        """The seconds until the watchdog expires."""
+        return self._fed_at + (self._watchdog_seconds or math.inf) - time.monotonic()
+
+    def watchdog_failure(self) -> str:
+        """Return why the watchdog has expired, or "" if it has not."""
+        if self.watchdog_remaining <= 0:
+            self.handle_read_event()  # supervisord itself may have been paused
+        if self._is_triggered:
+            return "the process sent WATCHDOG=trigger"
+        if self.watchdog_remaining <= 0:
+            return f"the process did not send WATCHDOG=1 for {self._watchdog_seconds:g}s"
+        return ""
 
     def has_timed_out(self) -> bool:
         return time.monotonic() > self._deadline
@@ -62,7 +83,8 @@ class NotifySocket:
             except OSError:
                 return
             pid, uid, _ = _CREDENTIALS.unpack(ancillary[0][2])
-            if (not self.is_ready or b"MAINPID=" in message) and self._accepts(pid, uid):
+            is_relevant = self._has_watchdog or not self.is_ready or b"MAINPID=" in message
+            if is_relevant and self._accepts(pid, uid):
                 self._apply(message)
 
     def handle_error(self) -> None:
@@ -75,7 +97,13 @@ class NotifySocket:
         for line in message.rstrip(b"\0").split(b"\n"):
             name, _, value = line.partition(b"=")
             if line == b"READY=1":
-                self.is_ready = True
+                self.is_ready, self._fed_at = True, time.monotonic()
+            elif line == b"WATCHDOG=1":
+                self._fed_at = time.monotonic()
+            elif line == b"WATCHDOG=trigger":
+                self._is_triggered = True
+            elif name == b"WATCHDOG_USEC" and re.fullmatch(rb"\d{1,20}", value):
+                self._watchdog_seconds, self._fed_at = int(value) / 1e6, time.monotonic()
             elif name == b"MAINPID" and re.fullmatch(rb"\d{1,9}", value):
                 self._on_main_pid(int(value))
             elif name == b"STATUS":

@@ -48,6 +48,7 @@ from workers.agent.executors.supervisor.plugin.stop_command import StopCommand
 from workers.agent.executors.supervisor.plugin.work_queue import WorkQueue
 from workers.agent.executors.supervisor.plugin.zygote import NoZygoteError, Zygote
 
+_MAX_TIMER_SECONDS: Final = 3600.0
 _SIGNAL_BASE: Final = 128
 PRIORITY: Final = 999  # supervisor's default
 KILL_TIMEOUT: Final = 2.0  # Only a process that is stuck in the kernel takes longer.
@@ -169,9 +170,9 @@ class TaskConfig(ProcessConfig):  # type: ignore[misc]
                 err: TaskOutput(process, ProcessCommunicationStderrEvent, err),
                 result: ExecDispatcher(process, result),
             }
-            if self.settings.notify:
+            if self.settings.notify or self.settings.watchdog:
                 process.notify = NotifySocket(
-                    self.settings.notify_timeout, process.is_own_sender, process.announce_main
+                    self.settings, process.is_own_sender, process.announce_main
                 )
                 dispatchers[process.notify.fileno()] = process.notify
             if self.settings.stop_command:
@@ -266,6 +267,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         self._signal_at = math.inf  # The deadline of a running stop command.
         self._stop_problems: list[str] = []
         self._announced_pid = 0
+        self._watchdog_failure = ""
         self._reaped_pid = 0
         self.survivors: list[int] = []  # The processes left after the main one exited by itself.
         self._state_at_exit = ProcessStates.RUNNING
@@ -366,6 +368,8 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         variables = {TASK_VARIABLE: self.settings.id, INSTANCE_VARIABLE: self.config.owner.instance}
         if self.notify:
             variables["NOTIFY_SOCKET"] = self.notify.address
+        if self.settings.watchdog:
+            variables["WATCHDOG_USEC"] = str(round(self.settings.watchdog * 1e6))
         cgroup_files = self.cgroup.join_files() if self.cgroup else []
         return Child(self.settings, variables, cgroup_files, self.parent)
 
@@ -394,6 +398,17 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
                 self.shut_down()
         elif self.exec_finished:
             super().transition()
+        if self.settings.watchdog and self.state == ProcessStates.RUNNING:
+            self._check_watchdog()
+
+    def _check_watchdog(self) -> None:
+        """Report an expired watchdog. The agent withdraws the task before it stops it."""
+        assert self.notify is not None
+        if (failure := self.notify.watchdog_failure()) != self._watchdog_failure:
+            self._watchdog_failure = failure
+            self.config.owner.on_change(self)
+        if not failure:
+            self.config.owner.wake_within(min(self.notify.watchdog_remaining, _MAX_TIMER_SECONDS))
 
     def _kill_overdue(self) -> None:
         if self.is_killed and self.config.options.is_denied:
@@ -594,4 +609,5 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             announced_pid=self._announced_pid,
             survivors=self.survivors,
             stop_problem="; ".join(self._stop_problems),
+            watchdog_failure=self._watchdog_failure,
         )

@@ -20,10 +20,14 @@ from supervisor import events
 from supervisor.medusa.asyncore_25 import ExitNow
 from supervisor.states import RUNNING_STATES, ProcessStates, SupervisorStates
 
-from workers.agent.executors.errors import RestartRequestedError
 from workers.agent.executors.supervisor.cgroup import CgroupTree
 from workers.agent.executors.supervisor.leftovers import sweep
-from workers.agent.executors.supervisor.messages import Changes, HostInfo, ProgramSettings
+from workers.agent.executors.supervisor.messages import (
+    RESTARTED,
+    Changes,
+    HostInfo,
+    ProgramSettings,
+)
 from workers.agent.executors.supervisor.plugin import manual_restarts
 from workers.agent.executors.supervisor.plugin.descendants import Descendants
 from workers.agent.executors.supervisor.plugin.groups import TaskGroups
@@ -203,7 +207,7 @@ class Tasks:
         self._descendants.kill(process)
 
     def restart(self, process: TaskProcess) -> manual_restarts.PendingRestart:
-        process.failure = RestartRequestedError.MESSAGE
+        process.failure = RESTARTED
         self._release(process)
         return manual_restarts.PendingRestart(partial(self.processes.get, process.settings.id))
 

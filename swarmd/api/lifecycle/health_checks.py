@@ -1,0 +1,70 @@
+"""The built-in HTTP and TCP health checks of a service."""
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from swarmd import api
+from swarmd.api.runtime import images
+from swarmd.api.settings import options
+from swarmd.api.settings.options import ServiceOptions
+from swarmd.errors import InvalidArgumentError
+
+PACKET_MARK: Final = 0x5F000000
+"""The firewall mark of a check's connection, which the routing mesh must not redirect."""
+
+
+class Request(NamedTuple):
+    """What a built-in check sends. A TCP check has no path."""
+
+    port: int
+    """0 stands for the port that the node allocated for the task."""
+    path: str = ""
+    host: str = ""
+
+
+def has_built_in(values: ServiceOptions) -> bool:
+    return values.health_http is not None or values.health_tcp is not None
+
+
+def has_check(task: api.Task) -> bool:
+    """Return whether the spec has a health check of any kind. An image may have its own."""
+    test = task.spec.container.healthcheck.test
+    return test[0] != "NONE" if test else has_built_in(options.of_task(task))
+
+
+def request_of(task: api.Task) -> Request | None:
+    """Return the task's built-in check, if it has one."""
+    values, container = options.of_task(task), task.spec.container
+    if container.healthcheck.test or not has_built_in(values):
+        return None
+    return _request(values, container, task.endpoint.ports)
+
+
+def check_spec(spec: api.ServiceSpec) -> None:
+    """Raise InvalidArgumentError if a built-in check has no port, or is not the only check."""
+    values, container = options.of_service(spec), spec.task.container
+    if not has_built_in(values):
+        return
+    option = options.OPTIONS["health_http" if values.health_http else "health_tcp"]
+    if values.health_http and values.health_tcp is not None:
+        raise InvalidArgumentError(f"{option.label} conflicts with swarmd.health-tcp: remove one")
+    if container.healthcheck.test[:1] not in ([], ["NONE"]):
+        raise InvalidArgumentError(f"{option.label} conflicts with a health command: remove one")
+    if _request(values, container, spec.endpoint.ports) is None:
+        raise InvalidArgumentError(
+            f"{option.label} needs a port, such as {option.example}, unless the service uses"
+            " --auto-port or publishes exactly one TCP port"
+        )
+
+
+def _request(
+    values: ServiceOptions, container: api.ContainerSpec, published: Iterable[api.PortConfig]
+) -> Request | None:
+    port, path = values.health_http or (values.health_tcp or 0, "")
+    targets = {item.target_port for item in published if item.protocol == api.PortConfig.TCP}
+    if values.auto_port and images.is_host(container.image):
+        # The allocated port takes the place of the published ports' target.
+        return Request(0 if port in targets else port, path, values.health_host)
+    if port or len(targets) == 1:
+        return Request(port or targets.pop(), path, values.health_host)
+    return None

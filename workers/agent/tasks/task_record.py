@@ -1,0 +1,124 @@
+"""A task's assignment, state and status, which only change together."""
+
+from collections.abc import Callable
+
+from swarmd import api
+from swarmd.api import conditions, tasks, times
+from swarmd.api.conditions import StopReason, TaskLabel
+from swarmd.api.lifecycle import reloads
+from swarmd.clock import Clock
+from swarmd.concurrency import Changes
+from swarmd.logs import fields, get_logger
+from workers.agent.tasks import task_steps
+from workers.agent.tasks.reloads import mask_error
+from workers.agent.tasks.task_steps import Lifecycle
+
+log = get_logger(__name__)
+
+
+class TaskRecord(Changes):
+    """The agent's knowledge of one task. It calls `on_status` after each new status."""
+
+    def __init__(self, task: api.Task, on_status: Callable[[], None], clock: Clock) -> None:
+        super().__init__()
+        self.task = task
+        self.status = task.status
+        self.state = Lifecycle.of(task)
+        self.uptime = 0.0
+        self._on_status = on_status
+        self._clock = clock
+        age = max(0.0, clock.now() - times.seconds(task.status.timestamp))
+        self._status_at = clock.monotonic() - age
+
+    @property
+    def status_age(self) -> float:
+        return self._clock.monotonic() - self._status_at
+
+    def snapshot(self) -> api.Task:
+        """Return a copy of the task with its newest status."""
+        task = api.Task()
+        task.CopyFrom(self.task)
+        task.status.CopyFrom(self.status)
+        return task
+
+    def change(self, state: Lifecycle, verdict: str = "") -> None:
+        """Replace the state. A new stop reason becomes part of the status."""
+        before, self.state = self.state, state
+        if state.stop_reason is not before.stop_reason and state.is_started:
+            self._publish(self._build(state.observed, "", "", verdict=verdict))
+        self.notify()
+
+    def stop(self, reason: StopReason, verdict: str = "") -> None:
+        """Begin the stop sequence, unless it has begun for a reason that takes precedence."""
+        if (state := self.state.stop(reason)) != self.state:
+            verdict = mask_error(self.task, verdict)
+            log.info("task is stopping", extra=self.fields(reason=verdict or reason.value))
+            self.change(state, verdict)
+
+    def annotate(self, message: str, err: str) -> None:
+        """Change the text of the status. A running task keeps the time since which it has run."""
+        self._publish(self._build(self.status.state, message, err))
+
+    def advance(
+        self, state: task_steps.State, message: str, details: api.TaskStatus | None = None
+    ) -> None:
+        """Record the result of a step. `details` may have an error, a container and ports."""
+        if state < self.status.state:  # a new run
+            self.state, self.status = self.state.reach(state), api.TaskStatus()
+        if task_steps.is_terminal(state):
+            self.uptime = self.status_age if self.state.is_started else 0.0
+        status = self._build(state, message, details.err if details else "", details)
+        self.state = self.state.reach(status.state)
+        self._publish(status)
+        self.notify()
+
+    def expected_failure(self) -> api.TaskStatus:
+        """Return the status that a task with a verdict will end with, without its exit code."""
+        status = self._build(api.TaskState.FAILED, "", "")
+        status.timestamp.CopyFrom(times.timestamp(self._clock.now()))
+        return status
+
+    def fields(self, **pairs: object) -> dict[str, dict[str, object]]:
+        """Return the fields of a log entry about the task."""
+        state = tasks.state_name(self.status.state)
+        return fields(task=tasks.name(self.task), state=state, **pairs)
+
+    def _build(
+        self,
+        state: task_steps.State,
+        message: str,
+        err: str,
+        details: api.TaskStatus | None = None,
+        *,
+        verdict: str = "",
+    ) -> api.TaskStatus:
+        status = api.TaskStatus()
+        status.CopyFrom(self.status)
+        status.state, status.message, status.err = state, message, err
+        for name in ("container", "port_status"):
+            if details and details.HasField(name):
+                getattr(status, name).CopyFrom(getattr(details, name))
+        if reason := self.state.stop_reason:
+            if state == api.TaskState.FAILED or reason in task_steps.VERDICTS:
+                status.message = self._message_before_stop()
+            task_steps.apply_stop_reason(status, reason, self.task, verdict or self.status.err)
+        if self.state.restarts:
+            conditions.set_local_restarts(status, self.state.restarts)
+        return status
+
+    def _message_before_stop(self) -> str:
+        if self.status.state < api.TaskState.RUNNING:
+            return "starting"
+        was_reloaded = TaskLabel.RELOAD.is_set(self.task)
+        return reloads.acknowledgement(self.task) if was_reloaded else "started"
+
+    def _publish(self, status: api.TaskStatus) -> None:
+        if status == self.status:
+            return
+        keeps_time = status.state == api.TaskState.RUNNING or self.state.stop_reason
+        if status.state != self.status.state or not keeps_time:
+            self._status_at = self._clock.monotonic()
+            status.timestamp.CopyFrom(times.timestamp(self._clock.now()))
+        log.debug("task state", extra=self.fields(now=tasks.state_name(status.state)))
+        self.status = status
+        self._on_status()
