@@ -118,6 +118,7 @@ class UpdateCondition(_Condition):
 
     MONITORING = "message", "update in progress: watching {}"
     """The update waits until its first batch has run for the monitor period."""
+    HELD = "message", "waiting for unhealthy task {} to recover"
     PAUSED = "message", "update paused{}"
     TASK_FAILED = (
         "message",
@@ -135,6 +136,9 @@ class UpdateCondition(_Condition):
 class NodeCondition(_Condition):
     """A fact in the message of a node's status, or in the manager's response to its agent."""
 
+    MISSED_HEARTBEATS = "message", "heartbeat failure", "heartbeat failure(?!:)"
+    HOST_UNREACHABLE = "message", "heartbeat failure: the host is unreachable"
+    """Host probes detected the loss before the heartbeat deadline."""
     SHUTTING_DOWN = "message", "node is shutting down"
     SHUT_DOWN = "message", "node was shut down"
     RESTARTING = "message", "waiting for swarmd to start again"

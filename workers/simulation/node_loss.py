@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.conditions import TaskCondition, TaskLabel, predecessor_id
+from swarmd.api.conditions import NodeCondition, TaskCondition, TaskLabel, predecessor_id
 from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.api.settings import options
@@ -102,6 +102,8 @@ class ChangeChecker:
             has_default and nodes.announced_shutdown(node)
         )
         delay = 0.0 if is_exempt else values.node_loss_delay
+        if has_default and NodeCondition.MISSED_HEARTBEATS.holds(node.status):
+            delay /= 3  # two of the three heartbeat periods passed before the node was down
         is_early = now < self._down_since.get(node.id, -float("inf")) + delay
         if values.node_loss is NodeLoss.NEVER or is_early:
             yield "kept", f"{describe_task(task)} is replaced against its node-loss policy"

@@ -52,6 +52,7 @@ MESSAGES = {
 }
 FAILURE = "due to failure or early termination of task t1"
 UPDATES = {
+    "waiting for unhealthy task web.1.a to recover": {UpdateCondition.HELD: "web.1.a"},
     "update in progress: watching web.1 for 5 s": {UpdateCondition.MONITORING: "web.1 for 5 s"},
     f"update paused {FAILURE}": {
         UpdateCondition.PAUSED: f" {FAILURE}",
@@ -87,6 +88,9 @@ UPDATES = {
 }
 NODES = {
     "node is shutting down": NodeCondition.SHUTTING_DOWN,
+    "heartbeat failure": NodeCondition.MISSED_HEARTBEATS,
+    'heartbeat failure for node in "unknown" state': NodeCondition.MISSED_HEARTBEATS,
+    "heartbeat failure: the host is unreachable": NodeCondition.HOST_UNREACHABLE,
     "node was shut down": NodeCondition.SHUT_DOWN,
     "waiting for swarmd to start again": NodeCondition.RESTARTING,
     "node n is already running at h: this state directory is a copy; run": NodeCondition.CLONE,

@@ -516,3 +516,15 @@ async def test_kept_tasks_are_not_revisited_for_each_lost_node(plane, monkeypatc
     kept = filter(tasks.is_unreachable, plane.store.view().tasks.find(by.task_state(State.RUNNING)))
     assert len(names) == len(list(kept))
     assert sum(sizes) <= 5 * len(names)
+
+
+async def test_missed_heartbeats_count_towards_the_default_delay(plane):
+    (task,) = plane.running(await plane.deploy(service()))
+    await plane.connect("b", "c")
+    del plane.agents["a"]
+    plane.dispatcher._heartbeats.set("a", 0.0)
+    await plane.settle()
+    await plane.advance(4)
+    assert tasks.is_wanted(plane.get(task))
+    await plane.wait(2)
+    assert not tasks.is_wanted(plane.get(task))

@@ -433,9 +433,9 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         registration = self._sessions.remove(node_id)
         if registration is None:
             return
-        message = "heartbeat failure"
+        message = NodeCondition.MISSED_HEARTBEATS.text()
         if node_id in self._dead_hosts:
-            message += ": the host is unreachable"
+            message = NodeCondition.HOST_UNREACHABLE.text()
         elif not registration.session_id:
             message += ' for node in "unknown" state'
         if registration.shutdown:

@@ -5,13 +5,14 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks, times
-from swarmd.api.conditions import TaskLabel
+from swarmd.api.conditions import NodeCondition, TaskLabel
 from swarmd.api.lifecycle import node_loss
 from swarmd.api.settings import options
 from swarmd.api.settings.option_types import NodeLoss
 from swarmd.store import ReadTx, get_cluster
 
 _MAX_DEFAULT_PERIODS: Final = 3  # a shorter heartbeat period asks for faster replacement
+_RECONNECT_SECONDS: Final = 5.0
 
 
 def delay_seconds(tx: ReadTx, service: api.Service, task: api.Task) -> float:
@@ -21,10 +22,15 @@ def delay_seconds(tx: ReadTx, service: api.Service, task: api.Task) -> float:
         return 0.0
     if (explicit := node_loss.explicit_delay(service.spec)) is not None:
         return explicit
-    if nodes.announced_shutdown(tx.nodes.get(task.node_id)):
+    node = tx.nodes.get(task.node_id)
+    if nodes.announced_shutdown(node):
         return 0.0
     period = times.seconds((get_cluster(tx) or api.Cluster()).spec.dispatcher.heartbeat_period)
-    return min(values.node_loss_delay, _MAX_DEFAULT_PERIODS * period if period > 0 else math.inf)
+    delay = min(values.node_loss_delay, _MAX_DEFAULT_PERIODS * period if period > 0 else math.inf)
+    if node is not None and NodeCondition.MISSED_HEARTBEATS.holds(node.status):
+        # The node has already been gone for two or three periods, which count towards the delay.
+        return min(delay, max(period, _RECONNECT_SECONDS))
+    return delay
 
 
 def reason_to_keep(
