@@ -17,7 +17,7 @@ from random import Random
 from typing import Final
 
 from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
+from swarmd.concurrency import OwnedTasks, time_limit, wait_any
 from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import LOOPBACK
 from workers.common.budgets import Budget, Limit, OverBudgetError
@@ -70,6 +70,11 @@ class Forwarder:
         self._next_warning = 0.0
         self._unresponsive: set[str] = set()
         self._monitors: dict[str, asyncio.Task[None]] = {}
+        self._tasks = OwnedTasks()
+
+    async def close(self) -> None:
+        """Cancel the lookups that have outlived their clients."""
+        await self._tasks.close()
 
     async def forward(
         self,
@@ -94,7 +99,7 @@ class Forwarder:
         key = (query.key, tcp, servers)
         task = self._in_flight.get(key)
         if task is None:
-            task = asyncio.create_task(self._look_up(packet, servers, tcp=tcp))
+            task = self._tasks.start(self._look_up(packet, servers, tcp=tcp))
             self._in_flight[key] = task
             task.add_done_callback(lambda _: self._in_flight.pop(key))
         # The lookup outlives a client that disconnects, and so does the charge.
@@ -154,13 +159,11 @@ class Forwarder:
         attempts: dict[str, asyncio.Task[bytes]] = {}
         with contextlib.ExitStack() as cleanup:
             for server in dict.fromkeys(self._usable_servers(servers)):
-                attempt = attempts[server] = asyncio.create_task(
-                    self._send(server, packet, tcp=tcp)
-                )
+                attempt = attempts[server] = self._tasks.start(self._send(server, packet, tcp=tcp))
                 if server in self._monitors:
                     cleanup.callback(attempt.cancel)
                 else:
-                    self._monitors[server] = asyncio.create_task(self._monitor(server, attempt))
+                    self._monitors[server] = self._tasks.start(self._monitor(server, attempt))
                 if server not in self._unresponsive:
                     await _wait_conclusive(attempts.values(), _NEXT_SERVER_SECONDS)
                 if any(map(_is_conclusive, attempts.values())):
@@ -199,7 +202,7 @@ class Forwarder:
     async def _monitor(self, server: str, attempt: asyncio.Task[bytes]) -> None:
         """Follow one query per server to its end, even if another server responds first."""
         try:
-            await asyncio.wait([attempt], timeout=_UNRESPONSIVE_SECONDS)
+            await wait_any([attempt], _UNRESPONSIVE_SECONDS)
             if not attempt.done():
                 self._unresponsive.add(server)
                 await self._probe(server)
@@ -236,7 +239,7 @@ async def _wait_conclusive(
     with contextlib.suppress(TimeoutError):
         async with time_limit(seconds):
             while pending and not any(map(_is_conclusive, attempts)):
-                _, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+                pending.difference_update(await wait_any(pending))
 
 
 def parse_name_servers(text: str) -> Sequence[str]:

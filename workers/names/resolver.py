@@ -59,6 +59,9 @@ class Resolver:
         max_bytes = MAX_TCP_BYTES if is_tcp else min(query.udp_size, MAX_UDP_BYTES)
         return write_answer(query, answer, max_bytes, DNS_TTL_SECONDS)
 
+    async def close(self) -> None:
+        await self._forwarder.close()
+
     def identify(self, source: str, destination: str) -> str:
         """Return the client whose budget a query counts against.
 

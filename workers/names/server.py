@@ -11,7 +11,7 @@ import socket
 import struct
 from typing import Final, Self
 
-from swarmd.concurrency import time_limit
+from swarmd.concurrency import OwnedTasks, cancel_and_wait, time_limit, wait_any
 from swarmd.logs import fields, get_logger
 from workers.common.budgets import ConnectionTable, Limit, OverBudgetError, Slot
 from workers.names.exchange import LENGTH
@@ -51,7 +51,7 @@ class Server:
         self._resolver = resolver
         self._connections = ConnectionTable(TCP_CONNECTIONS)
         self._preferred_port = port
-        self._udp_queries: set[asyncio.Task[None]] = set()
+        self._udp_queries = OwnedTasks()
         self._tcp_clients: set[asyncio.Task[None]] = set()
         self.port = 0
 
@@ -73,13 +73,11 @@ class Server:
     async def __aexit__(self, *_: object) -> None:
         asyncio.get_running_loop().remove_reader(self._udp)
         self._server.close()
-        if self._udp_queries:  # UDP clients would wait for seconds before they retry
-            await asyncio.wait(self._udp_queries, timeout=_FINISH_SECONDS)
+        await self._udp_queries.join(_FINISH_SECONDS)  # clients would wait for seconds to retry
         self._udp.close()
-        pending = self._udp_queries | self._tcp_clients
-        for task in pending:
-            task.cancel()
-        await asyncio.gather(*pending, return_exceptions=True)
+        await self._udp_queries.close()
+        await cancel_and_wait(*self._tcp_clients)
+        await self._resolver.close()
 
     def _receive(self) -> None:
         for _ in range(_MAX_PACKETS_PER_READ):
@@ -90,9 +88,7 @@ class Server:
             info = next((data for _, kind, data in ancillary if kind == _IP_PKTINFO), b"")
             if len(info) == _PKTINFO.size:  # only forwarded queries wait, and those have a budget
                 handler = self._answer_packet(packet, client, _PKTINFO.unpack(info)[1])
-                task = asyncio.create_task(handler)
-                self._udp_queries.add(task)
-                task.add_done_callback(self._udp_queries.discard)
+                _ = self._udp_queries.start(handler)
 
     async def _answer_packet(
         self, packet: bytes, client: tuple[str, int], destination: bytes
@@ -161,7 +157,7 @@ class Server:
                 task.add_done_callback(finished)
                 await asyncio.sleep(0)  # let other clients run between buffered queries
                 if len(pending) >= _MAX_PIPELINED_QUERIES:
-                    await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+                    await wait_any(pending)
 
 
 def _abort(writer: asyncio.StreamWriter) -> None:
