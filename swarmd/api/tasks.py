@@ -1,10 +1,11 @@
 """Helpers for a task's state, timing and name."""
 
+from enum import StrEnum
 from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions, networks, times
-from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.conditions import StopReason, TaskCondition, TaskLabel
 from swarmd.api.runtime import images
 
 # Cached because each enum lookup costs about a microsecond, and these functions are hot.
@@ -16,7 +17,16 @@ _FAILED: Final = api.TaskState.FAILED
 _SHUTDOWN: Final = api.TaskState.SHUTDOWN
 _REJECTED: Final = api.TaskState.REJECTED
 _STARTED: Final = frozenset({api.TaskState.STARTING, _RUNNING, _COMPLETE, _FAILED})
+_DOWN: Final = api.NodeStatus.State.DOWN
 _NAMES: Final = {number: state for state, number in api.TaskState.items()}
+
+
+class Impairment(StrEnum):
+    """Why a task in the state RUNNING does not count as running. Listings show it as the state."""
+
+    UNREACHABLE = "UNREACHABLE"
+    UNHEALTHY = "UNHEALTHY"
+    TERMINATING = "TERMINATING"
 
 
 def is_wanted(task: api.Task) -> bool:
@@ -32,6 +42,31 @@ def is_wanted_job(task: api.Task) -> bool:
 def is_running(task: api.Task) -> bool:
     """Return whether the agent last reported the task as running."""
     return task.status.state == _RUNNING
+
+
+def impairment(task: api.Task, node: api.Node | None = None) -> Impairment | None:
+    """Return what is wrong with a running task. Pass its node if that is available."""
+    status = task.status
+    if status.state != _RUNNING:
+        return None
+    if conditions.waits_for_node(status) or (node is not None and node.status.state == _DOWN):
+        return Impairment.UNREACHABLE
+    reason = conditions.stop_reason(status)
+    if reason in (StopReason.UNHEALTHY, StopReason.WATCHDOG):
+        return Impairment.UNHEALTHY
+    if reason or not is_wanted_job(task):  # Docker Engine and 0.4.0 report no reason
+        return Impairment.TERMINATING
+    return Impairment.UNHEALTHY if conditions.is_unhealthy(status) else None
+
+
+def is_serving(task: api.Task, node: api.Node | None = None) -> bool:
+    """Return whether listings, metrics and waits count the task as running."""
+    return is_running(task) and not impairment(task, node)
+
+
+def display_state(task: api.Task, node: api.Node | None = None) -> str:
+    """Return the state that listings show, in uppercase."""
+    return str(impairment(task, node) or state_name(task.status.state))
 
 
 def is_terminal(task: api.Task) -> bool:

@@ -1,6 +1,6 @@
 """Summarize this node's tasks from supervisord's process list."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final, Self
@@ -73,23 +73,31 @@ class LocalTask:
 
 
 def summarize_services(
-    tasks: Iterable[LocalTask], usage: Mapping[int, tuple[float, int]], replicas: Mapping[str, int]
+    tasks: Iterable[LocalTask],
+    usage: Mapping[int, tuple[float, int]],
+    replicas: Mapping[str, int],
+    impaired: Collection[str] = (),
 ) -> list[dict[str, Any]]:
     """Return each service's local replica counts, resource usage and last failure.
 
     `replicas` has the agent's counts, which include the tasks that supervisord has no process for.
+    `impaired` has the IDs of the unhealthy and terminating tasks.
     """
     services: dict[str, list[LocalTask]] = {name: [] for name in replicas}
     for task in tasks:
         services.setdefault(task.service, []).append(task)
     return [
-        _summarize(name, members, usage, replicas.get(name, 0))
+        _summarize(name, members, usage, replicas.get(name, 0), impaired)
         for name, members in sorted(services.items())
     ]
 
 
 def _summarize(
-    name: str, tasks: list[LocalTask], usage: Mapping[int, tuple[float, int]], replicas: int
+    name: str,
+    tasks: list[LocalTask],
+    usage: Mapping[int, tuple[float, int]],
+    replicas: int,
+    impaired: Collection[str],
 ) -> dict[str, Any]:
     newest = {
         task.slot: task
@@ -100,7 +108,9 @@ def _summarize(
     failed = max((task for task in tasks if task.failed), key=lambda t: t.ended_at, default=None)
     return {
         "name": name,
-        "running": len({task.slot for task in tasks if task.state == "RUNNING"}),
+        "running": len(
+            {task.slot for task in tasks if task.state == "RUNNING" and task.id not in impaired}
+        ),
         "wanted": max(replicas, len({task.slot for task in tasks if not task.ended})),
         "restarts": len(replaced),
         "oom_kills": sum(task.oom_kills for task in tasks),

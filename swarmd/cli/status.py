@@ -246,10 +246,12 @@ def _services(
     processes: list[dict[str, Any]],
     not_running: list[dict[str, Any]],
 ) -> list[dict[str, Any]]:
+    impaired = (_agent_fact("impaired", processes) or "").split()
     rows = summarize_services(
         [task for task in tasks if task.id],
         usage,
         json.loads(_agent_fact("replicas", processes) or "{}"),
+        impaired,
     )
     # supervisord has only the last few tasks of a replica. Agents before 0.5.0 report no count.
     restarts = json.loads(_agent_fact("restarts", processes) or "null")

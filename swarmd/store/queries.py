@@ -76,6 +76,11 @@ def task_state(state: int) -> Equals:
     return Equals("task_state", state)
 
 
+def serving() -> Equals:
+    """Select the tasks that count as running, provided that their node is not down."""
+    return Equals("serving", "")
+
+
 def role(value: int) -> Query:
     return Equals("role", value)
 

@@ -27,6 +27,7 @@ from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.protos.revisions_pb2 import Revision, StackHistory
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.protos.stats_pb2 import JobSuccess
+from swarmd.api.tasks import is_serving
 from swarmd.concurrency import iter_cooperatively
 
 Key = str | int | tuple[str, int]
@@ -132,6 +133,7 @@ _TASK_INDEXES: Final[Mapping[str, Callable[[api.Task], Keys]]] = {
     "slot": lambda task: ((task.service_id, task.slot),),
     "desired_state": lambda task: (task.desired_state,),
     "task_state": lambda task: (task.status.state,),
+    "serving": lambda task: ("",) if is_serving(task) else (),
     "runtime": lambda task: _runtime_keys(task.spec),
     "network": lambda task: _network_keys(task.spec.networks),
     "secret": lambda task: _secret_keys(task.spec),

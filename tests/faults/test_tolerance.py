@@ -93,3 +93,18 @@ def test_next_leader_waits_for_a_leader_that_restarts(managers):
     wait(lambda: nodes.is_ready(get_node(other, node_id(other))), "a session with it")
     assert NodeCondition.RESTARTING.prefix == get_node(other, leader_id).status.message
     leader.run()
+
+
+def test_tasks_survive_ten_seconds_without_host_probes(net):
+    with NetNode(net.host()) as manager, NetNode(net.host()) as worker:
+        manager.run()
+        worker.join(manager.address, manager.worker_token)
+        manager.ctl("service", "create", "--name=web", "--replicas=2", "host", "sleep", "1d")
+        before = manager.wait_running("", 2)
+        assert worker.task_processes()
+        sessions = worker.log.count("registered")
+        with net.partition(worker.host):
+            time.sleep(10)
+        wait(lambda: worker.log.count("registered") > sessions, "a new session")
+        wait(lambda: sum(map(tasks.is_serving, manager.tasks())) == 2, "the node's report")
+        assert before.keys() == {task.id for task in manager.tasks()}

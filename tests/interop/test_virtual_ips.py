@@ -1,15 +1,11 @@
 """nginx, which resolves its upstreams only once, in front of services on three nodes."""
 
 import contextlib
-import http.client
 import json
 import shutil
 import subprocess
 import sys
-import threading
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -17,8 +13,8 @@ import pytest
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
 from tests.interop.test_overlay_networks import ctl
 from tests.support.cluster import wait
-from tests.support.namespaces import enter_network_namespace
-from tests.support.networks import Host, NetNode, lan
+from tests.support.http_traffic import traffic
+from tests.support.networks import NetNode, lan
 from tests.support.paths import ROOT
 from tests.support.releases import UpgradableNode, check_out, install_release
 
@@ -76,41 +72,6 @@ def nginx_command(directory: Path, *upstreams: str) -> list[str]:
     config = CONFIG.replace("LOCATIONS", " ".join(locations)).replace("TEMP", str(directory))
     (directory / "nginx.conf").write_text(config)
     return [NGINX, "-e", "stderr", "-c", f"{directory}/nginx.conf"]
-
-
-def get(address: str, path: str) -> str:
-    """Return the ID of the task that responded, or a description of the failure."""
-    try:
-        with contextlib.closing(http.client.HTTPConnection(address, timeout=10)) as connection:
-            connection.request("GET", path)
-            response = connection.getresponse()
-            if response.status == 200:
-                return response.read().decode().strip()
-            return f"failed: {address}{path}: {response.status}"
-    except OSError as error:
-        return f"failed: {address}{path}: {error!r}"
-
-
-@contextlib.contextmanager
-def traffic(client: Host, urls: Sequence[tuple[str, str]]) -> Iterator[Counter[str]]:
-    """Count responses until the block exits. Once all URLs work, no request may fail."""
-    counts, stop = Counter[str](), threading.Event()
-
-    def send() -> None:
-        while not stop.wait(0.05):
-            counts.update([get(*url) for url in urls])
-
-    with ThreadPoolExecutor(1) as thread:
-        thread.submit(enter_network_namespace, f"/run/netns/{client.name}").result()
-        for url in urls:
-            wait(lambda url=url: "failed" not in thread.submit(get, *url).result(), str(url))
-        sender = thread.submit(send)
-        try:
-            yield counts
-        finally:
-            stop.set()
-        sender.result()
-    assert {} == {key: count for key, count in counts.items() if "failed" in key}
 
 
 def inspect(manager: NetNode, name: str) -> dict:

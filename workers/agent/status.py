@@ -69,8 +69,11 @@ class StatusReporter:
     def report(self) -> None:
         """Send the status if it has changed."""
         agent, networks, mesh = self._agent, self._networks, self._mesh
-        states = self._tasks.states()
-        by_state = [f"{count} {task_helpers.state_name(state)}" for state, count in states.items()]
+        states = Counter(
+            task_helpers.display_state(api.Task(status=manager.status))
+            for manager in self._tasks.managers()
+        )
+        by_state = [f"{count} {state}" for state, count in states.items()]
         problems = self._problems.details
         status = {
             "tasks": str(states.total()),
@@ -123,13 +126,17 @@ def _host_replicas(tasks: TaskSet) -> Counter[str]:
 
 
 def _replica_status(tasks: TaskSet) -> dict[str, str]:
-    current = absences.current_tasks(manager.snapshot() for manager in tasks.managers())
+    snapshots = [manager.snapshot() for manager in tasks.managers()]
+    current = absences.current_tasks(snapshots)
     counts: Counter[str] = Counter()
     for task in current:
         counts[task.service_annotations.name] += restarts.attempts_used(task)
     missing = sorted(absences.of_agent(current))[:_MAX_ABSENCES]
     return {
         "restarts": json.dumps(+counts, sort_keys=True),
+        "impaired": " ".join(
+            [task.id for task in snapshots if task_helpers.impairment(task)][:_MAX_ABSENCES]
+        ),
         "not_running": json.dumps([asdict(absence) for absence in missing]),
     }
 

@@ -27,6 +27,14 @@ class State(StrEnum):
     BACKOFF = "backoff"
     STARTING = "starting"
     STOPPED = "stopped"
+    UNHEALTHY = "unhealthy"
+    TERMINATING = "terminating"
+
+
+_IMPAIRED: Final[Mapping[tasks.Impairment | None, State]] = {
+    tasks.Impairment.UNHEALTHY: State.UNHEALTHY,
+    tasks.Impairment.TERMINATING: State.TERMINATING,
+}
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -123,7 +131,10 @@ class ClusterView:
 
 def _of_task(task: api.Task, wait: str) -> Iterator[Absence]:
     has_finished = tasks.belongs_to_job(task) and task.status.state == _State.COMPLETE
-    if not (tasks.is_running(task) or has_finished):
+    if state := _IMPAIRED.get(tasks.impairment(task)):
+        reason = task.status.err or task.status.message
+        yield Absence(task.service_annotations.name, task.slot, state, clean(reason))
+    elif not (tasks.is_running(task) or has_finished):
         state, reason = _explain_exit(task) if tasks.is_terminal(task) else _explain(task, wait)
         yield Absence(task.service_annotations.name, task.slot, state, clean(reason))
 

@@ -9,7 +9,7 @@ from graphlib import CycleError, TopologicalSorter
 from typing import Final
 
 from swarmd import api
-from swarmd.api import services, tasks
+from swarmd.api import conditions, services, tasks
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import stopping
@@ -60,6 +60,7 @@ def is_met(condition: Condition, one: api.Service | None, found: Iterable[api.Ta
         (task.status.state in states or (condition is Condition.STARTED and _cannot_run(task)))
         and not tasks.was_interrupted(task)
         and not tasks.is_unreachable(task)
+        and (condition is Condition.STARTED or not conditions.is_unhealthy(task.status))
         and (tasks.is_running(task) or _is_current(task, service))
         for task in service_tasks
     )

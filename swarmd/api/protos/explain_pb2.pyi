@@ -204,20 +204,24 @@ class ExplainServiceResponse(_message.Message):
         STATE_FIELD_NUMBER: _builtins.int
         DESIRED_STATE_FIELD_NUMBER: _builtins.int
         COUNT_FIELD_NUMBER: _builtins.int
+        IMPAIRMENT_FIELD_NUMBER: _builtins.int
         state: _builtins.int
         """docker.swarmkit.v1.TaskState"""
         desired_state: _builtins.int
         count: _builtins.int
+        impairment: _builtins.str
+        """UNHEALTHY, TERMINATING or UNREACHABLE, if these running tasks do not count as running."""
         def __init__(
             self,
             *,
             state: _builtins.int = ...,
             desired_state: _builtins.int = ...,
             count: _builtins.int = ...,
+            impairment: _builtins.str = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "desired_state", b"desired_state", "state", b"state"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "desired_state", b"desired_state", "impairment", b"impairment", "state", b"state"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -64,7 +64,7 @@ def _find_slot_problem(service: api.Service, slot: list[api.Task], now: float) -
     seconds = defaults.monitor(service.spec.update) if count else 0.0
     if count >= _CRASH_LOOP_RESTARTS:
         seconds = max(seconds, restarts.STABLE_SECONDS)
-    is_up = tasks.is_running(task) and tasks.is_wanted(task) and not tasks.is_unreachable(task)
+    is_up = tasks.is_serving(task)
     if is_up and abs(now - tasks.since(task)) >= seconds:  # the clock may have been set back
         return ""
     error = next((other.status.err for other in reversed(slot) if other.status.err), "")

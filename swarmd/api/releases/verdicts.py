@@ -228,7 +228,7 @@ def _evaluate_slot(
         task for task in history if task.status.state in _OUTCOMES and task.desired_state > goal
     ]
     exited = [task for task in exited if not tasks.was_skipped(task)]
-    is_running = last.status.state == _State.RUNNING and not tasks.is_unreachable(last)
+    is_running = tasks.is_serving(last)
     if not (is_running and last.id in steady):
         if _is_crash_loop(service, exited, last):
             return _Slot(SlotState.FAILED, exited[-1], is_crash_loop=True)
@@ -301,7 +301,7 @@ def _is_current(service: api.Service, task: api.Task) -> bool:
 def _count_states(service: api.Service, service_tasks: Iterable[api.Task]) -> dict[str, int]:
     goal = _State.COMPLETE if services.is_job(service) else _State.RUNNING
     active = [task for task in service_tasks if task.desired_state <= goal]
-    return dict(Counter(tasks.state_name(task.status.state) for task in active))
+    return dict(Counter(tasks.display_state(task) for task in active))
 
 
 def _reasons(slots: Iterable[_Slot]) -> tuple[str, ...]:

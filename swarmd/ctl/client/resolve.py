@@ -130,11 +130,19 @@ class NameCache:
 
     def __init__(self, control: Control) -> None:
         self._control = control
-        self._cache: dict[str, dict[str, str]] = {}
+        self._cache: dict[str, dict[str, Any]] = {}
+        self._names: dict[str, dict[str, str]] = {}
 
     async def by_id(self, kind: str) -> dict[str, str]:
         """Return the names by ID. With --no-resolve the result is empty, so callers show IDs."""
+        if kind not in self._names:
+            objects = await self.objects(kind)
+            self._names[kind] = {key: display_name(obj) for key, obj in objects.items()}
+        return self._names[kind]
+
+    async def objects(self, kind: str) -> dict[str, Any]:
+        """Return the objects by ID, or none with --no-resolve."""
         if kind not in self._cache:
             listed = [] if self._control.settings.no_resolve else await _list(self._control, kind)
-            self._cache[kind] = {obj.id: display_name(obj) for obj in listed}
+            self._cache[kind] = {obj.id: obj for obj in listed}
         return self._cache[kind]

@@ -17,6 +17,7 @@ from swarmd.api.protos.explain_pb2 import (
 )
 from swarmd.api.protos.journal_pb2 import ListJournalRequest, ListJournalResponse
 from swarmd.api.protos.stats_pb2 import StatsRequest
+from swarmd.api.tasks import display_state
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.condition import get_condition, usage_section
 from swarmd.ctl.client.connection import Control, with_control
@@ -80,9 +81,12 @@ async def explain(
         }
         click.echo(json.dumps({k: _to_json_value(v) for k, v in report.items()}, indent=2))
         return
-    nodes = await NameCache(control).by_id("node")
+    names = NameCache(control)
+    nodes = await names.by_id("node")
     if kind == "task":
-        _show_task(subject, explanation, blocked_reason, nodes)
+        _show_task(
+            subject, explanation, blocked_reason, (await names.objects("node")).get(subject.node_id)
+        )
     elif kind == "service":
         _show_service(
             subject,
@@ -178,11 +182,11 @@ def _to_json_value(value: Message | str) -> Any:
 
 
 def _show_task(
-    task: api.Task, explanation: Any, blocked_reason: str, nodes: explanations.NodeNames
+    task: api.Task, explanation: Any, blocked_reason: str, node: api.Node | None
 ) -> None:
     reason = explanations.explain_state(task, explanation.placement, blocked_reason, time.time())
-    node = nodes.get(task.node_id, task.node_id)
-    show_details(explanations.task_details(task, display_name(task), node, reason))
+    node_name, state = display_name(node) if node else task.node_id, display_state(task, node)
+    show_details(explanations.task_details(task, display_name(task), node_name, reason, state))
     if explanation.waits:
         _show_verdicts(explanation.placement)
 

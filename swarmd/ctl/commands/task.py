@@ -91,10 +91,10 @@ async def show_task_summary(
     if all_tasks or len(selected) <= _MAX_LISTED_TASKS:
         await show_tasks(control, selected, all_tasks=all_tasks)
         return
-    counts = Counter(api_tasks.state_name(task.status.state).lower() for task in selected)
+    counts = Counter(api_tasks.display_state(task).lower() for task in selected)
     summary = ", ".join(f"{count} {name}" for name, count in counts.most_common())
     click.echo(f"{len(selected)} tasks: {summary}; run {list_command} to list them")
-    abnormal = [task for task in selected if task.status.state != _State.RUNNING or task.status.err]
+    abnormal = [task for task in selected if not api_tasks.is_serving(task) or task.status.err]
     samples = sample_tasks(abnormal)
     if samples:
         click.echo()
@@ -124,7 +124,7 @@ async def show_tasks(
 ) -> None:
     """Print tasks sorted by service and slot, newest first."""
     selected, names = _select_tasks(tasks, all_tasks=all_tasks), NameCache(control)
-    nodes = {} if quiet else await names.by_id("node")
+    nodes = {} if quiet else await names.objects("node")
     services = {} if quiet else await names.by_id("service")
     brief = is_terminal() and output_format == "table"
     rows = [_row(task, nodes, services, brief=brief) for task in selected]
@@ -155,10 +155,11 @@ def _sort_key(task: api.Task) -> tuple[Any, ...]:
 
 
 def _row(
-    task: api.Task, nodes: dict[str, str], services: dict[str, str], *, brief: bool
+    task: api.Task, nodes: dict[str, api.Node], services: dict[str, str], *, brief: bool
 ) -> dict[str, Any]:
     """Build a table row. `brief` selects the terminal format: short ages and untruncated errors."""
     service = services.get(task.service_id, task.service_id)
+    node = nodes.get(task.node_id)
     age = format_short_age if brief else format_age
     return {
         "ID": task.id,
@@ -166,9 +167,9 @@ def _row(
         "Image": task.spec.container.image,
         "DesiredState": enum_name(_State, task.desired_state),
         "CurrentState": color_state(
-            enum_name(_State, task.status.state), age(task.status.timestamp)
+            api_tasks.display_state(task, node), age(task.status.timestamp)
         ),
-        "Node": nodes.get(task.node_id, task.node_id),
+        "Node": display_name(node) if node else task.node_id,
         "Error": brief_error(task.status.err) if brief else _truncate_error(task.status.err),
     }
 

@@ -35,14 +35,12 @@ _SHORT_ID_LENGTH: Final = 12
 NodeNames = Mapping[str, str]  # by node ID
 
 
-def task_details(task: api.Task, name: str, node: str, reason: str) -> dict[str, Any]:
+def task_details(task: api.Task, name: str, node: str, reason: str, state: str) -> dict[str, Any]:
     """Return the summary of a task, including the reason for its current state."""
     return {
         "Task": name,
         "ID": task.id,
-        "State": color_state(
-            tasks.state_name(task.status.state), format_age(task.status.timestamp)
-        ),
+        "State": color_state(state, format_age(task.status.timestamp)),
         "Desired State": tasks.state_name(task.desired_state),
         "Node": node,
         "Why": reason,
@@ -91,7 +89,7 @@ def service_details(
 def _format_counts(explanation: ExplainServiceResponse) -> Iterable[str]:
     for group in explanation.counts:
         is_active = group.desired_state <= _State.COMPLETE
-        label = tasks.state_name(group.state)
+        label = group.impairment or tasks.state_name(group.state)
         if is_active and group.desired_state != group.state:
             label += f" (desired: {tasks.state_name(group.desired_state)})"
         yield f"{group.count} {label}" if is_active else f"{group.count} {label} (past)"

@@ -40,6 +40,7 @@ _TITLES: Final = {
 }
 _OPTIONAL_COLUMNS: Final = ("Image", "DesiredState", "Ports")  # hidden on narrow terminals
 _SHORT_ID_LENGTH: Final = 12
+_MAX_HEALTH_ERROR_LENGTH: Final = 120  # the cause follows a fixed prefix
 _MAX_ERROR_LENGTH: Final = 30
 _HISTORY_PREFIX: Final = r" \_ "
 
@@ -121,9 +122,10 @@ async def show_ps(
         selected = [NamedTask(entry.task, {}, {}) for entry in selected]
     indent = _HISTORY_PREFIX if output_format.startswith("table") else ""
     brief = is_terminal() and output_format == "table" and not no_trunc
+    node_objects = await names.objects("node")
     rows, previous_name = [], ""
     for entry in selected:
-        row = _row(entry, no_trunc=no_trunc, brief=brief)
+        row = _row(entry, node_objects.get(entry.task.node_id), no_trunc=no_trunc, brief=brief)
         row["Name"] = f"{indent}{entry.name}" if entry.name == previous_name else entry.name
         rows.append(row)
         previous_name = entry.name
@@ -139,13 +141,16 @@ async def show_ps(
     )
 
 
-def _row(entry: NamedTask, *, no_trunc: bool, brief: bool) -> dict[str, Any]:
+def _row(
+    entry: NamedTask, node: api.Node | None = None, *, no_trunc: bool, brief: bool
+) -> dict[str, Any]:
     """Build a table row. `brief` selects the terminal format: short ages and untruncated errors."""
     task, status = entry.task, entry.task.status
     # The message of a pinned task ends with the command that releases it.
-    error = (
-        status.err if no_trunc or conditions.waits_for_node(status) else _truncate_error(status.err)
-    )
+    is_unhealthy = api_tasks.impairment(task) is api_tasks.Impairment.UNHEALTHY
+    limit = _MAX_HEALTH_ERROR_LENGTH if is_unhealthy else _MAX_ERROR_LENGTH
+    is_whole = no_trunc or conditions.waits_for_node(status)
+    error = status.err if is_whole else _truncate_error(status.err, limit)
     age = format_short_age if brief else format_age
     detail = age(status.timestamp)
     if count := conditions.local_restarts(status):
@@ -156,12 +161,12 @@ def _row(entry: NamedTask, *, no_trunc: bool, brief: bool) -> dict[str, Any]:
         "Image": image if no_trunc else short_image(image),
         "Node": entry.node,
         "DesiredState": api_tasks.state_name(task.desired_state).title(),
-        "CurrentState": color_state(api_tasks.state_name(status.state).title(), detail),
+        "CurrentState": color_state(api_tasks.display_state(task, node).title(), detail),
         "Error": brief_error(status.err) if brief else f'"{error}"' if error else "",
         "Ports": format_task_ports(task),
     }
 
 
-def _truncate_error(text: str) -> str:
+def _truncate_error(text: str, limit: int) -> str:
     line = " ".join(text.split())
-    return line if len(line) <= _MAX_ERROR_LENGTH else line[: _MAX_ERROR_LENGTH - 1] + "…"
+    return line if len(line) <= limit else line[: limit - 1] + "…"

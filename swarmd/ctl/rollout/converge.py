@@ -23,6 +23,7 @@ from swarmd.api.lifecycle import breakers
 from swarmd.api.releases import canaries
 from swarmd.api.releases.reports import describe_pause, describe_unreachable_port
 from swarmd.api.releases.verdicts import Progress, Verdict, evaluate, without_slots
+from swarmd.api.tasks import is_serving
 from swarmd.concurrency import OwnedTasks, cancel_and_wait, time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_tasks
@@ -222,9 +223,7 @@ class _ServiceWaiter:
             self.warning = "" if view is service else describe_pause(service, view)
             service = view
         if self._already_running is None:
-            self._already_running = frozenset(
-                task.id for task in tasks if task.status.state == api.TaskState.RUNNING
-            )
+            self._already_running = frozenset(task.id for task in tasks if is_serving(task))
         breaker_reasons = [
             breakers.cause(breaker)
             for breaker in open_breakers

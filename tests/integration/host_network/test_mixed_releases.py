@@ -3,9 +3,13 @@
 import os
 import signal
 
+import pytest
+
+from swarmd.state.state_dir import StateDir
 from tests.support.cluster import wait
 from tests.support.releases import check_out, install_release
 from tests.support.two_hosts import sh
+from workers.names.setup import load_snapshot
 
 
 def restart(node, program):
@@ -15,8 +19,13 @@ def restart(node, program):
     node.run()
 
 
-def test_rollback_and_upgrade_keep_services_reachable(site, tmp_path):
-    release = install_release(check_out("0b20e5c0", tmp_path / "source"), tmp_path / "release")
+@pytest.fixture(scope="module")
+def release(tmp_path_factory):
+    tmp_path = tmp_path_factory.mktemp("old")
+    return install_release(check_out("0b20e5c0", tmp_path / "source"), tmp_path / "release")
+
+
+def test_rollback_and_upgrade_keep_services_reachable(site, release):
     tasks = site.first.running()
     for node in (site.first, site.second):
         for program, chain in (([f"{release}/bin/swarmd"], "lead"), (node.program, "sw-lead")):
@@ -24,3 +33,14 @@ def test_rollback_and_upgrade_keep_services_reachable(site, tmp_path):
             wait(lambda n=node, c=chain: f"chain {c} " in sh(n, "nft list table ip swarmd"), chain)
             site.wait_healthy()
     assert tasks == site.first.running()
+
+
+def test_file_of_the_older_release_is_read_and_replaced(site, release):
+    node, current = site.second, site.second.program
+    state_dir = StateDir(node.state_dir)
+    restart(node, [f"{release}/bin/swarmd"])
+    wait(lambda: not load_snapshot(state_dir).discovery.HasField("local"), "the old format")
+    old = load_snapshot(state_dir)
+    restart(node, current)
+    wait(lambda: load_snapshot(state_dir).discovery.local.generation, "the new format")
+    assert {} != old.node_addresses == load_snapshot(state_dir).node_addresses

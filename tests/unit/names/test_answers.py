@@ -163,3 +163,11 @@ def test_records_are_shuffled():
         answer_query(query, SHOP_CLIENT, SNAPSHOT, rng.shuffle).records[0].data for _ in range(20)
     }
     assert 2 == len(orders)
+
+
+@pytest.mark.parametrize("name", ["web", "tasks.web", "web.swarm", "example.com"])
+def test_service_names_fail_temporarily_without_a_routing_view(name):
+    query = Query(1, 0, name, Type.A, is_class_in=True, question=b"")
+    unknown = Snapshot(FollowResponse(), "", is_known=False)
+    answer = answer_query(query, SHOP_CLIENT, unknown, Random(0).shuffle)
+    assert (None if name == "example.com" else Code.SERVFAIL) == (answer and answer.code)

@@ -43,7 +43,7 @@ def failed(service, ago):
 
 
 def state(service, *tasks, breaker=None):
-    view = service_view(service, tasks, breaker, NOW)
+    view = service_view(service, tasks, breaker, NOW, {})
     return view["state"], view["why"]
 
 

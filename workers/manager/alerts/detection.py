@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import nodes, services, tasks, times
+from swarmd.api import conditions, nodes, services, tasks, times
 from swarmd.api.conditions import TaskLabel, UpdateCondition
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers, node_loss, restarts, stopping
@@ -17,7 +17,7 @@ from swarmd.store import ReadTx, by
 from workers.manager.alerts.text import sanitize
 
 HEALTH: Final = "service"
-"""The name of the topic for crash loops."""
+"""The name of the topic for crash loops and unhealthy replicas."""
 PROBLEM: Final = "problem-"
 """The prefix of the names of the topics for node problems."""
 CRASH_LOOP_FAILURES: Final = restarts.FAILURES_BEFORE_BACKOFF + 1
@@ -44,6 +44,11 @@ class Observation:
 def has_failed(task: api.Task) -> bool:
     """Return whether the task failed for a reason other than the loss of its node or engine."""
     return task.status.state in _FAILED and not tasks.is_excused(task)
+
+
+def is_withdrawn(task: api.Task) -> bool:
+    """Return whether the task is unhealthy and is not restarted for that."""
+    return conditions.is_unhealthy(task.status) and not tasks.is_unreachable(task)
 
 
 def observe_node(node: api.Node) -> Iterator[Observation]:
@@ -113,7 +118,7 @@ def observe_status(service: api.Service) -> Iterator[Observation]:
 def observe_tasks(
     tx: ReadTx, service: api.Service, now: float, *, stable_seconds: float, since: float
 ) -> Iterator[Observation]:
-    """Yield whether a service is crash-looping, has lost a replica for good or has recovered.
+    """Yield whether a service is crash-looping, has a lost or unhealthy replica, or has recovered.
 
     A service has recovered once all its tasks have run for `stable_seconds`. Jobs that failed
     before `since` are ignored.
@@ -144,6 +149,12 @@ def observe_tasks(
         slot = max(abandoned, key=lambda slot: tasks.since(slot[-1]))
         message = f"service {name} has a replica that will not be restarted: {_last_error(slot)}"
         yield _observation(topic, slot[-1].id, _about(service), "service.failed", message)
+    elif unhealthy := list(filter(is_withdrawn, current)):
+        message = (
+            f"service {name} has {len(unhealthy)} of {len(current)} replicas unhealthy:"
+            f" task {tasks.name(unhealthy[0])}: {unhealthy[0].status.err}"
+        )
+        yield _observation(topic, "unhealthy", _about(service), "service.unhealthy", message)
     elif current and all(_is_stable(task, now, stable_seconds) for task in current):
         message = f"service {name} has recovered"
         yield _observation(topic, _RESOLVED, _about(service), "service.recovered", message)
@@ -168,12 +179,12 @@ def _is_current(task: api.Task) -> bool:
 
 
 def _is_stable(task: api.Task, now: float, stable_seconds: float) -> bool:
-    return tasks.is_running(task) and now - tasks.since(task) >= stable_seconds
+    return tasks.is_serving(task) and now - tasks.since(task) >= stable_seconds
 
 
 def _is_looping(slot: _Slot, now: float, stable_seconds: float) -> bool:
     task = slot[-1]
-    if not _is_current(task) or _is_stable(task, now, stable_seconds):
+    if not _is_current(task) or tasks.impairment(task) or _is_stable(task, now, stable_seconds):
         return False
     # The label needs no task history, but misses a process that fails every few seconds.
     consecutive = TaskLabel.RESTART_FAILURES.read(task)

@@ -208,6 +208,10 @@ def _awaits_recovery(topic: AlertTopic) -> bool:
     return topic.id.startswith(f"{detection.HEALTH}/") and not topic.latest.resolved
 
 
+def _is_failure(event: Any) -> bool:
+    return detection.has_failed(event.object) or detection.is_withdrawn(event.object)
+
+
 def _changes_node_state(event: Any) -> bool:
     return (
         isinstance(event, Deleted)
@@ -221,7 +225,7 @@ def _changes_update_state(event: Any) -> bool:
 
 
 _SELECTS: Final[Sequence[Select[Any]]] = (
-    Select(api.Task, actions={Updated}, where=lambda event: detection.has_failed(event.object)),
+    Select(api.Task, actions={Updated}, where=_is_failure),
     Select(api.Node, actions={Updated, Deleted}, where=_changes_node_state),
     Select(api.Service, actions={Updated, Deleted}, where=_changes_update_state),
     Select(Breaker),

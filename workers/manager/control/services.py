@@ -104,7 +104,7 @@ class Services(Handlers):
             task.service_id
             for node in filter(nodes.is_down, view.nodes.find())
             for task in view.tasks.find(by.node(node.id))
-            if tasks.is_running(task) and tasks.is_unreachable(task)
+            if tasks.is_serving(task)
         )
         statuses = [
             _build_status(view, service_id, unreachable[service_id])
@@ -142,8 +142,7 @@ def _build_status(
     status = api.ListServiceStatusesResponse.ServiceStatus(service_id=service_id)
     service = view.services.get(service_id)
     if service is None or services.is_replicated(service):
-        is_running = by.task_state(api.TaskState.RUNNING)
-        status.running_tasks = view.tasks.count(by.service(service_id), is_running) - unreachable
+        status.running_tasks = view.tasks.count(by.service(service_id), by.serving()) - unreachable
         status.desired_tasks = service.spec.replicated.replicas if service is not None else 0
         return status
     service_tasks = view.tasks.find(by.service(service_id))
@@ -152,7 +151,7 @@ def _build_status(
         service_tasks = [task for task in service_tasks if _is_in_iteration(task, iteration)]
         status.completed_tasks = sum(map(tasks.has_completed, service_tasks))
     status.running_tasks = sum(
-        tasks.is_running(task) and not tasks.is_unreachable(task) for task in service_tasks
+        tasks.is_serving(task, view.nodes.get(task.node_id)) for task in service_tasks
     )
     if services.is_replicated_job(service):
         status.desired_tasks = service.spec.replicated_job.max_concurrent

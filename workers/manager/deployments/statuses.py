@@ -125,7 +125,7 @@ def _evaluate(
             [breakers.cause(breaker)] if breaker and breakers.suspends(breaker, service) else []
         ),
         already_running={
-            task.id for task in current if tasks.is_running(task) and tasks.since(task) <= since
+            task.id for task in current if tasks.is_serving(task) and tasks.since(task) <= since
         },
     )
     if not stored.HasField("update_status") and _awaits_update(tx, stored, current):

@@ -107,7 +107,7 @@ class StoreCollector(Collector):
         states, running, desired_counts = Counter[int](), Counter[str](), Counter[str]()
         async for task in iter_cooperatively(tx.tasks.find(), _TASKS_PER_ITERATION):
             states[task.status.state] += 1
-            running[task.service_id] += tasks.is_running(task)
+            running[task.service_id] += tasks.is_serving(task, tx.nodes.get(task.node_id))
             desired_counts[task.service_id] += tasks.is_wanted_job(task) and not tasks.is_terminal(
                 task
             )
@@ -170,7 +170,9 @@ class StoreCollector(Collector):
             labels=label_names,
         )
         running_gauge = GaugeMetricFamily(
-            "swarm_service_replicas_running", "Number of running tasks.", labels=label_names
+            "swarm_service_replicas_running",
+            "Number of running tasks that are not unhealthy, terminating or on a down node.",
+            labels=label_names,
         )
         suspended = GaugeMetricFamily(
             "swarm_service_held",

@@ -18,11 +18,12 @@ from enum import Enum, auto
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, services, tasks, times
+from swarmd.api import conditions, defaults, services, tasks, times
 from swarmd.api.conditions import TaskLabel, UpdateCondition
 from swarmd.api.lifecycle import moves, node_loss, reloads, restarts
 from swarmd.api.runtime import data_locks
 from swarmd.api.settings import options
+from swarmd.api.tasks import Impairment
 from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.new_task import belongs_to_update
 from workers.manager.placement.dirty import is_dirty
@@ -114,6 +115,8 @@ class Rollout:
         self._dirty: dict[Key, Slot] = {}
         self._surplus: dict[Key, Slot] = {}
         self._in_progress: set[Key] = set()
+        self._unhealthy: dict[Key, str] = {}  # the names of the new tasks that hold the update
+        self._urgent: dict[Key, Slot] = {}  # the dirty slots whose tasks are unhealthy
         self._get_node: NodeLookup = lambda _: None
         self._settled: dict[Key, float] = {}
         # Each task as last seen running, since an exit overwrites its start time. None if starting.
@@ -139,6 +142,8 @@ class Rollout:
             self._track_progress(key, max(new_tasks, key=tasks.created))
         if needs_update:
             self._dirty[key] = occupants
+            if all(conditions.is_unhealthy(task.status) for task in occupants):
+                self._urgent[key] = occupants
             completed = all(task.status.state == api.TaskState.COMPLETE for task in occupants)
             (self.completed_slots.add if completed else self.completed_slots.discard)(key)
         if clean and len(occupants) > 1:
@@ -154,7 +159,9 @@ class Rollout:
         step = Step(shut_down=[task for slot in self._surplus.values() for task in slot])
         if services.update_paused(self.service):
             return step
-        step.verdict = self._check_failures()
+        step.verdict = self._check_failures() or self._check_hold()
+        if self._unhealthy and services.update_in_progress(self.service):
+            return step
         if step.verdict is None and self._dirty:
             self._choose_batch(step, now)
         elif step.verdict is None and not self._in_progress and not self._surplus:
@@ -172,6 +179,8 @@ class Rollout:
 
     def _clear(self, key: Key) -> None:
         self._dirty.pop(key, None)
+        self._urgent.pop(key, None)
+        self._unhealthy.pop(key, None)
         self._surplus.pop(key, None)
         self._in_progress.discard(key)
         self._settled.pop(key, None)
@@ -180,7 +189,13 @@ class Rollout:
         return is_dirty(self.service, task, get_node(task.node_id))
 
     def _observe_new_task(self, key: Key, task: api.Task, slot: Sequence[api.Task]) -> None:
-        if tasks.is_running(task):
+        if tasks.is_running(task) and conditions.stop_reason(task.status):
+            # The verdict counts, because the exit may follow only after a long grace period.
+            running = self.last_running.get(task.id)
+            uptime = tasks.since(task) - (tasks.since(running) if running else tasks.created(task))
+            if tasks.impairment(task) is Impairment.UNHEALTHY and uptime <= self._failure_window:
+                self._failed[task.id] = None
+        elif tasks.is_running(task):
             self.last_running[task.id] = task
             if reloads.has_failed(task):
                 self._failed[task.id] = None
@@ -212,8 +227,11 @@ class Rollout:
         return running is None or _seconds_between(running, task) <= self._failure_window
 
     def _track_progress(self, key: Key, task: api.Task) -> None:
-        is_up = tasks.is_running(task) and tasks.is_wanted(task) and not tasks.is_unreachable(task)
-        if is_up and reloads.is_pending(task, task.status):
+        if tasks.is_wanted(task) and tasks.impairment(task) is Impairment.UNHEALTHY:
+            self._in_progress.add(key)
+            if conditions.is_unhealthy(task.status):
+                self._unhealthy[key] = tasks.name(task)
+        elif tasks.is_serving(task) and reloads.is_pending(task, task.status):
             self._in_progress.add(key)
         elif task.status.state >= api.TaskState.RUNNING and not tasks.was_skipped(task):
             self._settled[key] = tasks.since(self.last_running.get(task.id) or task)
@@ -256,6 +274,15 @@ class Rollout:
             return None
         return _failure_verdict(self.service, action, next(reversed(self._failed)))
 
+    def _check_hold(self) -> Verdict | None:
+        """Return a verdict if the status message must start or stop naming an unhealthy task."""
+        status = self.service.update_status
+        if self._unhealthy:
+            message = UpdateCondition.HELD.text(min(self._unhealthy.values()))
+            return self._progress_verdict(message)
+        is_released = UpdateCondition.HELD.holds(status)
+        return self._progress_verdict(_MESSAGES[UpdateState.UPDATING]) if is_released else None
+
     def _choose_batch(self, step: Step, now: float) -> None:
         if not self.service.HasField("update_status"):
             step.verdict = _verdict(self.service, Event.STARTED)
@@ -270,7 +297,7 @@ class Rollout:
             step.verdict = step.verdict or self._progress_verdict(_MESSAGES[UpdateState.UPDATING])
         allowed = self._parallelism or len(self._dirty) + len(self._settled)
         capacity = allowed - len(self._in_progress) - len(delayed)
-        step.replace = list(self._dirty.values())[: max(0, capacity)]
+        step.replace = list((self._urgent | self._dirty).values())[: max(0, capacity)]
         if delayed and len(step.replace) < len(self._dirty):
             step.wake_at = delayed[0]
 

@@ -25,6 +25,7 @@ from swarmd.api.protos.explain_pb2 import (
     Placement,
 )
 from swarmd.api.protos.explain_pb2_grpc import ExplainServicer
+from swarmd.api.tasks import impairment
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, Store, by
 from workers.manager.ipam.address_pool import count_used
@@ -119,10 +120,14 @@ def explain_service(
     snapshot: Snapshot, service_tasks: Sequence[api.Task], limit: int
 ) -> ExplainServiceResponse:
     """Return a service's task counts and the verdicts for each group of pending tasks."""
-    counts = Counter((task.status.state, task.desired_state) for task in service_tasks)
+    by_id = {node.id: node for node in snapshot.nodes}
+    counts = Counter(
+        (task.status.state, task.desired_state, impairment(task, by_id.get(task.node_id)) or "")
+        for task in service_tasks
+    )
     response = ExplainServiceResponse()
-    for (state, desired_state), count in sorted(counts.items()):
-        response.counts.add(state=state, desired_state=desired_state, count=count)
+    for (state, desired_state, name), count in sorted(counts.items()):
+        response.counts.add(state=state, desired_state=desired_state, count=count, impairment=name)
     node_set = snapshot.build_node_set()
     for group in _pending_groups(service_tasks):
         response.waiting.append(_explain_group(snapshot, node_set, group, limit))

@@ -22,7 +22,6 @@ from swarmd.api.protos.explain_pb2_grpc import ExplainStub
 from swarmd.api.protos.journal_pb2 import JournalEntry, ListJournalRequest
 from swarmd.api.protos.journal_pb2_grpc import JournalStub
 from swarmd.api.runtime import task_logs
-from swarmd.docker_json.enums import TASK_STATES
 from workers.web.cluster import Cluster
 from workers.web.dashboard.views import View
 
@@ -48,7 +47,7 @@ async def describe_service(
             ExplainServiceRequest(service_id=service_id, max_nodes=_MAX_NODES)
         )
     return {
-        "tasks": _task_views(task_list),
+        "tasks": await _task_views(cluster, task_list),
         "count": len(task_list),
         "waiting": [placement_view(placement) for placement in explanation.waiting],
         "journal": await list_journal(channel, service_id=service_id),
@@ -69,7 +68,7 @@ async def describe_node(
     if explain:
         explanation = await ExplainStub(channel).ExplainNode(ExplainNodeRequest(node_id=node_id))
     return {
-        "tasks": _task_views(task_list),
+        "tasks": await _task_views(cluster, task_list),
         "count": len(task_list),
         "waiting": [],
         "closed": explanation.closed,
@@ -102,8 +101,13 @@ def entry_view(entry: JournalEntry) -> View:
     }
 
 
-def _task_views(task_list: Sequence[api.Task]) -> list[View]:
+async def _task_views(cluster: Cluster, task_list: Sequence[api.Task]) -> list[View]:
     """List active tasks by slot, followed by finished tasks with the most recent first."""
+    # A task on a down node has that in its status only until it is replaced.
+    is_replaced = any(
+        tasks.is_running(task) and not tasks.is_wanted_job(task) for task in task_list
+    )
+    nodes = {node.id: node for node in await cluster.list("node")} if is_replaced else {}
     ordered = sorted(
         task_list,
         key=lambda task: (
@@ -118,7 +122,7 @@ def _task_views(task_list: Sequence[api.Task]) -> list[View]:
             "service": task.service_annotations.name,
             "slot": task.slot,
             "node": task.node_id,
-            "state": TASK_STATES.name(task.status.state),
+            "state": tasks.display_state(task, nodes.get(task.node_id)).lower(),
             "over": tasks.is_terminal(task),
             "version": task.spec_version.index,
             "since": times.seconds(task.status.timestamp),

@@ -157,6 +157,8 @@ class Feed:
             and not removed
         ):
             return
+        if kind == "node" and cached is not None and cached.status.state != record.status.state:
+            self._dirty |= self._objects["service"].keys()  # its tasks may no longer count
         for owner in (record.service_id, record.node_id) if kind == "task" else (record.id,):
             self._dirty.add(owner)
             if kind == "task" and owner:
@@ -242,7 +244,9 @@ class Feed:
                 self._set_view("node", object_id, views.node_view(node, tasks))
             elif service := self._objects["service"].get(object_id):
                 breaker = self._breakers.get(object_id)
-                view = views.service_view(service, tasks, breaker, time.time())
+                view = views.service_view(
+                    service, tasks, breaker, time.time(), self._objects["node"]
+                )
                 self._set_view("service", object_id, view)
             else:
                 for kind in self._views:

@@ -62,13 +62,17 @@ def node_view(node: api.Node, all_tasks: Iterable[api.Task]) -> View:
 
 
 def service_view(
-    service: api.Service, all_tasks: Sequence[api.Task], breaker: Breaker | None, now: float
+    service: api.Service,
+    all_tasks: Sequence[api.Task],
+    breaker: Breaker | None,
+    now: float,
+    nodes_by_id: Mapping[str, api.Node],
 ) -> View:
     """Return the view of a service. `breaker` is its open circuit breaker, if any."""
     desired = [
         task for task in all_tasks if tasks.is_wanted_job(task) and not tasks.is_terminal(task)
     ]
-    running = sum(map(tasks.is_running, desired))
+    running = [task for task in desired if tasks.is_serving(task, nodes_by_id.get(task.node_id))]
     count = service.spec.replicated.replicas if services.is_replicated(service) else len(desired)
     state, reason = _service_state(service, all_tasks, desired, breaker, now)
     newest, container = service.spec_version.index, service.spec.task.container
@@ -82,13 +86,11 @@ def service_view(
         "scales": services.is_replicated(service),
         # Starting a finished job again would run it again.
         "stops": bool(desired) or runs.has_schedule(service) or not services.is_job(service),
-        "running": running,
+        "running": len(running),
         "wanted": count,
         "state": state,
         "why": reason,
-        "new": sum(
-            tasks.is_running(task) and task.spec_version.index == newest for task in desired
-        ),
+        "new": sum(task.spec_version.index == newest for task in running),
         "version": newest,
     }
 
@@ -143,8 +145,9 @@ def _service_state(
     if update.state in _PAUSED and not runs.has_schedule(service):
         return "updating" if canaries.is_healthy(service) else "paused", update.message
     error = next((task.status.err for task in desired if task.status.err), "")
-    if error and not all(map(tasks.is_running, desired)):
-        return "waiting", error
+    if error and not all(map(tasks.is_serving, desired)):
+        is_unhealthy = tasks.Impairment.UNHEALTHY in map(tasks.impairment, desired)
+        return "failing" if is_unhealthy else "waiting", error
     return _IN_PROGRESS.get(update.state, "ok"), ""
 
 

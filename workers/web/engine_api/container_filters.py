@@ -56,7 +56,7 @@ def matches(task: api.Task, summary: JsonObject, filters: queries.Filters) -> bo
 def _health(task: api.Task) -> str:
     if not health_checks.has_check(task):
         return "none"
-    if tasks.is_terminal(task):
+    if tasks.is_terminal(task) or tasks.impairment(task) is tasks.Impairment.UNHEALTHY:
         return "unhealthy"
     return "healthy" if tasks.is_running(task) else "starting"
 

@@ -131,7 +131,7 @@ async def _describe(call: Call, network: api.Network) -> dict[str, Any]:
 async def _describe_services(cluster: Cluster, network_id: str) -> dict[str, Any]:
     """Describe the services that have running tasks on the network."""
     services: dict[str, Any] = {}
-    for task in filter(tasks.is_running, await cluster.list("task")):
+    for task in filter(tasks.is_serving, await cluster.list("task")):
         addresses = [
             ip for link in task.networks if link.network.id == network_id for ip in link.addresses
         ]

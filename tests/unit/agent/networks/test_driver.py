@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from swarmd import api
-from swarmd.concurrency import Watched
+from swarmd.concurrency import Watched, background
 from swarmd.system.commands import CommandError
 from tests.fakes.clock import FakeClock
 from tests.unit.agent.networks.test_desired import NODE, attachment, task
@@ -341,3 +341,16 @@ async def test_network_is_removed_when_last_task_exits(make_driver, monkeypatch)
     with pytest.raises(NotReadyError):
         overlay.task_networks(WEB)
     running.cancel()
+
+
+async def test_failed_first_inspection_is_retried_without_an_event(make_driver):
+    host = FakeKernel()
+    host.inspect = AsyncMock(side_effect=[CommandError("cannot run ip"), host.state])
+    overlay = make_driver(host)
+    await overlay.configure(NODE)
+    overlay._active_tasks = lambda: [WEB]
+    async with asyncio.timeout(60), background(overlay._loop.run()):
+        while not overlay._installed:
+            await overlay._clock.wait_sleepers()
+            overlay._clock.advance(seconds=0.1)
+    assert 2 == host.inspect.await_count

@@ -173,3 +173,14 @@ def test_node_is_unreachable_after_three_missed_probes():
     assert {"a"} == tracker.unreachable
     tracker.record_round(replied=["a"], probed=["a"])
     assert not tracker.unreachable
+
+
+def test_unhealthy_task_accepts_only_forwarded_connections():
+    view = make_view(("a", "n1"), ("b", "n2"))
+    view.tasks["a"].unhealthy = view.tasks["a"].starting = True
+    view.services["web"].prefer_local = True
+    ports = plan.list_published_ports(view, {})
+    table = ruleset.build_table(Plan(Attachment("sw0", Peer("", "10.1.0.1")), ports=ports))
+    forward, accept = table.chains["sw-tcp-8080"].rules
+    assert forward.startswith(f"ip daddr != {ruleset.FORWARD_ADDRESS} ct mark set")
+    assert "10.1.1.1 . 80" in accept

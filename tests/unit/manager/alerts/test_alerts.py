@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import labels, tasks, times
+from swarmd.api import conditions, labels, tasks, times
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
@@ -421,3 +421,14 @@ def test_grouping_limits_the_rate_and_always_sends_the_final_state(seed):
     for name in ("down", "up"):
         at = [time for sent_event, time in sent if sent_event == name]
         assert all(later - earlier >= 60 for earlier, later in itertools.pairwise(at))
+
+
+async def test_withdrawn_task_is_reported_until_it_recovers(cluster):
+    task = builders.task(await new_service(cluster), state=State.RUNNING)
+    await add(cluster.store, task)
+    await edit(cluster.store, task, lambda task: conditions.set_unhealthy(task.status, True))
+    await cluster.run_for(600)
+    assert ["service.unhealthy"] == cluster.events
+    await cluster.report(task, State.RUNNING)
+    await cluster.run_for(600)
+    assert ["service.unhealthy", "service.recovered"] == cluster.events

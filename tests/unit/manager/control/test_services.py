@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from swarmd import api
+from swarmd.api import conditions
 from swarmd.errors import Status
 from swarmd.store import Store
 from tests.fakes.clock import START
@@ -244,7 +245,22 @@ async def test_global_service_status(control: ControlServicer, store: Store) -> 
         builders.task(service, state=State.PENDING),
         builders.task(service, state=State.RUNNING, desired_state=State.SHUTDOWN),
     )
-    assert [(2, 2, 0)] == await statuses(control, service.id)
+    assert [(2, 1, 0)] == await statuses(control, service.id)
+
+
+@pytest.mark.parametrize("replicas", [4, None])
+async def test_impaired_tasks_are_not_running(control: ControlServicer, store: Store, replicas):
+    service, down = await stored_service(store, replicas=replicas), builders.node()
+    down.status.state = api.NodeStatus.State.DOWN
+    members = [builders.task(service, state=State.RUNNING) for _ in range(4)]
+    members[0].node_id = down.id
+    conditions.set_unhealthy(members[1].status, True)
+    conditions.set_stop_reason(members[2].status, conditions.StopReason.LEASE_EXPIRED)
+    replaced = builders.task(
+        service, state=State.RUNNING, desired_state=State.SHUTDOWN, node_id=down.id
+    )
+    await put(store, down, replaced, *members)
+    assert [(4, 1, 0)] == await statuses(control, service.id)
 
 
 async def test_job_status_counts_current_iteration(control: ControlServicer, store: Store) -> None:

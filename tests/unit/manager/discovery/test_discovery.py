@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from swarmd import api
-from swarmd.api import networks
+from swarmd.api import conditions, networks
 from swarmd.api.protos.discovery_pb2 import FollowRequest
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
@@ -52,6 +52,8 @@ class Subscriber:
                 self.complete += 1
             for kind in (message.networks, message.nodes, message.services, message.tasks):
                 self.records |= {obj.id: obj for obj in kind}
+            for task in message.starting_tasks:
+                self.records.pop(task.id, None)
             for key in message.removed:
                 del self.records[key]
             more = message.more
@@ -228,3 +230,19 @@ async def test_task_record_includes_names(harness, hostname, expected):
     await harness.add("tasks", task)
     subscriber = await harness.follow()
     assert [f"web.1.{task.id}", *expected, "c" * 12] == subscriber.records[task.id].names
+
+
+async def test_older_nodes_route_to_unhealthy_tasks_only_if_all_are_unhealthy(harness):
+    front, web = network(), builders.service("web")
+    first, second = (running_task(web, slot, front) for slot in (1, 2))
+    conditions.set_unhealthy(first.status, True)
+    await harness.add("tasks", first, second)
+    subscriber = await harness.follow()
+    assert {second.id} == subscriber.records.keys()
+    await harness.change("tasks", second.id, status=first.status)
+    await subscriber.receive()
+    assert {first.id, second.id} == subscriber.records.keys()
+    await harness.pause()
+    await harness.change("tasks", first.id, status=api.TaskStatus(message="started"))
+    await subscriber.receive()
+    assert {first.id} == subscriber.records.keys()

@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from swarmd.api import times
+from swarmd.api import conditions, times
 from tests.support import builders
 from workers.manager.orchestrators import new_task
 from workers.manager.orchestrators.update_plan import TRANSITIONS, Rollout
@@ -239,3 +239,38 @@ def test_paused_update_keeps_only_the_running_task_of_an_outdated_slot():
     harness.service.spec.task.force_update += 1
     harness.service.update_status.state = Update.PAUSED
     assert harness.rollout().step(harness.now).shut_down == [starting]
+
+
+def test_unhealthy_new_task_holds_the_update_until_it_recovers():
+    harness = UpdateHarness(3, parallelism=2)
+    harness.replace(harness.slots[1])
+    harness.report(1, State.RUNNING)
+    conditions.set_unhealthy(harness.slots[1][-1].status, True)
+    rollout = harness.rollout()
+    step = rollout.step(harness.now + 600)
+    assert ([], Update.UPDATING) == (step.replace, step.verdict.state)
+    assert harness.slots[1][-1].id in conditions.UpdateCondition.HELD.detail(step.verdict)
+    harness.service.update_status.message = step.verdict.message
+    conditions.set_unhealthy(harness.slots[1][-1].status, False)
+    harness.observe(rollout, 1)
+    harness.service.update_status.message = rollout.step(harness.now).verdict.message
+    assert "update in progress" == harness.service.update_status.message
+    assert 2 == len(rollout.step(harness.now).replace)
+
+
+def test_unhealthy_old_task_is_replaced_first():
+    harness = UpdateHarness(3, parallelism=1)
+    conditions.set_unhealthy(harness.slots[3][0].status, True)
+    assert [3] == [slot[0].slot for slot in harness.rollout().step(harness.now).replace]
+
+
+def test_health_verdict_in_the_monitor_period_fails_the_update_before_the_task_exits():
+    for seconds, expected in ((4, Update.PAUSED), (6, None)):
+        harness = UpdateHarness(1, monitor=times.duration(5))
+        harness.update_all(rollout := harness.rollout())
+        harness.now += seconds
+        harness.report(1, State.RUNNING)
+        conditions.set_stop_reason(harness.slots[1][-1].status, conditions.StopReason.UNHEALTHY)
+        harness.observe(rollout, 1)
+        verdict = rollout.step(harness.now + 60).verdict
+        assert expected == (verdict and verdict.state)
