@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from swarmd.errors import ResourceExhaustedError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.http2.connection import Limits
-from swarmd.rpc.limits import MAX_MESSAGE_BYTES
+from swarmd.rpc.limits import MAX_DEPLOYMENT_BYTES, MAX_MESSAGE_BYTES
 from swarmd.rpc.throttling import TokenBucket, WorkQueue
 from swarmd.security.identity import MANAGER, WORKER, Caller, Identity, Peer, UnixAccount
 
@@ -48,6 +48,11 @@ class Budget:
     total: Amounts
     reserve: Amounts
     """The amounts that a client can use even if the total is exhausted."""
+    can_deploy: bool = False
+
+    def max_request_bytes(self, method: str) -> int:
+        is_deployment = self.can_deploy and method == "/swarmd.v1.Deployments/StartDeployment"
+        return MAX_DEPLOYMENT_BYTES if is_deployment else self.message_bytes
 
 
 _MANAGER_BUDGET: Final = Budget(
@@ -60,6 +65,7 @@ _MANAGER_BUDGET: Final = Budget(
     http2=Limits(streams=100_000, control_burst=10_000, control_rate=1_000, is_proxy=True),
     total=Amounts(4_096, 50_000, 512 * _MIB),
     reserve=Amounts(4, 16, 256 * _KIB),
+    can_deploy=True,
 )
 BUDGETS: Final = {
     ANONYMOUS: Budget(
@@ -94,6 +100,7 @@ BUDGETS: Final = {
         http2=Limits(streams=256, control_burst=10_000, control_rate=500),
         total=Amounts(512, 4_096, 256 * _MIB),
         reserve=Amounts(4, 16, 256 * _KIB),
+        can_deploy=True,
     ),
     MANAGER: _MANAGER_BUDGET,
     # Each connection to the control socket is a separate client.

@@ -173,7 +173,7 @@ class Call:
 
     async def _read_message(self, prefix: bytes) -> bytes:
         compressed, size = _PREFIX.unpack(_require_length(prefix, _PREFIX.size))
-        limit = self.account.budget.message_bytes
+        limit = self.account.budget.max_request_bytes(self.method)
         if size > limit:
             raise ResourceExhaustedError(f"Received message larger than max ({size} vs. {limit})")
         # Reserve the announced size first. The handler still holds the previous message, if any.

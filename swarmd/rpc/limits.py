@@ -10,6 +10,7 @@ from swarmd.errors import ResourceExhaustedError
 RECEIVE_LIMIT_KEY: Final = "swarmd-receive-limit"
 NO_RECEIVE_LIMIT: Final = (RECEIVE_LIMIT_KEY, "-1")
 MAX_MESSAGE_BYTES: Final = 4 << 20  # the same as SwarmKit
+MAX_DEPLOYMENT_BYTES: Final = 32 << 20  # one request holds all the specs of a stack
 MAX_CONCURRENT_CALLS: Final = 5_000
 _DEFAULT_RECEIVE_LIMIT: Final = 4 << 20
 _MEBIBYTE: Final = 1 << 20

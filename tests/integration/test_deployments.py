@@ -163,3 +163,17 @@ def test_secret_update_fails_if_a_service_fails_with_the_new_version(node, tmp_p
     assert "exited with 5\n  | denied\n" in result.stderr
     assert "swarmctl service rollback login" in result.stderr
     assert result.stdout == ctl(node, "secret inspect --format {{.ID}} pass.2").stdout
+
+
+def test_stack_over_the_usual_message_limit_is_a_stored_deployment(node, tmp_path):
+    (tmp_path / "env").write_text("".join(f"V{number}={'x' * 50_000}\n" for number in range(2)))
+    service = {"image": "host", "command": "true", "env_file": "env", "deploy": {"replicas": 0}}
+    file = tmp_path / "large.json"
+    file.write_text(json.dumps({"services": {f"s{number}": service for number in range(45)}}))
+    ctl(node, f"stack deploy -c {file} large")
+    assert "large" in ctl(node, "deployment ls").stdout
+    assert 45 == len(ctl(node, "stack services -q large").stdout.split())
+
+    file.write_text(json.dumps({"services": {f"s{number}": service for number in range(340)}}))
+    assert "the limit is 32 MiB" in ctl(node, f"stack deploy -c {file} large", 1).stderr
+    ctl(node, "stack rm large")

@@ -23,7 +23,7 @@ from swarmd.errors import (
     NotFoundError,
     UnimplementedError,
 )
-from swarmd.rpc.limits import MAX_MESSAGE_BYTES
+from swarmd.rpc.limits import MAX_DEPLOYMENT_BYTES
 from swarmd.rpc.lists import get_status_name
 
 _POLL_SECONDS: Final = 0.5
@@ -113,8 +113,12 @@ class Starter:
                     continue
                 request.after = earlier[-1].sequence if earlier else 0
                 await prepare(request)
-            if request.ByteSize() > MAX_MESSAGE_BYTES:
-                raise UnsupportedError(f"the specs exceed {MAX_MESSAGE_BYTES >> 20} MiB")
+            if (size := request.ByteSize()) > MAX_DEPLOYMENT_BYTES:
+                raise InvalidArgumentError(
+                    f"the specs of {request.subject} have {size:,} bytes, but the limit is"
+                    f" {MAX_DEPLOYMENT_BYTES >> 20} MiB: move large values to configs, or split"
+                    " the stack"
+                )
             response = await call(self._control, "StartDeployment", request)
             if response.HasField("deployment"):
                 deployment: Deployment = response.deployment
