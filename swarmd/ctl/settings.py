@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 import click
 from click.core import ParameterSource
 
+from swarmd.ctl.remote import contexts_path
 from swarmd.errors import SwarmError
 
 TYPE_CHECKING = False  # deferred for startup time
@@ -23,12 +24,6 @@ class Settings(NamedTuple):
     no_resolve: bool = False
     hosts: "tuple[Host, ...]" = ()
     """The managers to reach through SSH. If there are none, commands use `socket`."""
-
-
-def contexts_path() -> str:
-    """Return the path of the file with the saved contexts."""
-    directory = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")  # noqa: PTH111 - never raises
-    return f"{directory}/swarmctl/contexts.json"
 
 
 def find_selector(root: click.Context) -> str:

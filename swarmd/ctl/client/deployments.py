@@ -14,7 +14,8 @@ from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.releases import deployments
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.reconnection import RECONNECT_SECONDS, ReconnectError
+from swarmd.ctl.client.reconnection import RECONNECT_SECONDS
+from swarmd.ctl.connection_errors import ReconnectError
 from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable
 from swarmd.errors import (

@@ -7,25 +7,11 @@ import click
 
 from swarmd import api
 from swarmd.ctl.client.connection import Control
-from swarmd.errors import UnavailableError
+from swarmd.ctl.connection_errors import ReconnectError, is_disconnected
 
 RECONNECT_SECONDS: Final = 60.0
 """How long a command that follows a stream or a deployment waits for a manager."""
 _POLL_SECONDS: Final = 0.5
-
-
-class ReconnectError(UnavailableError):
-    """No manager responded within RECONNECT_SECONDS."""
-
-
-def is_disconnected(error: Exception) -> bool:
-    """Return whether an error means that the manager is unreachable."""
-    from grpc import aio  # noqa: PLC0415 - deferred for startup time
-
-    from swarmd.rpc.errors import from_rpc_error  # noqa: PLC0415
-
-    cause = from_rpc_error(error) if isinstance(error, aio.AioRpcError) else error
-    return isinstance(cause, UnavailableError)
 
 
 async def wait_for_manager(control: Control, error: Exception) -> None:

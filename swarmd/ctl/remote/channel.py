@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 
 from grpc import aio
 
-from swarmd.ctl.client.reconnection import ReconnectError, is_disconnected
+from swarmd.ctl.connection_errors import ReconnectError, is_disconnected
 from swarmd.ctl.remote.relay import Relay
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.rpc.channel_options import OPTIONS

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from swarmd.ctl.remote import contexts_path
 from swarmd.ctl.remote.hosts import Host, parse_hosts
-from swarmd.ctl.settings import contexts_path
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 
 DEFAULT: Final = "default"
