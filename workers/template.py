@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from swarmd.ipc.environment import TEMPLATE_FD
+from swarmd.system import proc_stat
 from swarmd.system.libc import kill_on_parent_exit
 
 _MAX_REQUEST_BYTES: Final = 1 << 20
@@ -103,7 +104,7 @@ def set_process_title(*command: str) -> None:
 
 def overwrite_strings(field_index: int, strings: Sequence[str]) -> None:
     """Overwrite this process's original arguments or environment, if the strings fit."""
-    fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
+    fields = proc_stat.read("self")
     start, end = int(fields[field_index]), int(fields[field_index + 1])
     data = b"".join(os.fsencode(string) + b"\0" for string in strings)
     if len(data) <= end - start:

@@ -12,6 +12,7 @@ import gzip
 import lzma
 import os
 import stat
+import struct
 import sys
 import tarfile
 import zipfile
@@ -23,7 +24,6 @@ from typing import IO, Any, Final
 from swarmd.artifacts import formats, limits
 from swarmd.artifacts.formats import Format
 from swarmd.artifacts.limits import ArtifactError
-from swarmd.artifacts.zip_names import entry_name
 
 if sys.version_info >= (3, 14):
     from compression import zstd
@@ -48,6 +48,10 @@ _MAX_PATH_BYTES: Final = 2048
 _MAX_DEPTH: Final = 128
 _MAX_QUOTED_CHARS: Final = 200
 _MAX_MTIME: Final = 1 << 33
+_UTF8_FLAG: Final = 0x800
+_UNICODE_PATH_FIELD: Final = 0x7075
+_FIELD_HEADER: Final = struct.Struct("<HH")
+_WINDOWS_SYSTEMS: Final = frozenset({0, 6, 10, 11, 14})  # FAT, HPFS, NTFS (two values) and VFAT
 
 
 def unpack(
@@ -305,3 +309,26 @@ class _Tree:
         self._entries += 1
         if self._entries > limits.MAX_ENTRIES:
             raise ArtifactError(f"has more than the limit of {limits.MAX_ENTRIES} files")
+
+
+def entry_name(entry: zipfile.ZipInfo) -> str:
+    """Return the path of an entry on this system: UTF-8, or the original bytes from Unix."""
+    stored = entry.orig_filename.encode("utf-8" if entry.flag_bits & _UTF8_FLAG else "cp437")
+    name = _unicode_path(entry.extra, stored) or stored
+    if entry.create_system not in _WINDOWS_SYSTEMS:
+        return os.fsdecode(name)
+    with contextlib.suppress(UnicodeDecodeError):  # many programs write UTF-8 without the flag
+        return os.fsdecode(name.decode().replace("\\", "/").encode())
+    return os.fsdecode(name.decode("cp437").replace("\\", "/").encode())
+
+
+def _unicode_path(extra: bytes, stored: bytes) -> bytes:
+    """Return the name in Info-ZIP's Unicode path field, unless it is missing or outdated."""
+    prefix = struct.pack("<BL", 1, zlib.crc32(stored))
+    while len(extra) >= _FIELD_HEADER.size:
+        kind, size = _FIELD_HEADER.unpack_from(extra)
+        extra = extra[_FIELD_HEADER.size :]
+        if kind == _UNICODE_PATH_FIELD and extra.startswith(prefix):
+            return extra[len(prefix) : size]
+        extra = extra[size:]
+    return b""

@@ -1,5 +1,6 @@
 """`swarmd join` and `swarmd leave`."""
 
+import asyncio
 import os
 import shutil
 import subprocess
@@ -7,16 +8,18 @@ import tempfile
 import time
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import click
+import grpc
 
+from swarmd import api
 from swarmd.api.conditions import NodeCondition
+from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.api.scheduling import pairs
 from swarmd.cli import preflight
 from swarmd.cli import supervisord as sv
 from swarmd.cli.containers import clean_up_containers, remove_networks
-from swarmd.cli.demotion import step_down
 from swarmd.cli.join_settings import JoinSettings
 from swarmd.cli.lifecycle import (
     report_errors,
@@ -35,10 +38,13 @@ from swarmd.cli.options import (
     source_warnings,
 )
 from swarmd.cli.time_limits import shutdown_deadline, timeout_option
+from swarmd.concurrency import time_limit
 from swarmd.config import NodeConfig
-from swarmd.errors import CorruptStateError, InvalidArgumentError, UnavailableError
+from swarmd.errors import CorruptStateError, InvalidArgumentError, SwarmError, UnavailableError
 from swarmd.launcher import python_command
-from swarmd.rpc.channel import fetch_identity
+from swarmd.rpc.channel import dial_control, fetch_identity
+from swarmd.rpc.updates import update_object
+from swarmd.rpc.uploads import check_demotion
 from swarmd.security import join_tokens
 from swarmd.security.certificates import BadCertificateError, parse_chain, parse_identity
 from swarmd.security.identity import MANAGER, WORKER, Identity
@@ -48,6 +54,9 @@ from swarmd.state.quorum_file import QuorumFile
 from swarmd.state.state_dir import StateDir
 from swarmd.supervision.environment import child_environment
 from swarmd.supervision.exits import last_error
+
+_CALL_SECONDS: Final = 25.0
+_POLL_SECONDS: Final = 0.2
 
 
 @click.command(short_help="Join a cluster.")
@@ -302,3 +311,37 @@ def _remove_containers(state_dir: StateDir, deadline: float, *, force: bool) -> 
         if not force:
             raise UnavailableError(f"{error}. Try again, or use --force to leave them") from error
         click.echo(f"Warning: {error}", err=True)
+
+
+def step_down(state_dir: StateDir, node_id: str, deadline: float, *, force: bool) -> None:
+    """Demote this node and wait until it is a worker, or raise UnavailableError.
+
+    With `force`, demote it even if it has the only copy of an upload.
+    """
+    report = NodeReport.read(state_dir)
+    if not report.pid:
+        raise UnavailableError("cannot demote this manager: swarmd is not running")
+    try:
+        asyncio.run(_request_demotion(Path(report.facts["control_api"]), node_id, force=force))
+    except (grpc.RpcError, SwarmError, OSError, TimeoutError) as error:
+        reason = error.details() if isinstance(error, grpc.aio.AioRpcError) else error
+        raise UnavailableError(f"cannot demote this manager: {reason}") from error
+    while NodeReport.read(state_dir).facts.get("role") != "worker":
+        if time.monotonic() > deadline:
+            raise UnavailableError("demotion timed out: see `swarmctl node ls` and `swarmd logs`")
+        time.sleep(_POLL_SECONDS)
+
+
+async def _request_demotion(path: Path, node_id: str, *, force: bool) -> None:
+    async with time_limit(_CALL_SECONDS), await dial_control(path) as channel:
+        control: Any = ControlStub(channel)
+
+        async def call(method: str, message: Any) -> Any:
+            return await getattr(control, method)(message)
+
+        if not force:
+            await check_demotion(channel, node_id)
+        node = (await control.GetNode(api.GetNodeRequest(node_id=node_id))).node
+        request = api.UpdateNodeRequest(spec=node.spec)
+        request.spec.desired_role = api.NodeRole.WORKER
+        await update_object(call, node, request)

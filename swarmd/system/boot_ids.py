@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+from swarmd.system import proc_stat
+
 
 def kernel_boot_id() -> str:
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
@@ -11,7 +13,7 @@ def process_identity(pid: int) -> str:
     """Return a value that no other process with this PID has, in any boot, or "" if unknown."""
     try:
         boot = kernel_boot_id()
-        start_ticks = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[19]
-    except (OSError, IndexError):
+        start_ticks = proc_stat.read(pid)[proc_stat.START_TIME]
+    except OSError:
         return ""
     return f"{boot}/{int(start_ticks)}"

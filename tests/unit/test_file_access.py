@@ -51,6 +51,7 @@ REVIEWED = {
     "supervisor/plugin/execute.py": "open",
     # Not a path.
     "supervisor/exec_runner.py": "open",
+    "supervisor/plugin/log_forwarder.py": "open",
     "supervisor/plugin/output.py": "open",
     "supervisor/plugin/tasks.py": "open",
 }

@@ -18,7 +18,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import conditions, tasks
 from swarmd.api.conditions import TaskLabel
-from swarmd.system import oom_kills
+from swarmd.system import oom_kills, proc_stat
 
 _V2: Final = ""  # the name of the unified hierarchy in /proc/PID/cgroup
 _TICKS: Final = os.sysconf("SC_CLK_TCK")
@@ -126,9 +126,8 @@ class UsageReader:
         return self._tree(pid) if is_process else []
 
     def _process(self, pid: int) -> _Process:
-        # The second field is the program's name, which can contain any byte.
-        values = (self._proc / f"{pid}/stat").read_bytes().rpartition(b") ")[2].split()
-        if not values or values[0] == b"X":
+        values = proc_stat.read(pid, self._proc)
+        if values[0] == b"X":
             raise ProcessLookupError(pid)
         cpu_ticks = sum(map(int, values[11:15]))
         return _Process(pid, int(values[1]), cpu_ticks, int(values[19]), int(values[21]))

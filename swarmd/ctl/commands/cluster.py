@@ -1,7 +1,7 @@
 """The `swarmctl cluster` commands."""
 
 import ipaddress
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -10,13 +10,13 @@ import durationpy
 
 from swarmd import api
 from swarmd.api.enums import enum_name
-from swarmd.api.settings import cluster_settings
+from swarmd.api.protos.settings_pb2 import GetSettingsRequest, UpdateSettingsRequest
+from swarmd.api.settings import cluster_settings, kinds
+from swarmd.api.settings.cluster_settings import DEFINITIONS
 from swarmd.ctl.click_extensions import AliasedGroup
-from swarmd.ctl.client.cluster_settings import get_settings, update_settings
 from swarmd.ctl.client.condition import cluster_details, get_condition
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
-from swarmd.ctl.commands.rescheduling import resume
 from swarmd.ctl.output.formats import (
     inspect_format_option,
     list_format_option,
@@ -25,7 +25,8 @@ from swarmd.ctl.output.formats import (
 )
 from swarmd.ctl.output.render import quiet_option, show_details
 from swarmd.ctl.values import PairStrings, flatten, parse_duration, parse_options, parse_pairs
-from swarmd.errors import PermissionDeniedError
+from swarmd.errors import FailedPreconditionError, PermissionDeniedError, UnimplementedError
+from swarmd.rpc.lists import get_status_name
 from swarmd.rpc.updates import update_object
 from swarmd.security import unlock_key as keys
 
@@ -211,7 +212,24 @@ def read_pem(path: Path) -> bytes:
         raise click.ClickException(f"{path}: {error.strerror}") from error
 
 
-cluster.add_command(resume)
+@cluster.command(examples="swarmctl cluster resume")
+@with_control
+async def resume(control: Control) -> None:
+    """Resume rescheduling after a mass failure
+
+    If many nodes are lost at once, their tasks are not replaced until the nodes return or a
+    timeout passes. This command replaces them now.
+    """
+    from swarmd.api.protos.node_loss_pb2 import ResumeReschedulingRequest  # noqa: PLC0415
+
+    try:
+        response = await control.node_loss.ResumeRescheduling(ResumeReschedulingRequest())
+    except Exception as error:
+        if get_status_name(error) != "UNIMPLEMENTED":
+            raise
+        message = "this manager never pauses rescheduling: that needs swarmd 0.3.0 or newer"
+        raise UnimplementedError(message) from error
+    click.echo("Rescheduling resumed" if response.was_paused else "Rescheduling is not paused")
 
 
 @cluster.command(examples="swarmctl cluster join-token worker")
@@ -283,3 +301,25 @@ def _is_loopback(address: str) -> bool:
         return ipaddress.ip_address(address.rpartition(":")[0].strip("[]")).is_loopback
     except ValueError:
         return address.startswith("localhost:")
+
+
+async def get_settings(control: Control) -> dict[str, str]:
+    """Return the settings by name, without credentials. Older managers have none."""
+    try:
+        response = await control.cluster_settings.GetSettings(GetSettingsRequest())
+    except Exception as error:
+        if get_status_name(error) == "UNIMPLEMENTED":
+            return {}
+        raise
+    return dict(sorted(response.values.items()))
+
+
+async def update_settings(control: Control, values: Mapping[str, str]) -> None:
+    """Change the given settings, all or none."""
+    supported = await get_settings(control)
+    if missing := [DEFINITIONS[name] for name in values if name not in supported]:
+        version = kinds.SINCE[missing[0].feature or "setting"]
+        raise FailedPreconditionError(
+            f"{missing[0].flag} needs swarmd {version} on every manager: upgrade the managers"
+        )
+    await control.cluster_settings.UpdateSettings(UpdateSettingsRequest(values=values))

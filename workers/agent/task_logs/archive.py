@@ -11,7 +11,7 @@ import shutil
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final, Self
 
 from swarmd import api
 from swarmd.api import times
@@ -25,10 +25,10 @@ from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.state.task_dirs import on_disk
 from swarmd.system.trees import remove_tree
 from workers.agent.executors import Controller
-from workers.agent.executors.supervisor import log_files
+from workers.agent.executors.supervisor import line_times, log_files
+from workers.agent.executors.supervisor.rotating_log import rotate
 from workers.agent.task_logs import archive_files
 from workers.agent.task_logs.retention import ID, Entry, Index, Policy
-from workers.agent.task_logs.writer import LogWriter
 
 log = get_logger(__name__)
 
@@ -40,6 +40,46 @@ _MAX_COPIED_LINES: Final = 200_000
 _COPY_SECONDS: Final = 120.0
 _COPY_BATCH_BYTES: Final = 256 << 10
 _COPY_FILES: Final = 8
+
+
+class LogWriter:
+    """A log with a timestamp index, created on first write. Methods block and may raise OSError."""
+
+    def __init__(self, path: Path, file_bytes: int, backups: int) -> None:
+        self._path = path
+        self._file_bytes = file_bytes
+        self._backups = backups
+        self._files: tuple[BinaryIO, BinaryIO] | None = None
+        self._closer = contextlib.ExitStack()
+        self._last_time = 0.0
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def write(self, data: bytes, time: float) -> None:
+        """Append data that was produced at the given time."""
+        log, index = self._files or self._open()
+        if log.tell() + index.tell() >= self._file_bytes:
+            self.close()
+            rotate(str(self._path), self._backups)
+            log, index = self._open()
+        if time != self._last_time:
+            index.write(line_times.pack(log.tell(), time))
+            self._last_time = time
+        log.write(data)
+
+    def close(self) -> None:
+        self._files, self._last_time = None, 0.0
+        self._closer.close()
+
+    def _open(self) -> tuple[BinaryIO, BinaryIO]:
+        log = self._closer.enter_context(self._path.open("ab"))
+        index = self._closer.enter_context(Path(line_times.path(str(self._path))).open("ab"))  # noqa: SIM115
+        self._files = log, index
+        return log, index
 
 
 class LogArchive:

@@ -1,23 +1,29 @@
 """Send one POST request. Unlike a blocking client, it can be cancelled and has a total timeout."""
 
 import asyncio
+import base64
 import contextlib
+import json
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Final
-from urllib.parse import SplitResult
+from urllib.parse import SplitResult, unquote, unquote_plus, unquote_to_bytes
 
 import h11
 
-from swarmd import __version__, https
+from swarmd import __version__, https, masking
 from swarmd.concurrency import time_limit
-from workers.manager.alerts import refusals
+from workers.manager.alerts.text import single_line
 
 ProtocolError: Final = h11.ProtocolError
 _READ_BYTES: Final = 64 << 10
 _BODY_SECONDS: Final = 2.0
+MAX_BODY_BYTES: Final = 8192
+_MAX_REASON_CHARS: Final = 300
+_HTML: Final = re.compile(r"\s*<(?:!doctype|html)", re.IGNORECASE)
+_TITLE: Final = re.compile(r"<title>([^<]*)<", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +68,7 @@ def _request(url: SplitResult, extra_headers: Mapping[str, str], length: int) ->
         **extra_headers,
     }
     if url.username is not None:
-        headers["Authorization"] = f"Basic {refusals.basic_credentials(url)}"
+        headers["Authorization"] = f"Basic {basic_credentials(url)}"
     path = (url.path or "/") + (f"?{url.query}" if url.query else "")
     return h11.Request(method="POST", target=path, headers=list(headers.items()))
 
@@ -81,9 +87,50 @@ async def _read_reason(
     body, is_complete = b"", False
     with contextlib.suppress(TimeoutError, OSError, ProtocolError):
         async with time_limit(_BODY_SECONDS):
-            while len(body) <= refusals.MAX_BODY_BYTES and not is_complete:
+            while len(body) <= MAX_BODY_BYTES and not is_complete:
                 if isinstance(event := await _next_event(client, reader), h11.Data):
                     body += event.data
                 else:
                     is_complete = True
-    return refusals.reason(body[: refusals.MAX_BODY_BYTES], url, is_complete=is_complete)
+    return refusal_reason(body[:MAX_BODY_BYTES], url, is_complete=is_complete)
+
+
+def refusal_reason(body: bytes, url: SplitResult, *, is_complete: bool) -> str:
+    """Return one short line of printable text, which is empty if the body has no reason."""
+    if not is_complete:
+        body = body.rpartition(b" ")[0]  # The last word could be a part of a token.
+    text = _hide_url(_message(body.decode(errors="replace")), url)
+    text = " ".join(single_line(masking.hide_credentials(text)).split())
+    return text if len(text) <= _MAX_REASON_CHARS else text[:_MAX_REASON_CHARS] + "…"
+
+
+def basic_credentials(url: SplitResult) -> str:
+    """Return the URL's user name and password as Basic authentication encodes them."""
+    return base64.b64encode(unquote_to_bytes(f"{url.username}:{url.password or ''}")).decode()
+
+
+def _message(text: str) -> str:
+    """Return the title of an HTML page, the message of a JSON error, or else the whole text."""
+    if _HTML.match(text):
+        return title[1] if (title := _TITLE.search(text)) else ""
+    try:
+        value = json.loads(text)
+    except (ValueError, RecursionError):
+        return text
+    while isinstance(value, dict):
+        value = value.get("message") or value.get("error")
+    return value if isinstance(value, str) else text
+
+
+def _hide_url(text: str, url: SplitResult) -> str:
+    """Hide each part of the URL that can be a token, because servers often quote the request."""
+    parts = url.path.removesuffix("/api/v2/alerts").split("/")
+    parts += [pair.partition("=")[2] or pair for pair in url.query.split("&")]
+    if url.username is not None:
+        parts += [url.username, url.password or "", basic_credentials(url)]
+    forms = {form for part in parts for form in (part, unquote(part), unquote_plus(part)) if form}
+    for form in sorted(forms, key=len, reverse=True):
+        is_short = len(form) < masking.MIN_VALUE_CHARS
+        pattern = rf"(?<![^\W_]){re.escape(form)}(?![^\W_])" if is_short else re.escape(form)
+        text = re.sub(pattern, masking.MASK, text)
+    return text

@@ -8,13 +8,22 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import services
+from swarmd.api import labels, nodes, services, tasks
 from swarmd.api.jobs import schedules
 from swarmd.api.labels import CRON
+from swarmd.api.lifecycle import dependencies, node_loss
 from swarmd.api.releases import artifacts
 from swarmd.api.runtime import host_tasks
 from swarmd.api.settings import options
-from swarmd.errors import InvalidArgumentError, ResourceExhaustedError, Status, SwarmError
+from swarmd.api.settings.option_types import NodeLoss
+from swarmd.errors import (
+    FailedPreconditionError,
+    InvalidArgumentError,
+    ResourceExhaustedError,
+    Status,
+    SwarmError,
+)
+from swarmd.store import ReadTx, by
 from swarmd.store.transaction import MAX_BYTES
 from workers.manager.control import names, port_checks, task_checks
 from workers.manager.control.durations import InvalidDurationError, nanos
@@ -139,3 +148,67 @@ def _check_update(config: api.UpdateConfig) -> None:
         raise InvalidArgumentError(
             "TaskSpec: update-maxfailureratio cannot be less than 0 or bigger than 1"
         )
+
+
+def check_dependencies(tx: ReadTx, spec: api.ServiceSpec, old: api.ServiceSpec | None) -> None:
+    """Reject unknown dependencies and cycles.
+
+    An unchanged label is always accepted, even if a dependency has been removed since.
+    """
+    label = spec.annotations.labels.get(labels.DEPENDS_ON)
+    if not label or (old is not None and old.annotations.labels.get(labels.DEPENDS_ON) == label):
+        return
+    name, required = spec.annotations.name, dependencies.read(spec)
+    for other in required:
+        if other != name and not tx.services.find(by.name(other)):
+            raise InvalidArgumentError(f"{labels.DEPENDS_ON}: service {other} not found")
+    graph = {
+        service.spec.annotations.name: _read_dependencies(service.spec)
+        for service in tx.services.find()
+        if labels.DEPENDS_ON in service.spec.annotations.labels
+    }
+    if path := dependencies.cycle(graph | {name: list(required)}):
+        raise InvalidArgumentError(f"{labels.DEPENDS_ON}: dependency cycle: {' -> '.join(path)}")
+
+
+def _read_dependencies(spec: api.ServiceSpec) -> list[str]:
+    try:
+        return list(dependencies.read(spec))
+    except InvalidArgumentError:  # accepted by an older release
+        return []
+
+
+def check_node_loss(tx: ReadTx, service: api.Service, old: api.Service | None) -> None:
+    """Reject options that would be ignored, and a change that could not take effect."""
+    if not service.spec.annotations.labels:
+        return
+    problem = _find_conflict(service)
+    if problem and (old is None or _find_conflict(old) != problem):
+        raise InvalidArgumentError(problem)
+    was_set = old is None or node_loss.is_at_most_one(old.spec)
+    if not was_set and node_loss.is_at_most_one(service.spec):
+        _check_reachable(tx, service)
+
+
+def _find_conflict(service: api.Service) -> str:
+    values = options.of_service(service.spec)
+    policy, delay = options.OPTIONS["node_loss"].label, options.OPTIONS["node_loss_delay"].label
+    if node_loss.explicit_delay(service.spec) and values.node_loss is not NodeLoss.REPLACE:
+        return f"{delay} cannot be combined with {policy}={values.node_loss}: remove one of them"
+    if services.is_job(service) and values.node_loss is NodeLoss.NEVER:
+        return f"{policy}=never is not supported for jobs: remove it, or use {policy}=at-most-one"
+    return ""
+
+
+def _check_reachable(tx: ReadTx, service: api.Service) -> None:
+    """Reject an update that would stop a replica and then wait for a node that is down."""
+    if services.is_per_node(service):
+        return
+    for task in tx.tasks.find(by.service(service.id)):
+        node = tx.nodes.get(task.node_id)
+        if node is not None and nodes.is_down(node) and node_loss.runs_without_lease(task, node):
+            raise FailedPreconditionError(
+                f"cannot enable at-most-one: task {tasks.name(task)} may still be running on"
+                f" {node.description.hostname or node.id}, which is down. Wait until that node"
+                " returns, or power it off and remove it"
+            )

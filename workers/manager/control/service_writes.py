@@ -29,11 +29,11 @@ from swarmd.store.transaction import MAX_BYTES
 from workers.manager.access import restores
 from workers.manager.access.permissions import Permissions
 from workers.manager.control import canary_rules, port_checks, references
-from workers.manager.control.dependency_checks import check_dependencies
 from workers.manager.control.handlers import Context
-from workers.manager.control.node_loss_checks import check_node_loss
 from workers.manager.control.service_checks import (
+    check_dependencies,
     check_host_process,
+    check_node_loss,
     check_schedule,
     check_service_spec,
     check_size,

@@ -1,7 +1,9 @@
-"""Scheduling of gossip syncs, both when a Docker Engine joins and periodically."""
+"""Merge the gossip member lists of Docker Engines, when one joins and periodically."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+import contextlib
+import secrets
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from random import Random
 from typing import Final
@@ -11,13 +13,12 @@ from swarmd.api import networks, nodes
 from swarmd.api.networking import addresses
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.concurrency import time_limit, wait_event
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Select, Store, Updated, Watcher
 from swarmd.store.events import CHANGES, Change
-from workers.manager.gossip.exchange import PORT, exchange
-from workers.manager.gossip.messages import Members, keyring
-from workers.manager.gossip.sync import sync_members
+from workers.manager.gossip import messages
+from workers.manager.gossip.messages import EMPTY_MEMBER_LIST, HEADER, NONCE_BYTES, Members, keyring
 
 log = get_logger(__name__)
 _SYNC_INTERVAL_SECONDS: Final = 15.0
@@ -26,6 +27,10 @@ _FAILURES_BEFORE_WARNING: Final = 6  # about 30 seconds
 _MAX_FAILING_PER_ROUND: Final = 4  # each can delay the round by seconds
 
 Exchange = Callable[[str, bytes, Sequence[bytes]], Awaitable[Members]]
+PORT: Final = 7946
+_TIMEOUT_SECONDS: Final = 3.0
+PushPull = Callable[[str, bytes], Awaitable[Members | None]]
+_MIN_CONTACTS: Final = 3  # a restarted engine stays listed under its old name for a while
 
 
 def engine_address(node: api.Node) -> str:
@@ -38,6 +43,27 @@ def engine_address(node: api.Node) -> str:
         return ""
     address = addresses.parse(node.status.addr)
     return "" if address is None or address.is_loopback else str(address)
+
+
+async def exchange(host: str, message: bytes, keys: Sequence[bytes]) -> Members:
+    """Send a member list to an engine and return the list that it had before.
+
+    Raises OSError on a connection failure or timeout, and ValueError for an invalid response.
+    """
+    async with time_limit(_TIMEOUT_SECONDS):
+        reader, writer = await asyncio.open_connection(host, PORT)
+        with contextlib.closing(writer):
+            writer.write(messages.encrypt(message, keys[0], secrets.token_bytes(NONCE_BYTES)))
+            await writer.drain()
+            try:
+                header = await reader.readexactly(HEADER.size)
+                body = await reader.readexactly(messages.body_length(header))
+            except asyncio.IncompleteReadError as error:
+                raise ConnectionError("connection closed without a response") from error
+    # Parsing a thousand members would block the event loop for several milliseconds.
+    return await asyncio.to_thread(
+        lambda: messages.parse_members(messages.decrypt(header, body, keys))
+    )
 
 
 class Introducer:
@@ -129,3 +155,30 @@ def _engine_changed(change: Change[api.Node]) -> bool:
         old.status.state,
         old.spec.availability,
     )
+
+
+async def sync_members(hosts: Iterable[str], push_pull: PushPull) -> set[str]:
+    """Introduce the engines to each other and return the hosts that did not respond.
+
+    `push_pull` sends a member list to an engine and returns its previous list, or None on failure.
+    The first engine to respond is sent all members that it lacks and spreads them by gossip. A
+    connected cluster of any size therefore needs only a few exchanges.
+    """
+    first, contacted = "", 0
+    message, names, known = EMPTY_MEMBER_LIST, set[bytes](), set[str]()
+    unreachable = set()
+    for host in hosts:
+        if contacted >= _MIN_CONTACTS and host in known:
+            continue
+        members = await push_pull(host, message)
+        if members is None:
+            unreachable.add(host)
+            continue
+        if not first:
+            first, message = host, members.message
+        elif not members.names <= names:
+            await push_pull(first, members.message)
+        contacted += 1
+        names |= members.names
+        known |= members.hosts
+    return unreachable

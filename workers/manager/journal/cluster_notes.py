@@ -1,7 +1,9 @@
 """Journal notes for changes to services, nodes, circuit breakers and backups."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any, Final
+
+from google.protobuf.message import Message
 
 from swarmd import api
 from swarmd.api import services
@@ -11,8 +13,8 @@ from swarmd.api.enums import enum_name
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.api.settings import options
 from swarmd.store import Created, Deleted, Updated
-from workers.manager.journal.changes import describe_changes
 from workers.manager.journal.entries import Note
 
 _AVAILABILITY: Final = {
@@ -20,6 +22,7 @@ _AVAILABILITY: Final = {
     api.NodeSpec.Availability.PAUSE: "paused",
     api.NodeSpec.Availability.DRAIN: "drained",
 }
+_NESTED_FIELDS = {"container", "restart", "placement", "resources"}
 
 
 def is_relevant_node_event(event: Any) -> bool:
@@ -137,3 +140,37 @@ def _describe_mode(service: api.Service) -> str:
 def _service_note(service: api.Service, action: str, reason: str) -> Note:
     name = service.spec.annotations.name
     return Note(action, reason, service_id=service.id, service_name=name)
+
+
+def describe_changes(new: api.ServiceSpec, old: api.ServiceSpec) -> str:
+    """Summarize the differences, such as "image nginx:1 to nginx:2, env", or return ""."""
+    return ", ".join(dict.fromkeys(_changes(new, old)))
+
+
+def _changes(new: api.ServiceSpec, old: api.ServiceSpec) -> Iterator[str]:
+    before, after = old.task.container.image, new.task.container.image
+    if before != after:
+        yield f"image {before} to {after}" if before else f"image {after}"
+    settings = options.task_settings(new).items() ^ options.task_settings(old).items()
+    yield from sorted({name.replace("_", " ") for name, _ in settings})
+    for change in _changed_fields(new.task, old.task):
+        if not (settings and change == "restart requested"):
+            yield change
+    yield from _changed_fields(new, old)
+    if old.replicated.replicas != new.replicated.replicas:
+        yield f"from {old.replicated.replicas} to {counted(new.replicated.replicas, 'replica')}"
+
+
+def _changed_fields(new: Message, old: Message) -> Iterator[str]:
+    """Yield the names of the fields that differ, descending into the large nested messages."""
+    for field in new.DESCRIPTOR.fields:
+        name = field.name
+        new_value, old_value = getattr(new, name), getattr(old, name)
+        if new_value == old_value or name in ("image", "task", "replicated"):
+            continue
+        if name in _NESTED_FIELDS:
+            yield from _changed_fields(new_value, old_value)
+        elif name == "force_update":
+            yield "restart requested"
+        else:
+            yield name.replace("_", " ")

@@ -20,6 +20,7 @@ from workers.manager.orchestrators.loop import Loop
 
 _LABELS: Final = (
     labels.DEPENDS_ON,
+    options.OPTIONS["pin"].label,
     options.OPTIONS["run_at_boot"].label,
     options.OPTIONS["min_uptime"].label,
     options.OPTIONS["restart_max_delay"].label,

@@ -8,14 +8,13 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.jobs import runs
-from swarmd.api.settings import kinds, options
+from swarmd.api.settings import kinds
 from swarmd.clock import Clock
 from swarmd.store import AnyChange, Deleted, Select, Store, Updated, WriteTx, by
 from workers.manager.orchestrators.loop import Change, Loop
 from workers.manager.placement import affinity
 
 _KIND: Final = "pin"
-_LABEL: Final = options.OPTIONS["pin"].label
 
 
 class Pins(Loop):
@@ -38,7 +37,6 @@ class Pins(Loop):
     def handle_event(self, event: AnyChange) -> None:
         if isinstance(event.object, api.Task):
             self._changes.append(partial(_store_pin, task=event.object))
-            self._changes.append(partial(_sync_label, task_id=event.object.id))
         elif isinstance(event.object, api.Service):
             self._plan_service(event.object.id)
         else:
@@ -57,7 +55,6 @@ class Pins(Loop):
     def _plan_service(self, service_id: str) -> None:
         tx = self.store.view()
         history = sorted(tx.tasks.find(by.service(service_id)), key=tasks.created)
-        self._changes += [partial(_sync_label, task_id=task.id) for task in history]
         if affinity.has_pins(tx.services.get(service_id)):
             newest = {task.slot: task for task in history if tasks.has_started(task)}
             self._changes += [partial(_store_pin, task=task) for task in newest.values()]
@@ -102,18 +99,3 @@ def _store_pin(tx: WriteTx, task: api.Task) -> None:
 def _delete_pin(tx: WriteTx, pin_id: str) -> None:
     if tx.pins.get(pin_id) is not None:
         tx.pins.delete(pin_id)
-
-
-def _sync_label(tx: WriteTx, task_id: str) -> None:
-    """Copy the option to a current task: its agent needs it after a reboot without a manager."""
-    task = tx.tasks.get(task_id)
-    service = tx.services.get(task.service_id) if task is not None else None
-    if task is None or service is None or not tasks.is_wanted(task):
-        return
-    pinned = affinity.has_pins(service)
-    if options.of_task(task).pin != pinned:
-        task = tx.tasks.copy(task_id)
-        task.service_annotations.labels.pop(_LABEL, None)
-        if pinned:
-            task.service_annotations.labels[_LABEL] = "true"
-        tx.tasks.update(task)

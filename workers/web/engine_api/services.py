@@ -3,7 +3,7 @@
 import contextlib
 import functools
 from collections.abc import Sequence
-from random import SystemRandom
+from random import Random, SystemRandom
 from typing import Any, Final
 
 from swarmd import api
@@ -20,7 +20,6 @@ from swarmd.docker_json.tables import JsonObject, to_json
 from workers.web.cluster import Cluster
 from workers.web.engine_api import queries
 from workers.web.engine_api.adaptation import adapt, adapt_stack_process
-from workers.web.engine_api.name_generator import generate_name
 from workers.web.engine_api.networks import find_for_service
 from workers.web.http.messages import (
     HttpError,
@@ -37,6 +36,20 @@ _MODES: Final = ("replicated", "global", "replicated-job", "global-job")
 _AUTH_SOURCES: Final = ("spec", "previous-spec")
 _MAX_CACHED_SERVICES: Final = 4096
 _MAX_CACHED_BYTES: Final = 4096
+_ADJECTIVES: Final = (
+    *("agile", "amber", "brave", "bright", "calm", "candid", "clever", "cosy", "eager", "early"),
+    *("fair", "fleet", "frank", "gentle", "glad", "golden", "happy", "hardy", "jolly", "keen"),
+    *("kind", "lively", "loyal", "lucid", "merry", "mild", "neat", "nimble", "patient", "plucky"),
+    *("proud", "quick", "quiet", "ready", "robust", "sharp", "silver", "steady", "sunny", "swift"),
+    *("tidy", "upbeat", "vivid", "warm", "wise", "witty", "young", "zesty"),
+)
+_ANIMALS: Final = (
+    *("badger", "beaver", "bee", "bison", "crane", "cricket", "curlew", "deer", "dolphin", "eagle"),
+    *("egret", "falcon", "ferret", "finch", "fox", "gannet", "gecko", "goose", "hare", "heron"),
+    *("ibex", "jackdaw", "kestrel", "lark", "lizard", "lynx", "magpie", "marten", "mole", "newt"),
+    *("orca", "otter", "owl", "plover", "puffin", "raven", "robin", "salmon", "seal", "sparrow"),
+    *("starling", "stork", "swallow", "swan", "tern", "toad", "trout", "wren"),
+)
 
 
 async def list_services(call: Call) -> Response:
@@ -216,3 +229,9 @@ ROUTES: Final = (
     Route("POST", "/services/{id}/update", update),
     Route("DELETE", "/services/{id}", remove),
 )
+
+
+def generate_name(rng: Random) -> str:
+    """Return a name such as "brave_otter42". The number makes collisions unlikely."""
+    parts = rng.choice(_ADJECTIVES), rng.choice(_ANIMALS)
+    return f"{'_'.join(parts)}{rng.randrange(1000)}"

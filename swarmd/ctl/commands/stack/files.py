@@ -11,8 +11,10 @@ from typing import Final
 import click
 
 from swarmd import api
+from swarmd.api import labels
+from swarmd.api.networks import NODES
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
-from swarmd.api.runtime import images
+from swarmd.api.runtime import host_tasks, images
 from swarmd.api.settings import cluster_warnings
 from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.ctl.click_extensions import SwarmCommand
@@ -26,7 +28,7 @@ from swarmd.ctl.commands.stack.deploy import (
     prepare,
 )
 from swarmd.ctl.completion import complete_files
-from swarmd.ctl.compose import host_services
+from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.network_support import excluded_node_warnings, with_cluster_networks
 from swarmd.ctl.compose.project import LoadContext, Project, load, read_file
 from swarmd.ctl.compose.stack import Stack, build_stack
@@ -35,7 +37,7 @@ from swarmd.ctl.compose.yaml_writer import with_absolute_paths, write
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.following import Options, deployment_options, run_deployment
 from swarmd.ctl.values import Strings, flatten
-from swarmd.errors import SwarmError
+from swarmd.errors import InvalidArgumentError, SwarmError
 
 _STDIN: Final = "-"
 _files_option: Final = click.option(
@@ -48,6 +50,20 @@ _files_option: Final = click.option(
     shell_complete=complete_files,
     help="Compose file, or - for standard input (repeatable; later files override earlier ones)",
 )
+_COMPOSE_KEYS: Final = {
+    "args": "command",
+    "capability_add": "cap_add",
+    "capability_drop": "cap_drop",
+    "dir": "working_dir",
+    "dns_config": "dns",
+    "env": "environment",
+    "hosts": "extra_hosts",
+    "log_driver": "logging",
+    "mounts": "volumes",
+    labels.PORT: "labels",
+    "privileges.credential_spec": "credential_spec",
+}
+"""The Compose key for each spec field that has a different name."""
 
 
 @click.command(
@@ -173,7 +189,7 @@ async def _print_deploy_warnings(
 def _read_stack(name: str, files: list[str], context: LoadContext) -> Stack:
     project = _read_project(files, context)
     desired = build_stack(name, project, context)
-    host_services.check(desired, project, context)
+    check_host_services(desired, project, context)
     return desired
 
 
@@ -221,3 +237,20 @@ def config(files: tuple[tuple[str, ...], ...], *, skip_interpolation: bool) -> N
     if context.directory != Path.cwd() and not skip_interpolation:
         value = with_absolute_paths(value, context)
     click.echo(write(value, escape=not skip_interpolation), nl=False)
+
+
+def check_host_services(stack: Stack, project: Project, context: LoadContext) -> None:
+    """Raise ComposeError for the first host process with an unsupported setting."""
+    for name in project.section("services"):
+        spec = stack.services[f"{stack.name}_{name}"]
+        try:
+            host_tasks.check_spec(
+                spec.task,
+                spec.endpoint.ports,
+                spec.annotations.labels,
+                networked=NODES in context.network_drivers,
+            )
+        except InvalidArgumentError as error:
+            field, _, reason = str(error).partition(": ")
+            key_path = ("services", name, _COMPOSE_KEYS.get(field, field))
+            raise project.locate(ComposeError(reason, key_path)) from error

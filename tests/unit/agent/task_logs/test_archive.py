@@ -18,10 +18,9 @@ from tests.support import builders
 from workers.agent.executors.errors import GoneError
 from workers.agent.executors.supervisor import output
 from workers.agent.task_logs import archive_files, retention
-from workers.agent.task_logs.archive import LogArchive
+from workers.agent.task_logs.archive import LogArchive, LogWriter
 from workers.agent.task_logs.merge import merge
 from workers.agent.task_logs.retained import RetainedLogs
-from workers.agent.task_logs.writer import LogWriter
 
 ENTRY_BYTES = 3 * 4096  # a directory, a log and its index
 OUT, ERR = api.LogStream.LOG_STREAM_STDOUT, api.LogStream.LOG_STREAM_STDERR

@@ -13,7 +13,7 @@ from swarmd.api.runtime import task_logs
 from tests.fakes.clock import FakeClock
 from workers.agent.executors.supervisor import log_files, output
 from workers.agent.task_logs import merge
-from workers.agent.task_logs.writer import LogWriter
+from workers.agent.task_logs.archive import LogWriter
 
 
 @pytest.mark.parametrize("seed", range(25))

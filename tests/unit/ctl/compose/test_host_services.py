@@ -2,14 +2,14 @@
 
 import pytest
 
-from swarmd.ctl.compose import host_services
+from swarmd.ctl.commands.stack.files import check_host_services
 from swarmd.ctl.compose.errors import ComposeError
 from tests.support.compose import make_context, project, stack
 
 
 def check(service: str) -> None:
     text = f"services:\n  web:\n    {service}"
-    host_services.check(stack(text), project(text), make_context())
+    check_host_services(stack(text), project(text), make_context())
 
 
 @pytest.mark.parametrize(

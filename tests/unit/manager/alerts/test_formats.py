@@ -11,7 +11,8 @@ from swarmd.api.settings.cluster_settings import AlertFormat
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.paths import ROOT
-from workers.manager.alerts import formats, notices, refusals
+from workers.manager.alerts import formats, notices
+from workers.manager.alerts.http_client import refusal_reason
 from workers.manager.alerts.targets import Message
 
 MARKUP = "<!channel> @everyone [a](http://b) `*c*`\r\nX-Click: d"
@@ -134,4 +135,4 @@ def test_advice_is_given_only_for_an_obvious_mismatch(url, used, status, fix):
 )
 def test_reason_is_one_short_line_without_credentials(body, reason):
     url = urlsplit("https://bot:p%40ss@example.com/hooks/t0k?key=k%2By&bare")
-    assert refusals.reason(body, url, is_complete=True) == reason
+    assert refusal_reason(body, url, is_complete=True) == reason

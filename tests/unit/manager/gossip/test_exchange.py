@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from tests.unit.manager.gossip.engines import members
-from workers.manager.gossip import exchange, messages
+from workers.manager.gossip import introducer, messages
 from workers.manager.gossip.messages import EMPTY_MEMBER_LIST, HEADER
 from workers.manager.key_manager import initial_keys
 
@@ -27,13 +27,13 @@ async def engine(monkeypatch):
         writer.close()
 
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
-    monkeypatch.setattr(exchange, "PORT", server.sockets[0].getsockname()[1])
+    monkeypatch.setattr(introducer, "PORT", server.sockets[0].getsockname()[1])
     yield state
     server.close()
 
 
 async def test_exchange_sends_and_receives_member_lists(engine):
-    response = await exchange.exchange("127.0.0.1", EMPTY_MEMBER_LIST, KEYS)
+    response = await introducer.exchange("127.0.0.1", EMPTY_MEMBER_LIST, KEYS)
     assert (EMPTY_MEMBER_LIST, {"10.0.0.1"}) == (engine["received"], response.hosts)
 
 
@@ -45,4 +45,4 @@ async def test_invalid_response_raises_descriptive_error(engine, reply):
     with pytest.raises(
         (OSError, ValueError), match=r"without a response|not encrypted|unknown key"
     ):
-        await exchange.exchange("127.0.0.1", EMPTY_MEMBER_LIST, KEYS)
+        await introducer.exchange("127.0.0.1", EMPTY_MEMBER_LIST, KEYS)

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.unit.manager.gossip.engines import Engine, address_of
-from workers.manager.gossip.sync import sync_members
+from workers.manager.gossip.introducer import sync_members
 
 
 class Cluster:

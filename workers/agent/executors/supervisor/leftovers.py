@@ -15,13 +15,12 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
+from swarmd.system import proc_stat
 from workers.agent.executors.supervisor.cgroup import CgroupTree
 
 TASK_VARIABLE: Final = "SWARMD_TASK_ID"
 INSTANCE_VARIABLE: Final = "SWARMD_SUPERVISOR"
 _SWEEP_TIMEOUT: Final = 2.0
-_PARENT: Final = 1  # indexes of the fields after the name in /proc/PID/stat
-_START_TIME: Final = 19
 
 
 def instance_id(address: str) -> str:
@@ -55,21 +54,22 @@ def _kill_processes(instance: str) -> bool:
 
 def orphans(pids: Iterable[int]) -> set[int]:
     """Return the PIDs whose parent is not in `pids`."""
-    parents = {pid: _read_stat(pid, _PARENT) for pid in pids}
+    parents = {pid: _read_stat(pid, proc_stat.PARENT) for pid in pids}
     return {pid for pid, parent in parents.items() if parent not in parents}
 
 
 def oldest_orphan(pids: Iterable[int]) -> int:
     """Return the orphan that started first. PIDs wrap around, so it need not be the lowest."""
-    return min(orphans(pids), key=lambda pid: (_read_stat(pid, _START_TIME) or math.inf, pid))
+    return min(
+        orphans(pids), key=lambda pid: (_read_stat(pid, proc_stat.START_TIME) or math.inf, pid)
+    )
 
 
 def _read_stat(pid: int, index: int) -> int:
     try:
-        stat = Path(f"/proc/{pid}/stat").read_text(errors="replace")
+        return int(proc_stat.read(pid)[index])
     except OSError:
         return 0  # The process has just exited.
-    return int(stat.rpartition(")")[2].split()[index])
 
 
 def sweep(instance: str, tree: CgroupTree) -> bool:

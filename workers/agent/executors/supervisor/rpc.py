@@ -7,7 +7,6 @@ that arrive during a call are combined into the next one.
 import asyncio
 import http.client
 import json
-import socket
 import xmlrpc.client
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -15,6 +14,7 @@ from functools import partial
 from itertools import islice
 from typing import Any, Final, NoReturn
 
+from swarmd.rpc.unix_http import UnixConnection
 from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
 from workers.agent.executors.supervisor.messages import (
     FIRST_PLUGIN,
@@ -194,17 +194,6 @@ class _UnixTransport(xmlrpc.client.Transport):
 
     def make_connection(self, _host: Any) -> http.client.HTTPConnection:
         cached = self._connection[1]
-        connection = _UnixConnection(self._path) if cached is None else cached
+        connection = UnixConnection(self._path, TIMEOUT) if cached is None else cached
         self._connection = "localhost", connection
         return connection
-
-
-class _UnixConnection(http.client.HTTPConnection):
-    def __init__(self, path: str) -> None:
-        super().__init__("localhost", timeout=TIMEOUT)
-        self._path = path
-
-    def connect(self) -> None:
-        self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        self.sock.settimeout(self.timeout)
-        self.sock.connect(self._path)

@@ -23,7 +23,7 @@ from workers.agent.executors.supervisor import external_rotation, log_targets
 from workers.agent.executors.supervisor.messages import FIRST_PLUGIN, LogTarget, ProgramSettings
 from workers.agent.executors.supervisor.plugin import log_file, log_socket
 from workers.agent.executors.supervisor.plugin.log_forwarder import LogForwarder
-from workers.agent.executors.supervisor.plugin.log_lines import split_line
+from workers.agent.executors.supervisor.plugin.log_socket import split_line
 from workers.agent.executors.supervisor.plugin_compat import adapt_settings
 
 NODE = api.Node(description=api.NodeDescription(hostname="node1"))

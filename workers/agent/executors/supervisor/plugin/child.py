@@ -12,12 +12,11 @@ from dataclasses import dataclass, fields
 from typing import Any, Final, NamedTuple, Self
 
 from swarmd.system import landlock
-from swarmd.system.libc import LIBC, closerange
+from swarmd.system.libc import LIBC, closerange, kill_on_parent_exit
 from workers.agent.executors.supervisor.messages import ProgramSettings, RuleKind
 from workers.agent.executors.supervisor.plugin import capabilities, mounts, pid_namespace
 from workers.agent.executors.supervisor.plugin.execute import explain
 
-_PR_SET_PDEATHSIG: Final = 1
 _PR_SET_NO_NEW_PRIVS: Final = 38
 _MAX_DESCRIPTORS: Final = 1 << 20
 _GRANTS: Final = (RuleKind.HOST, RuleKind.BIND, RuleKind.VOLUME, RuleKind.TMPFS)
@@ -212,7 +211,7 @@ def reset_signals() -> None:
 
 def die_with_parent(parent: int) -> None:
     """Request SIGKILL when the parent exits. Raise ChildError if it has already exited."""
-    _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+    kill_on_parent_exit()
     if os.getppid() != parent:
         raise ChildError("supervisord exited")
 

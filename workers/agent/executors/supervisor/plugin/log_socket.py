@@ -13,7 +13,6 @@ from datetime import UTC, datetime
 from typing import Final
 
 from workers.agent.executors.supervisor.messages import LogTarget
-from workers.agent.executors.supervisor.plugin.log_lines import character_start, split_line
 
 MAX_STREAM_BYTES: Final = 4 << 20
 MAX_QUEUE_BYTES: Final = 16 << 20
@@ -27,6 +26,9 @@ _MIN_RETRY_SECONDS: Final = 0.001
 _MAX_RETRY_SECONDS: Final = 1.0
 _SEVERITIES: Final = {"stdout": 6, "stderr": 3}  # info and err, as in Docker
 _MONTHS: Final = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec"
+_CONTROL_CHARACTERS: Final = bytes([*range(0x20), 0x7F])
+_ESCAPE_BYTES: Final = 4  # rsyslog replaces a tab with #011, and then applies its size limit.
+_MAX_CHARACTER_BYTES: Final = 4
 
 
 class LogStream:
@@ -193,3 +195,32 @@ def _connect(family: int, kind: int, address: str | tuple[str, int]) -> socket.s
             connection.close()
             raise
     return connection
+
+
+def split_line(line: bytes, max_bytes: int, *, escaped: bool) -> Iterator[bytes]:
+    """Yield parts of at most `max_bytes`, which must be at least 16, between UTF-8 characters.
+
+    With `escaped`, the limit applies after the receiver has escaped control characters.
+    """
+    start = 0
+    while start < len(line):
+        part = line[start : start + max_bytes]
+        while escaped and (size := _escaped_size(part)) > max_bytes:
+            part = part[: len(part) * max_bytes // size]
+        part = part[: character_start(line, start + len(part)) - start]
+        start += len(part)
+        yield part
+
+
+def character_start(data: bytes, index: int) -> int:
+    """Return the start of the UTF-8 character at an index, or the index if there is none."""
+    if index < len(data):
+        for start in range(index, max(index - _MAX_CHARACTER_BYTES, -1), -1):
+            if data[start] & 0xC0 != 0x80:  # noqa: PLR2004 - not a continuation byte
+                return start
+    return index
+
+
+def _escaped_size(data: bytes) -> int:
+    controls = len(data) - len(data.translate(None, _CONTROL_CHARACTERS))
+    return len(data) + controls * (_ESCAPE_BYTES - 1)

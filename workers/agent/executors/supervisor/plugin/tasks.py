@@ -39,7 +39,6 @@ from workers.agent.executors.supervisor.plugin.runtime_directories import (
     Deletions,
     RuntimeDirectories,
 )
-from workers.agent.executors.supervisor.plugin.shortages import describe_shortage
 from workers.agent.executors.supervisor.plugin.shutdown import stop_node_first
 from workers.agent.executors.supervisor.plugin.task import TaskConfig, TaskProcess
 from workers.agent.executors.supervisor.plugin.wakeup import Wakeup
@@ -51,6 +50,7 @@ _RETRY_SECONDS: Final = 0.2
 _SHORTAGE_POLL_SECONDS: Final = 1.0
 _MAX_LAG_SECONDS: Final = 2.0  # The longest that a queue delays the end of a task.
 _EXIT_SECONDS: Final = 5.0
+_PIPES_PER_START: Final = 5
 
 
 class Tasks:
@@ -362,3 +362,21 @@ class Tasks:
         if process is None:
             raise LookupError(task_id)
         return process
+
+
+def describe_shortage() -> str:
+    """Try what a start requires, and describe the failure, if any."""
+    try:
+        with contextlib.ExitStack() as undo:
+            for _ in range(_PIPES_PER_START):
+                for descriptor in os.pipe():
+                    undo.callback(os.close, descriptor)
+    except OSError as error:
+        return f"supervisord cannot open files: {error.strerror}"
+    try:
+        if (pid := os.fork()) == 0:
+            os._exit(0)
+    except OSError as error:
+        return f"supervisord cannot fork: {error.strerror}"
+    os.waitpid(pid, 0)
+    return ""
