@@ -16,6 +16,7 @@ from tests.support.cluster import wait
 from tests.support.disks import fill
 from tests.support.docker_engine import docker_daemon
 from tests.support.failing_disk import STALL, FailingDisk
+from tests.support.hung_mounts import hung
 from tests.support.shifted_clock import ShiftedClock
 
 _SHORTAGE = re.compile("Too many open files|temporarily unavailable|new thread")
@@ -35,6 +36,9 @@ class Fault:
         self.server = server
         self.node = server.node
         self.cleanup = cleanup
+
+    def prepare(self) -> None:
+        """Create what the fault needs on the running node."""
 
     def begin(self) -> None:
         raise NotImplementedError
@@ -158,6 +162,35 @@ class StoppedEngine(Fault):
         self._docker.start()
 
 
+class HungMount(Fault):
+    """The working directory of another service, with 20 replicas and a health check, hangs."""
+
+    reported_after = ()
+
+    def prepare(self) -> None:
+        (directory := self.node.root / "share").mkdir()
+        result = self.server.manager.ctl(
+            *("service", "create", "--name=shared", "--replicas=20", f"--workdir={directory}"),
+            f"--constraint=node.id=={self.node.report['node_id']}",
+            *("--health-cmd=true", "--health-interval=1s", "host", "sleep", "1000"),
+        )
+        assert 0 == result.returncode, result.stderr
+
+    def begin(self) -> None:
+        directory, manager = self.node.root / "share", self.server.manager
+        self._mount = self.cleanup.enter_context(contextlib.ExitStack())
+        self._mount.enter_context(hung(directory))
+        if self.node.is_locked():
+            wait(
+                lambda: any(str(directory) in task.status.err for task in manager.tasks()),
+                "the path",
+            )
+
+    def end(self) -> None:
+        self._mount.close()
+        self.server.manager.ctl("service", "rm", "shared")
+
+
 class DamagedFile(Fault):
     """A file is missing, empty or garbage. Only an irreplaceable one is restored afterwards."""
 
@@ -219,6 +252,7 @@ FAULTS: dict[str, Callable[..., Fault]] = {
     "fork": NoProcesses,
     "1970": _with(ClockStep, 1970),
     "2090": _with(ClockStep, 2090),
+    "mount": HungMount,
     "engine": StoppedEngine,
     **{
         f"{damage}:{name}": _with(DamagedFile, name, content)

@@ -154,7 +154,9 @@ class Server:
         result = self.node.swarmd("status", "--json")
         if not result.stdout:
             return None
-        return {task["pid"] for task in json.loads(result.stdout)["tasks"] if task["pid"]}
+        ours = tuple(program.name for program in self.programs)
+        listed = json.loads(result.stdout)["tasks"]
+        return {task["pid"] for task in listed if task["pid"] and task["name"].startswith(ours)}
 
     def _listed_by_manager(self) -> set[int] | None:
         try:

@@ -27,6 +27,7 @@ SAMPLE = [
     ("server", "1970", "boot"),
     ("server", "2090", "agent"),
     ("server", "engine", "health"),
+    ("server", "mount", "agent"),
     ("server", "garbage:store/swarm.db", "boot"),
     ("server", "garbage:worker/tasks.db", "agent"),
     ("server", "garbage:certificates/swarm-root-ca.crt", "agent"),
@@ -60,6 +61,7 @@ def test_cell(mount, role: str, fault_name: str, event: str) -> None:
             cleanup.enter_context(each)
         cleanup.callback(server.close)
         server.set_up()
+        fault.prepare()
 
         EVENTS[event](server, fault)
         if fault.allows_spawning:

@@ -9,7 +9,7 @@ import contextlib
 import os
 import threading
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
 from contextvars import ContextVar
@@ -152,6 +152,16 @@ class TaskCalls:
     def reporting(self, obstacle: Callable[[], str]) -> AbstractAsyncContextManager[None]:
         """If the block stalls, name its obstacle in the task's status and as a node problem."""
         return background(self._report_stall(obstacle))
+
+    def probing(self, paths: Sequence[str]) -> AbstractAsyncContextManager[None]:
+        """If the block stalls while another process uses these paths, report one that hangs."""
+
+        async def probe_later() -> None:
+            await self._node.clock.sleep(STALL_SECONDS)
+            with contextlib.suppress(TemporaryError):
+                await self.run(probe, paths)
+
+        return background(probe_later()) if paths else contextlib.nullcontext()
 
     async def _start(self, call: Call, queue: _Queue, turn: asyncio.Lock) -> asyncio.Future[Any]:
         """Start a call. It keeps its slot until it returns, even if its caller is cancelled."""

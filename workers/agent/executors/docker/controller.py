@@ -6,6 +6,8 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
+from docker import APIClient
+
 from swarmd import api
 from swarmd.api import defaults, tasks
 from swarmd.api.conditions import StopReason
@@ -20,6 +22,7 @@ from workers.agent.executors.docker import (
     container,
     exec_process,
     images,
+    mounts,
     outages,
     output,
     ports,
@@ -48,6 +51,7 @@ from workers.agent.executors.errors import (
 )
 from workers.agent.executors.exec import ExecProcess
 from workers.agent.executors.health import Health, HealthState, Processes, Updates
+from workers.agent.executors.path_calls import PathCalls, TaskCalls, probe
 from workers.agent.executors.payloads import Payloads
 from workers.agent.executors.templates import expand_spec
 
@@ -68,6 +72,7 @@ class ControllerContext:
     dns_clients: DnsClients
     dirs: TaskDirs
     processes: ContainerProcesses
+    path_calls: PathCalls
     owner: str
     clock: Clock
     node: Callable[[], api.Node]
@@ -96,6 +101,7 @@ class DockerController:
         self._context = context
         self._engine = context.engine
         self._name = container.name(task)
+        self._calls = TaskCalls(context.path_calls, task, dependencies.report_delay)
         self._dns = TaskDns(
             task, context.engine, context.dirs, context.dns_clients, context.features
         )
@@ -281,6 +287,8 @@ class DockerController:
         spec = expand_spec(self._task, self._context.node())
         requirements.check(self._task, spec, self._context.features())
         self._config(spec)  # Reject an invalid spec before any side effects.
+        if paths := mounts.host_paths(spec, self._dependencies.volumes):
+            await self._calls.run(probe, paths)  # A container that waits for one cannot be removed.
         if not (await self._exists() and await self._reuse_container(spec)):
             await images.ensure(self._engine, spec)
             with self._context.networks.reserve(self._dependencies.networks):
@@ -389,7 +397,7 @@ class DockerController:
 
     async def _create_from(self, config: Mapping[str, Any]) -> None:
         try:
-            response = await self._engine.call(
+            response = await self._call_mounting(
                 lambda client: client.create_container_from_config(config, self._name)  # type: ignore[no-untyped-call]
             )
         except ConflictError:
@@ -429,13 +437,22 @@ class DockerController:
     async def _start(self) -> None:
         self._progress = Progress.START_REQUESTED
         try:
-            await self._engine.call(lambda client: client.start(self._name))
+            await self._call_mounting(lambda client: client.start(self._name))
         except (TemporaryError, GoneError):
             raise
         except ExecutorError as error:
             await self._mark_exited()
             raise ExecutorError(f"starting container failed: {error}") from error
         self._progress = Progress.STARTED
+
+    async def _call_mounting(self, operation: Callable[[APIClient], Any]) -> Any:
+        """Make a call in which the engine accesses the mounts, and report one that hangs."""
+        spec = expand_spec(self._task, self._context.node())
+        async with (
+            self._calls.probing(mounts.host_paths(spec, self._dependencies.volumes)),
+            self._calls.reporting(lambda: mounts.describe_remote_volumes(spec)),
+        ):
+            return await self._engine.call(operation)
 
     async def _is_restarted(self) -> bool:
         """Return whether a signalled container starts again soon, as after `docker restart`."""

@@ -34,6 +34,7 @@ from workers.agent.executors.docker.processes import ContainerProcesses
 from workers.agent.executors.docker.requirements import EngineFeatures
 from workers.agent.executors.docker.restart_guard import RestartGuard
 from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
+from workers.agent.executors.path_calls import PathCalls
 from workers.agent.problems import Problems
 from workers.common.reconcile import ReconcileLoop
 
@@ -87,6 +88,7 @@ class DockerExecutor:
             dns_clients=DnsClients(state_dir),
             dirs=TaskDirs(state_dir),
             processes=ContainerProcesses(state_dir, address),
+            path_calls=PathCalls(clock),
             owner=self._owner,
             clock=clock,
             node=lambda: self._node,

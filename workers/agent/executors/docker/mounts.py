@@ -1,7 +1,6 @@
 """Convert a container spec's mounts to the Engine API format."""
 
-import contextlib
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import Sequence
 from pathlib import PurePosixPath
 from typing import Any, Final
 
@@ -12,7 +11,6 @@ from swarmd.api.enums import enum_name
 from swarmd.api.runtime.host_mounts import parse_tmpfs_options
 from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import RejectedError
-from workers.agent.executors.path_calls import TaskCalls, probe
 
 _Type = api.Mount.Type
 _NAMES: Final = {
@@ -42,26 +40,21 @@ def mounts(
     return binds, [_device(mount, volume) for mount, volume in pairs if volume.is_block]
 
 
-@contextlib.asynccontextmanager
-async def mounting(
-    spec: api.ContainerSpec, volumes: Sequence[MountedVolume], calls: TaskCalls
-) -> AsyncIterator[None]:
-    """Wait until the host paths respond, and name the volumes if the block stalls.
+def host_paths(spec: api.ContainerSpec, volumes: Sequence[MountedVolume]) -> list[str]:
+    """Return the paths that a container mounts from its host."""
+    sources = [mount.source for mount in spec.mounts if mount.type == _Type.BIND]
+    return sources + [volume.path for volume in volumes]
 
-    The engine would wait too, but could then neither stop nor remove the container.
-    """
-    paths = [mount.source for mount in spec.mounts if mount.type == _Type.BIND]
-    if paths := paths + [volume.path for volume in volumes]:
-        await calls.run(probe, paths)
-    names = " or ".join(
+
+def describe_remote_volumes(spec: api.ContainerSpec) -> str:
+    """Name the volumes for which the engine may wait indefinitely, or return an empty string."""
+    names = [
         f"volume {mount.source or mount.target}"
         for mount in spec.mounts
-        if mount.type == _Type.VOLUME
-    )
-    async with calls.reporting(
-        lambda: names and f"Docker Engine, which may be waiting for {names}"
-    ):
-        yield
+        if (driver := mount.volume_options.driver_config).options
+        or driver.name not in ("", "local")
+    ]
+    return f"Docker Engine, which may be waiting for {' or '.join(names)}" if names else ""
 
 
 def read_only_file(source: str, target: str) -> dict[str, Any]:

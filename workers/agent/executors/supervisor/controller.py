@@ -116,9 +116,10 @@ class SupervisorController:
             client = await self._link.wait_connected()
             await self._network.isolate(client.url)
             await client.start(self._task.id)
-        status = await self._link.wait(
-            self._task.id, lambda s: _main_has_exited(s) or s.state == "RUNNING"
-        )
+        async with self._planner.starting():
+            status = await self._link.wait(
+                self._task.id, lambda s: _main_has_exited(s) or s.state == "RUNNING"
+            )
         if status.failure or (_main_has_exited(status) and service.notify):
             await self._raise_for_exit(await self._wait_replaceable())
         if was_started:

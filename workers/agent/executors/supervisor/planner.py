@@ -7,6 +7,7 @@ from collections.abc import (
     Callable,
     Sequence,
 )
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -27,7 +28,7 @@ from workers.agent.executors.errors import (
 )
 from workers.agent.executors.exec import ExecProcess
 from workers.agent.executors.health import HealthCheck
-from workers.agent.executors.path_calls import STALL_SECONDS, TaskCalls, probe
+from workers.agent.executors.path_calls import STALL_SECONDS, TaskCalls
 from workers.agent.executors.supervisor import (
     directories,
     exec_process,
@@ -124,16 +125,14 @@ class Planner:
         await check_files(plan.settings.log_targets, self._calls)
         return plan
 
-    async def explain_start(self, clock: Clock) -> None:
+    def starting(self) -> AbstractAsyncContextManager[None]:
         """If the program is slow to start, report any of its paths that does not respond."""
-        await clock.sleep(STALL_SECONDS)
-        if self.current is not None:
-            settings = self.current.settings
-            rules = settings.path_rules
-            paths = [settings.directory, settings.file, *(rule.target for rule in rules)]
-            sources = [source for source, *_ in settings.mounts]
-            with contextlib.suppress(TemporaryError):
-                await self._calls.run(probe, sources + [host_path(rules, path) for path in paths])
+        if self.current is None:
+            return contextlib.nullcontext()
+        settings, rules = self.current.settings, self.current.settings.path_rules
+        paths = [settings.directory, settings.file, *(rule.target for rule in rules)]
+        sources = [source for source, *_ in settings.mounts]
+        return self._calls.probing(sources + [host_path(rules, path) for path in paths])
 
     async def adopt(self, status: ProgramStatus, seconds: float | None = None) -> Plan:
         """Rebuild the plan of a running task, without checking that it could start now."""
