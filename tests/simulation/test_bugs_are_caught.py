@@ -4,22 +4,30 @@ Each error has a seed that detects it. Other changes to the product shift what a
 following seeds are tried too. If a test becomes slow, store the seed that `pytest -s` shows.
 """
 
+import asyncio
 from collections.abc import Callable
+from dataclasses import replace
 from typing import NamedTuple
 
 import pytest
 
 from swarmd import api
-from swarmd.api import tasks
-from swarmd.api.conditions import StartReason, TaskLabel
+from swarmd.api import conditions, tasks
+from swarmd.api.conditions import StartReason, StopReason, TaskLabel
 from swarmd.api.jobs import calendars, runs
 from swarmd.api.lifecycle import breakers, node_loss
+from swarmd.api.networking import endpoints
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import deployments, revisions
 from swarmd.store import WriteTx
+from workers.agent.executors.path_calls import TaskCalls
+from workers.agent.networks import routing, view
+from workers.agent.networks.ingress.mesh import RoutingMesh
 from workers.agent.tasks.local_restarts import LocalRestarts
 from workers.agent.tasks.task_manager import TaskManager
-from workers.manager.control import restore, service_writes
+from workers.agent.tasks.task_record import TaskRecord
+from workers.agent.tasks.task_steps import Lifecycle
+from workers.manager.control import restore, service_writes, services
 from workers.manager.deployments import changes, plans, tracking
 from workers.manager.dispatcher import assignments, status_updates
 from workers.manager.gc import reaper
@@ -242,6 +250,91 @@ def shutdown_that_leaves_tasks_running(patch):
         pass
 
     patch.setattr(TaskManager, "stop_for_shutdown", skip)
+
+
+# --- stops, routing and hung paths
+
+
+@caught_by("withdrawn", "hung-program", seed=0)
+def unhealthy_task_that_keeps_its_traffic(patch):
+    """As in 0.4.0, the task is signalled without a new status or a drain."""
+    change, drain = TaskRecord.change, RoutingMesh.drain
+
+    def change_silently(self, state, verdict=""):
+        if state.stop_reason is StopReason.UNHEALTHY:
+            self.state = state
+        change(self, state, verdict)
+
+    async def drain_others(self, task):
+        if conditions.stop_reason(task.status):
+            await drain(self, task)
+
+    patch.setattr(TaskRecord, "change", change_silently)
+    patch.setattr(RoutingMesh, "drain", drain_others)
+
+
+@caught_by("unhealthy", "hung-program", seed=0)
+def option_update_that_erases_a_failure(patch):
+    """As in 0.4.0, the agent then only waits for the exit."""
+    assign = Lifecycle.assign
+
+    def forget(self, desired):
+        is_update = self.stop_reason is StopReason.UNHEALTHY and desired == self.assigned
+        return assign(replace(self, stop_reason=None) if is_update else self, desired)
+
+    patch.setattr(Lifecycle, "assign", forget)
+
+
+@caught_by("independent", "hung-path", seed=0)
+def hung_path_in_the_shared_thread_pool(patch):
+    """As in 0.4.0, except that the status names the path, so that only the delay is detected."""
+
+    async def run(self, function, *args, seconds=None):
+        async with self.reporting(lambda: self._task.spec.container.dir):
+            return await asyncio.to_thread(function, *args)
+
+    patch.setattr(TaskCalls, "run", run)
+
+
+@caught_by("independent", "hung-path", seed=0)
+def status_that_omits_a_hung_path(patch):
+    patch.setattr(TaskManager, "report_delay", lambda self, error: None)
+
+
+@caught_by("withdrawn", "hung-program", seed=0)
+def routing_that_ignores_health(patch):
+    patch.setattr(endpoints, "route_unhealthy", lambda records: [])
+
+
+@caught_by("routes", "agent-restart", seed=0)
+def agent_that_starts_with_an_empty_cluster(patch):
+    start = routing.Routing.__init__
+
+    def start_empty(self, *args):
+        start(self, *args)
+        self.records.set(view.Records(is_known=True))
+
+    patch.setattr(routing.Routing, "__init__", start_empty)
+
+
+@caught_by("rules", seed=0)
+def mesh_that_uses_only_one_other_node(patch):
+    def keep_first(ports, unreachable):
+        return tuple(replace(port, remote_nodes=port.remote_nodes[:1]) for port in ports)
+
+    patch.setattr("workers.agent.networks.ingress.plan.exclude_unreachable", keep_first)
+
+
+@caught_by("listed", "partition", seed=0)
+def listing_that_counts_tasks_on_down_nodes(patch):
+    patch.setattr(tasks, "is_unreachable", lambda task: False)
+    build = services._build_status
+    patch.setattr(services, "_build_status", lambda tx, service_id, _: build(tx, service_id, 0))
+
+
+@caught_by("alive", seed=0)
+def routing_loop_that_survives_an_exception(patch):
+    patch.setattr(routing.Routing, "_recompute", None)
 
 
 # --- updates and dependencies

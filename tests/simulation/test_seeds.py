@@ -83,6 +83,12 @@ def test_seed_is_reproducible_across_processes():
     assert "faults stopped: waiting for convergence" in trace
 
 
+def test_run_needs_no_root_and_changes_only_its_temporary_directory():
+    command = [sys.executable, "-B", "-m", "tests.simulation.audited_run"]
+    result = subprocess.run(command, capture_output=True, text=True, check=False, cwd=ROOT)
+    assert ("", "", 0) == (result.stdout, result.stderr, result.returncode)
+
+
 def test_successful_run_prints_summary_and_exits_zero():
     result = chaos("--seeds", "2", "--jobs", "1", "--duration", "10s", "--faults", "none")
     assert (0, True) == (result.returncode, result.stdout.startswith("2 seeds in "))

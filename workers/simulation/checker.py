@@ -18,7 +18,7 @@ from swarmd.store import Committed, Created, Deleted, Event, Select, Store, Upda
 from workers.agent.tasks import boots
 from workers.simulation import coverage, deployment_checks, invariants, maintenance, release_checks
 from workers.simulation.disk import Disk
-from workers.simulation.engine import Process
+from workers.simulation.engine import GRACE_SECONDS, Process
 from workers.simulation.invariants import Violations, describe_task
 from workers.simulation.model import READY, ClusterModel, addresses
 
@@ -55,6 +55,7 @@ class Checker:
         self.commits = 0
         self.breaker_openings = 0
         """The number of times that a circuit breaker opened."""
+        self.stopped_as_unhealthy: set[str] = set()
         self._disk = disk
         self._trace = trace
         self._actors: dict[tuple[str, int], str] = {}
@@ -243,6 +244,13 @@ class Checker:
         # After a local restart, the report may be about an earlier run.
         if not coverage.applies("ended", {"restarted locally": task.id in self._local_attempts}):
             return
+        if task.id in self.stopped_as_unhealthy and task.status.state in _EXIT_STATES:
+            coverage.evaluate("unhealthy")
+            if task.status.state != api.TaskState.FAILED:
+                self.report_violation("unhealthy", f"{describe_task(task)} has not failed")
+            if task.id in self._running and defaults.stop_grace(task.spec) > GRACE_SECONDS:
+                coverage.exempt("ended", "hung task is replaced early")
+                return
         if task.id in self._running and task.status.state in _EXIT_STATES | _UNASSIGNED_STATES:
             self.report_violation(
                 "ended", f"{describe_task(task)} is {action} while its process is running"

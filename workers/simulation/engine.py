@@ -6,12 +6,14 @@ hang while preparing or starting, fail temporarily, or use its whole grace perio
 
 import asyncio
 import itertools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
+from functools import cached_property
 from random import Random
 from typing import Final, Protocol
 
 from swarmd import api
+from swarmd.api.networking import endpoints
 from workers.simulation import coverage
 
 GRACE_SECONDS: Final = 10.0
@@ -55,7 +57,7 @@ class Behaviour:
     """The time from the stop signal to an exit with status 0."""
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(eq=False)
 class Process:
     """The state of a task's process on its host."""
 
@@ -74,6 +76,14 @@ class Process:
     """When the running process received its stop signal."""
     ended_at: float = 0.0
     on_exit: Callable[[], None] = lambda: None
+
+    def __str__(self) -> str:
+        return f"task {self.task.id[:6]} of {self.task.service_annotations.name}"
+
+    @cached_property
+    def addresses(self) -> dict[str, str]:
+        """Its address on each network, by network ID."""
+        return endpoints.addresses(self.task.networks)
 
     @property
     def is_running(self) -> bool:
@@ -135,7 +145,7 @@ class Engine:
         """The latest run of each task."""
         self.credentials: dict[str, dict[str, bytes]] = {}
         """The secrets and configs of each task, by file name."""
-        self.on_stop: Callable[[Process], None] = lambda _: None
+        self.on_stop: list[Callable[[Process], None]] = []
         self.on_start: Callable[[api.Task], None] = lambda _: None
         self._observer = observer
         self._pids = itertools.count(FIRST_PID + 1)
@@ -145,6 +155,10 @@ class Engine:
     def running(self) -> list[str]:
         """The IDs of the tasks whose processes are running."""
         return [process.task.id for process in self._by_pid.values()]
+
+    @property
+    def alive(self) -> Collection[Process]:
+        return self._by_pid.values()
 
     def find(self, pid: int) -> Process | None:
         """Return a running process."""
@@ -181,7 +195,8 @@ class Engine:
         """Send the stop signal, and kill the process after its grace period."""
         loop = asyncio.get_running_loop()
         process.stopped_at = loop.time()
-        self.on_stop(process)
+        for observe in self.on_stop:
+            observe(process)
         loop.call_later(grace_seconds, self.end_run, process, KILLED)
         if not process.behaviour.stops_slowly:
             loop.call_later(process.behaviour.stop_seconds, self.end_run, process, 0)

@@ -6,14 +6,18 @@ failures at the end of the fault phase.
 
 import asyncio
 from collections.abc import Callable, Coroutine, Mapping
+from dataclasses import replace
 from random import Random
 from typing import Final
 
 from swarmd import api
 from swarmd.api import services
+from swarmd.api.settings import options
+from workers.common.program import SHARED_THREADS
 from workers.simulation.deployer import Deployer
 from workers.simulation.disk import Disk
-from workers.simulation.engine import BAD_RELEASE, Workload
+from workers.simulation.engine import BAD_RELEASE, Process, Workload
+from workers.simulation.fakes.impairment import Impairment, Mode
 from workers.simulation.host import Host
 from workers.simulation.leader import SimulatedManager
 from workers.simulation.maintenance import Operator
@@ -54,6 +58,9 @@ class Faults:
 
     def choose_host(self) -> Host:
         return self.rng.choice(list(self.hosts.values()))
+
+    def processes(self) -> list[Process]:
+        return [process for host in self.hosts.values() for process in host.engine.alive]
 
     async def sleep_randomly(self) -> None:
         """Sleep either briefly or long enough for the manager to detect a failure."""
@@ -215,6 +222,100 @@ async def bad_release(faults: Faults) -> None:
         await user.edit(service.id, user.amend)
 
 
+async def hung_program(faults: Faults) -> None:
+    """Hang a process with a health check, and often interrupt the stop that follows."""
+    if (process := _choose_checked(faults)) is None:
+        return
+    rng, host = faults.rng, faults.hosts[process.task.node_id]
+    faults.trace(f"fault: {process} hangs")
+    process.is_hung = True
+    process.behaviour = replace(process.behaviour, stop_seconds=rng.choice((0, 5, 5, 60)))
+    for _ in range(rng.randint(5, 40)):
+        if process.stopped_at is None:
+            await asyncio.sleep(1)
+    process.is_hung = False
+    if process.stopped_at is None:
+        return
+    if rng.random() < 0.6:  # noqa: PLR2004
+        option, value = options.OPTIONS["restart_max_delay"], f"{rng.randint(10, 60)}s"
+        await faults.user.edit(
+            process.task.service_id, lambda spec: options.set_option(spec, option, value)
+        )
+    elif host.is_up:
+        faults.trace(f"fault: the agent of {host.name} is killed")
+        host.kill_agent()
+        await asyncio.sleep(rng.uniform(*_SHORT))
+        host.start()
+
+
+async def failing_checks(faults: Faults) -> None:
+    if process := _choose_checked(faults):
+        faults.trace(f"fault: {process} and its replicas fail their health checks")
+        faults.workload.unhealthy.add(process.task.service_id)
+        await asyncio.sleep(faults.rng.uniform(*_LONG))
+        faults.workload.unhealthy.discard(process.task.service_id)
+
+
+def _choose_checked(faults: Faults) -> Process | None:
+    checked = [
+        item for item in faults.processes() if item.task.spec.container.HasField("healthcheck")
+    ]
+    return faults.rng.choice(checked) if checked else None
+
+
+async def hung_path(faults: Faults) -> None:
+    """Hang the working directory of a service, and then crash a process.
+
+    Sometimes the service is a new one, with more replicas on one host than its agent has threads.
+    """
+    rng, host, hung = faults.rng, faults.choose_host(), faults.workload.hung_paths
+    if is_new := rng.random() < 0.3:  # noqa: PLR2004
+        spec = api.ServiceSpec(annotations=api.Annotations(name="crowd"))
+        spec.replicated.replicas = SHARED_THREADS + 1
+        spec.task.placement.constraints.append(f"node.hostname=={host.name}")
+        spec.task.container.MergeFrom(api.ContainerSpec(image="host", args=["serve"], dir="/mnt"))
+        service = await faults.user.create(spec)
+    else:
+        service = await faults.user.choose_service()
+    if service is None or not (path := service.spec.task.container.dir) or path in hung:
+        return
+    faults.trace(f"fault: {path} hangs")
+    hung[path] = asyncio.Event()
+    await asyncio.sleep(rng.uniform(*_SHORT))
+    if host.engine.running:
+        host.engine.end(rng.choice(host.engine.running), 1)
+    await asyncio.sleep(rng.uniform(*_LONG))
+    if is_new:
+        await faults.user.remove(service)
+    faults.trace(f"{path} responds again")
+    hung.pop(path).set()
+
+
+async def bad_supervisord(faults: Faults) -> None:
+    host = faults.choose_host()
+    if faults.rng.random() < 0.3:  # noqa: PLR2004
+        faults.trace(f"fault: the supervisord of {host.name} restarts")
+        host.supervisord.restart()
+    else:
+        await _impair(faults, host.supervisord.impairment, f"the supervisord of {host.name}")
+
+
+async def bad_kernel(faults: Faults) -> None:
+    host = faults.choose_host()
+    if faults.rng.random() < 0.3:  # noqa: PLR2004
+        faults.trace(f"fault: the rules of {host.name} are flushed")
+        host.kernel.flush_rules()
+    await _impair(faults, host.kernel.impairment, f"the kernel of {host.name}")
+
+
+async def _impair(faults: Faults, impairment: Impairment, name: str) -> None:
+    impairment.set(faults.rng.choice((Mode.SLOW, Mode.FAILING, Mode.HUNG)))
+    faults.trace(f"fault: {name} is {impairment.value}")
+    await faults.sleep_randomly()
+    faults.trace(f"{name} works again")
+    impairment.set(Mode.WORKING)
+
+
 async def labels(faults: Faults) -> None:
     host = faults.choose_host()
     faults.trace(f"fault: {host.name} is relabelled")
@@ -297,6 +398,11 @@ KINDS: Final[Mapping[str, Fault]] = {
     "wrong-clock": wrong_clock,
     "tasks": task_failures,
     "alike": broken_service,
+    "hung-program": hung_program,
+    "failing-checks": failing_checks,
+    "hung-path": hung_path,
+    "supervisord": bad_supervisord,
+    "kernel": bad_kernel,
     "labels": labels,
     "drain": drain,
     "maintenance": maintenance,

@@ -68,6 +68,8 @@ class Host:
             SimulatedNetworkHost(self.kernel, self.engine, partial(network.connects, self.address)),
             SimulatedGuard(self.supervisord),
         )
+        self.routing_file = self.system.network.file(self.system.state_dir.discovery)
+        self.starts = 0
         self.runtime: Runtime | None = None
         self._disk = AgentDisk()
         self._agents = OwnedTasks()
@@ -88,11 +90,21 @@ class Host:
     def has_session(self) -> bool:
         return self.is_up and self.link.is_connected and bool(self._client and self._client.manager)
 
+    @property
+    def is_shutting_down(self) -> bool:
+        return self._shutdown_requested.is_set()
+
+    def status_of(self, task_id: str) -> api.TaskStatus | None:
+        """Return a task's status according to the latest agent."""
+        statuses = self.runtime.tasks.task_statuses() if self.runtime else ()
+        return next((status for task, status in statuses if task.id == task_id), None)
+
     def start(self) -> None:
         """Start the agent from its stored state, unless it is already running."""
         if not self.is_up:
             self.runtime, self._shutdown_requested = None, asyncio.Event()
             self.link.has_power = True
+            self.starts += 1
             self._agent = self._agents.start(self._run(), name=f"agent {self.name}")
             self._agent.add_done_callback(self._check_agent_exit)
 
@@ -115,6 +127,7 @@ class Host:
     def lose_power(self) -> None:
         self.kill_agent()
         self.link.has_power = False
+        self.link.disturb()
         self.supervisord.restart()
         self.system.reboot(self.clock.now())
 
@@ -123,6 +136,12 @@ class Host:
         if self._agent is not None:
             self._shutdown_requested.set()
             await wait_any([self._agent])
+
+    def was_impaired_since(self, time: float) -> bool:
+        """Return whether the kernel or supervisord was slow, failed or hung."""
+        return any(
+            part.impairment.last_active() >= time for part in (self.kernel, self.supervisord)
+        )
 
     async def crash_process(self) -> None:
         """Kill a process that must always restart, and check that it does or is replaced."""
@@ -146,6 +165,7 @@ class Host:
         is_undisturbed = self._agent is agent and not task_set.is_shutting_down
         is_down = manager.should_run and self.engine.processes.get(manager.task.id) is process
         exemptions = {
+            "host is impaired": self.was_impaired_since(process.ended_at),
             "agent restarted": not is_undisturbed,
             "manager reachable": not task_set.contact.is_outage(1.0),
         }
@@ -158,9 +178,13 @@ class Host:
         await self._shutdown_requested.wait()
         desired = {manager.task.id for manager in runtime.tasks.managers() if manager.should_run}
         processes = [self.engine.processes[key] for key in self.engine.running if key in desired]
+        began = self.clock.monotonic()
         runtime.handle(StopTasks())
         await stopped.wait()
-        self._check_shutdown(processes)
+        if self.supervisord.impairment.last_active() >= began:
+            coverage.exempt("shutdown", "supervisord is impaired")
+        else:
+            self._check_shutdown(processes)
         self.lose_power()
 
     def _check_agent_exit(self, agent: asyncio.Task[None]) -> None:

@@ -71,6 +71,13 @@ DESCRIPTIONS: Final[Mapping[str, str]] = {
     "good-target": "a plain or automatic rollback never restores a revision that failed",
     "retained": "a stack's last working revision is retained with its specs and secrets",
     "final": "a deployment never changes after its end",
+    "withdrawn": "a stopping or unhealthy task gets no new connection",
+    "routes": "a service with a healthy, reachable task resolves and routes on every node, also"
+    " across an agent restart",
+    "rules": "once faults stop, each node's rules match its routing view and the running tasks",
+    "independent": "a hung path delays only its own service, whose status names the path",
+    "listed": "a listing never counts a task that is dead, stopping or on a down node",
+    "unhealthy": "a hung task is withdrawn or stopped, and one that is stopped ends as failed",
     "history": "a slot's task history is bounded",
     "alive": "no manager or agent component crashes, busy-loops or deadlocks",
     "converged": "once faults stop, the cluster converges to its specs and every deployment ends",

@@ -7,6 +7,7 @@ again later, so that a stale report arrives after a newer one.
 """
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Callable
 from contextlib import aclosing
@@ -57,6 +58,8 @@ class Link:
         self.conditions = conditions
         self._restored = Changes()
         self.has_power = False
+        self.disturbed_at = -math.inf
+        """When the link was last cut or restored, or carried a message in bad conditions."""
         self.cut_up = False
         self.cut_down = False
 
@@ -65,9 +68,14 @@ class Link:
         return not (self.cut_up or self.cut_down)
 
     def cut(self, *, up: bool, down: bool) -> None:
+        if (up, down) != (self.cut_up, self.cut_down):
+            self.disturb()
         self.cut_up, self.cut_down = up, down
         if self.is_connected:
             self._restored.notify()
+
+    def disturb(self) -> None:
+        self.disturbed_at = asyncio.get_running_loop().time()
 
     async def up(self) -> None:
         """Wait for a message to reach the manager."""
@@ -91,6 +99,8 @@ class Link:
         return self._rng.uniform(0, _MAX_DUPLICATE_DELAY)
 
     def _delay(self) -> float:
+        if self.conditions.loss_rate:
+            self.disturb()
         # Most messages are fast. The occasional slow one exposes race conditions.
         slow = self._rng.random() < 0.1  # noqa: PLR2004
         return self._rng.uniform(

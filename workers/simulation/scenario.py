@@ -13,7 +13,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.concurrency import first_of
+from swarmd.concurrency import background, first_of
 from swarmd.store import Row
 from workers.simulation import convergence, coverage, deployment_checks, node_loss, specs
 from workers.simulation.checker import Checker, Transition, Violation
@@ -24,7 +24,10 @@ from workers.simulation.faults import KINDS, Faults
 from workers.simulation.host import Host
 from workers.simulation.leader import ComponentFactory, SimulatedManager
 from workers.simulation.loop import StuckError, VirtualLoop
+from workers.simulation.monitor import Monitor
 from workers.simulation.network import Network, NetworkConditions
+from workers.simulation.process_checks import ProcessChecks
+from workers.simulation.traffic_checks import TrafficChecks
 from workers.simulation.user import User
 
 CONVERGENCE_TIMEOUT: Final = 1500.0  # a deployment and its rollback can each be blocked for 600 s
@@ -58,6 +61,16 @@ class Outcome:
     checks: coverage.Coverage = field(default_factory=Counter)
 
 
+class _ExceptionLog(logging.Handler):
+    """Reports each unexpected exception that a component logs and survives."""
+
+    report: Callable[[str], None]
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if record.exc_info:
+            self.report(f"{record.getMessage()}: {record.exc_info[1]!r}")
+
+
 class Scenario:
     """The simulation of one seed. Tests can replace `components` to inject a bug."""
 
@@ -72,12 +85,14 @@ class Scenario:
         self.plan = plan
         self._write_trace = trace
         self._components = components
+        self._log = _ExceptionLog()
         self._loop = VirtualLoop()  # type: ignore[abstract]  # the other methods are unused
 
     def run(self) -> Outcome:
         """Run the scenario. Garbage collection is paused because it is not deterministic."""
         outcome = Outcome(self.seed)
-        logging.disable(logging.CRITICAL)
+        logging.disable(logging.INFO)
+        handlers, logging.root.handlers = logging.root.handlers, [self._log]
         gc_was_enabled = gc.isenabled()
         gc.disable()
         token = coverage.CURRENT.set(outcome.checks)
@@ -90,6 +105,7 @@ class Scenario:
         finally:
             coverage.CURRENT.reset(token)
             logging.disable(logging.NOTSET)
+            logging.root.handlers = handlers
             if gc_was_enabled:
                 gc.enable()
         outcome.simulated_seconds, outcome.calls = self._loop.time(), self._loop.calls
@@ -106,6 +122,7 @@ class Scenario:
     async def _simulate(self, outcome: Outcome, directory: Path) -> Violation | None:
         disk, network = Disk(self._make_rng("disk")), Network()
         checker = Checker(disk, self._trace)
+        self._log.report = partial(checker.report_violation, "alive")
         conditions, workload = NetworkConditions(), Workload(self._make_rng("tasks"))
         nodes = self._bootstrap(disk)
 
@@ -156,7 +173,10 @@ class Scenario:
             rng=self._make_rng("faults"),
             trace=self._trace,
         )
-        violation = await first_of(checker.violated, self._run_script(faults, checker))
+        self._monitor = monitor = Monitor(faults)
+        checks = TrafficChecks(monitor, checker.cluster).poll, ProcessChecks(monitor, checker).poll
+        async with background(monitor.run(*checks)):
+            violation = await first_of(checker.violated, self._run_script(faults, checker))
         outcome.commits, outcome.manager_starts = checker.commits, manager.starts
         outcome.breaker_openings = checker.breaker_openings
         outcome.transitions = checker.transitions
@@ -171,7 +191,7 @@ class Scenario:
         nodes = [specs.node(rng, number) for number in range(1, self.plan.nodes + 1)]
         initial: list[tuple[str, Any]] = [
             ("cluster", specs.cluster(rng)),
-            ("network", specs.network()),
+            *(("network", network) for network in specs.networks()),
         ]
         for kind, obj in [*initial, *(("node", node) for node in nodes)]:
             obj.meta.version.index = 1
@@ -231,6 +251,7 @@ class Scenario:
                 *convergence.find_differences(checker.cluster, running),
                 *(node_loss.find_differences(store.view()) if store is not None else ()),
                 *(deployment_checks.find_unfinished(store.view()) if store is not None else ()),
+                *(finding.message for finding in self._monitor.findings),
                 *convergence.check_scheduled_jobs(
                     checker.cluster, clock.now(), since, self._loop.time()
                 ),

@@ -1,6 +1,6 @@
 """Random node, network and service specs that cover all service modes and placement options."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Final
@@ -13,6 +13,7 @@ from swarmd.api.scheduling import resources
 from swarmd.api.settings import options
 from workers.manager.ipam.subnets import VXLAN_IDS
 from workers.simulation import node_loss, timing
+from workers.simulation.engine import PORT
 
 _GIB: Final = 1 << 30
 _NANO: Final = 1_000_000_000
@@ -24,6 +25,7 @@ _CONSTRAINTS: Final = (
     "node.labels.disk==ssd",
     "node.labels.nobody==has",
 )
+INGRESS: Final = "ingress"
 _NETWORK: Final = "front"
 _SMALL_PREFIX_LENGTH: Final = 28  # 13 addresses, few enough to run out
 _PORTS: Final = (8080, 8081)
@@ -45,17 +47,16 @@ def cluster(rng: Random) -> api.Cluster:
     )
 
 
-def network() -> api.Network:
-    """Return the initial overlay network, which is large enough for all tasks."""
-    return api.Network(
-        id=_NETWORK,
-        spec=api.NetworkSpec(annotations=api.Annotations(name=_NETWORK)),
-        driver_state=api.Driver(name=NODES, options={VXLAN_IDS: "4096"}),
-        ipam=api.IPAMOptions(
-            driver=api.Driver(name="default"),
-            configs=[api.IPAMConfig(subnet="10.7.0.0/24", gateway="10.7.0.1")],
-        ),
-    )
+def networks() -> Iterator[api.Network]:
+    """Yield the initial networks, which are large enough for all tasks."""
+    for number, name in enumerate((_NETWORK, INGRESS)):
+        config = api.IPAMConfig(subnet=f"10.7.{number}.0/24", gateway=f"10.7.{number}.1")
+        yield api.Network(
+            id=name,
+            spec=api.NetworkSpec(annotations=api.Annotations(name=name), ingress=name == INGRESS),
+            driver_state=api.Driver(name=NODES, options={VXLAN_IDS: str(4096 + number)}),
+            ipam=api.IPAMOptions(driver=api.Driver(name="default"), configs=[config]),
+        )
 
 
 def node(rng: Random, number: int) -> api.Node:
@@ -122,12 +123,10 @@ def change(rng: Random, spec: api.ServiceSpec, inventory: Inventory) -> None:
     if int(spec.task.container.command[1]) % 4 == 0 and CRON not in spec.annotations.labels:
         spec.annotations.labels[options.OPTIONS["run_at_boot"].label] = "true"
     _add_references(rng, spec.task.container, inventory)
-    spec.ClearField("endpoint")
-    if _flip(rng, 0.25):
-        port = rng.choice(_PORTS)
-        spec.endpoint.ports.add(
-            published_port=port, target_port=80, publish_mode=api.PortConfig.PublishMode.HOST
-        )
+    _publish(rng, spec, job=mode.endswith("job"))
+    spec.task.container.dir = f"/srv/{name}"
+    if not mode.endswith("job") and _flip(rng, 0.5):
+        _add_health_check(rng, spec)
     spec.ClearField("update")
     spec.ClearField("rollback")
     if mode in ("replicated", "global"):
@@ -137,6 +136,33 @@ def change(rng: Random, spec: api.ServiceSpec, inventory: Inventory) -> None:
             spec.rollback.CopyFrom(_update_config(rng))
     if _flip(rng, 0.3):
         _set_mode(spec, mode, rng)
+
+
+def _publish(rng: Random, spec: api.ServiceSpec, *, job: bool) -> None:
+    spec.ClearField("endpoint")
+    if _flip(rng, 0.25):
+        port = rng.choice(_PORTS)
+        spec.endpoint.ports.add(
+            published_port=port, target_port=PORT, publish_mode=api.PortConfig.PublishMode.HOST
+        )
+    elif not job and _flip(rng, 0.4):
+        spec.endpoint.ports.add(target_port=PORT)
+        if spec.task.container.image == "host":
+            options.set_option(spec, options.OPTIONS["auto_port"], "auto")
+
+
+def _add_health_check(rng: Random, spec: api.ServiceSpec) -> None:
+    container = spec.task.container
+    check = container.healthcheck
+    check.interval.seconds, check.timeout.seconds, check.retries = 3, 1, rng.choice((1, 2))
+    if _flip(rng, 0.5):
+        check.test[:] = ["CMD", "/bin/check"]
+    else:
+        options.set_option(spec, options.OPTIONS["health_http"], f"{PORT}/up")
+    if _flip(rng, 0.4):
+        options.set_option(spec, options.OPTIONS["health_action"], "withdraw")
+    if _flip(rng, 0.2):
+        container.stop_grace_period.seconds = 20
 
 
 def scale(rng: Random, spec: api.ServiceSpec) -> None:
@@ -169,7 +195,7 @@ def _task_spec(rng: Random, networks: Sequence[str], *, job: bool) -> api.TaskSp
     variant = rng.randrange(1000)
     task = api.TaskSpec(container=api.ContainerSpec(image="host", command=["serve", str(variant)]))
     if variant % 3 == 0:
-        task.container.image = "busybox"
+        task.container.image = rng.choice(("host", "busybox"))
         for target in rng.sample(networks, k=min(len(networks), rng.choice((1, 1, 2)))):
             task.networks.add(target=target)
     if _flip(rng, 0.3):

@@ -4,6 +4,7 @@ It calls the real control API handlers with the version that it last read, and c
 acknowledged write is on the disk.
 """
 
+import contextlib
 from collections.abc import Callable
 from random import Random
 from typing import Any, Final
@@ -88,6 +89,13 @@ class User:
 
         if (control := self._control()) is not None:
             await self._try(update, control, None)
+
+    async def create(self, spec: api.ServiceSpec) -> api.Service | None:
+        if (control := self._control()) is not None:
+            with contextlib.suppress(SwarmError):
+                request = api.CreateServiceRequest(spec=spec)
+                return (await control.CreateService(request, None)).service
+        return None
 
     async def remove(self, service: api.Service) -> None:
         if (control := self._control()) is not None:

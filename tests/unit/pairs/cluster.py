@@ -67,9 +67,6 @@ class Cluster(Scenario):
         if self.option.name == "depends_on":
             db = {"annotations": {"name": "db"}, "replicated": {"replicas": 1}}
             await self.create(api.ServiceSpec(**db, task=HOST_TASK))
-        elif self.option.name == "listen":
-            spec = api.NetworkSpec(annotations={"name": "ingress"}, ingress=True)
-            await self.control.CreateNetwork(api.CreateNetworkRequest(spec=spec), None)
         elif self.option.name in ("artifact_secret", "artifact_setup_secrets"):
             spec = api.SecretSpec(
                 annotations={"name": samples.SECRET}, data=samples.SECRET.encode()

@@ -1,6 +1,7 @@
 """The injected condition of a component that the agent calls."""
 
 import asyncio
+import math
 from enum import StrEnum
 from random import Random
 from typing import Final
@@ -25,10 +26,15 @@ class Impairment(Watched[Mode]):
     def __init__(self, rng: Random) -> None:
         super().__init__(Mode.WORKING)
         self._rng = rng
+        self._changed_at = -math.inf
 
-    @property
-    def is_active(self) -> bool:
-        return self.value is not Mode.WORKING
+    def set(self, value: Mode) -> None:
+        self._changed_at = asyncio.get_running_loop().time()
+        super().set(value)
+
+    def last_active(self) -> float:
+        """Return the time until which the component was impaired."""
+        return self._changed_at if self.value is Mode.WORKING else math.inf
 
     async def delay(self) -> None:
         limit = _SLOW_SECONDS if self.value is Mode.SLOW else _SECONDS

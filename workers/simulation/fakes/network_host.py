@@ -69,7 +69,7 @@ class SimulatedNetworkHost(NetworkHost):
         self.connection_keeper = ABSENT
         self.on_change: Callable[[], None] = lambda: None
         """Called after a table or a file has changed."""
-        self._engine = engine
+        self.engine = engine
         self._can_reach = can_reach
         self._files: dict[Path, MemoryFile] = {}
 
@@ -134,15 +134,15 @@ class SimulatedNetworkHost(NetworkHost):
         await self.kernel.run_command()
 
     async def has_pending_connections(self, address: str, pid: int) -> bool:
-        process = self._engine.find(pid)
+        process = self.engine.find(pid)
         return process is not None and process.is_hung
 
     def listening_ports(self, pid: int) -> frozenset[int] | None:
-        process = self._engine.find(pid)
+        process = self.engine.find(pid)
         return frozenset({process.port}) if process else None
 
     async def task_listeners(self, task: api.Task) -> list[Listener] | None:
-        process = await asyncio.to_thread(self._engine.find, task.status.container.pid)
+        process = await asyncio.to_thread(self.engine.find, task.status.container.pid)
         return [Listener("tcp", ANY_ADDRESS, process.port, "")] if process else None
 
     async def find_conflicts(

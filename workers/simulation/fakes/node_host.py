@@ -3,13 +3,15 @@
 from pathlib import Path
 from typing import Any
 
+from swarmd.api.lifecycle.health_checks import Request
 from swarmd.state.state_dir import StateDir
 from swarmd.system.trees import remove_tree
 from workers.agent.executors.choose import Engines
-from workers.agent.executors.health import Processes
+from workers.agent.executors.health import Processes, Result
 from workers.agent.probes import Prober
 from workers.agent.runtime import NodeHost
 from workers.agent.tasks.boots import Boot
+from workers.simulation.engine import Engine
 from workers.simulation.fakes.network_host import ABSENT, SimulatedNetworkHost
 from workers.simulation.guard import SimulatedGuard
 
@@ -21,6 +23,13 @@ class _StateDir(StateDir):
 
 
 class _Prober(Prober):
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+
+    async def check(self, task: Processes, request: Request, seconds: float) -> Result:
+        process = self._engine.find(task.pid)
+        return Result(passed=bool(process and await self._engine.probe(process.task.id, seconds)))
+
     async def has_exclusive_resource(self, task: Processes) -> bool:
         return not task.port
 
@@ -36,7 +45,7 @@ class SimulatedNodeHost(NodeHost):
         self.state_dir = _StateDir(directory)
         self.boot = Boot("0")
         self.network = network
-        self.prober = _Prober()
+        self.prober = _Prober(network.engine)
         self._guard = guard
         _create(self.state_dir)
         _create(self.state_dir.volatile)
