@@ -17,6 +17,7 @@ from rich.console import Console
 from rich.table import Table
 
 from bench.supervisord.cases import CASES, PIPE, Cases, Results
+from bench.supervisord.health import compare_health
 from bench.supervisord.idle import compare_idle
 from bench.supervisord.managers import Manager, running_supervisord, running_swarmd
 from swarmd.system.libc import LIBC
@@ -40,7 +41,10 @@ route add default dev lan0
     "--idle", type=click.IntRange(1), metavar="SECONDS", help="Measure only the idle cost."
 )
 @click.option("--sandbox", is_flag=True, help="Run swarmd's programs in sandboxes.")
-def main(rounds: int, scale: int, only: tuple[str, ...], idle: int | None, sandbox: bool) -> None:
+@click.option("--health", is_flag=True, help="Measure only health checks.")
+def main(
+    *, health: bool, rounds: int, scale: int, only: tuple[str, ...], idle: int | None, sandbox: bool
+) -> None:
     """Compare a supervisord.conf under plain supervisord with its conversion under swarmd."""
     for package in ("swarmd", "workers"):  # as an installation does
         compileall.compile_dir(ROOT / package, quiet=1)
@@ -51,6 +55,11 @@ def main(rounds: int, scale: int, only: tuple[str, ...], idle: int | None, sandb
     _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
     overlay = _enter_private_network()
+    if health:
+        if not overlay:
+            raise click.UsageError("--health requires root")
+        compare_health(rounds, scale)
+        return
     swarmd: Callable[[], contextlib.AbstractContextManager[Manager]] = partial(
         running_swarmd, sandbox=sandbox, networks=overlay
     )

@@ -118,7 +118,7 @@ class Swarmd(Manager):
 
     def write(self, *programs: Program) -> None:
         super().write(*programs)
-        stack = yaml.safe_load(self._ctl("stack", "from-supervisor", str(self.file)))
+        stack = yaml.safe_load(self.ctl("stack", "from-supervisor", str(self.file)))
         for program in programs:
             service = stack["services"][program.name]
             if program.has_overlay:
@@ -129,13 +129,13 @@ class Swarmd(Manager):
         self._stack_file.write_text(yaml.safe_dump(stack))
 
     def apply(self) -> None:
-        self._ctl("stack", "deploy", "-c", str(self._stack_file), _STACK)
+        self.ctl("stack", "deploy", "-c", str(self._stack_file), _STACK)
 
     def control(self, verb: str, program: Program) -> None:
-        self._ctl("service", verb, f"{_STACK}_{program.name}")
+        self.ctl("service", verb, f"{_STACK}_{program.name}")
 
     def list_processes(self) -> str:
-        return self._ctl("stack", "ps", _STACK)
+        return self.ctl("stack", "ps", _STACK)
 
     def pids(self) -> list[int]:
         commands = {
@@ -147,7 +147,7 @@ class Swarmd(Manager):
         family = {item.pid for root in roots for item in (root, *root.children(recursive=True))}
         return sorted(pid for pid in family if commands.get(pid) != SLEEP)
 
-    def _ctl(self, *args: str) -> str:
+    def ctl(self, *args: str) -> str:
         return _run("swarmctl", "--socket", str(self._node.socket), *args)
 
 

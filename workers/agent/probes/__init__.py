@@ -4,10 +4,11 @@ import asyncio
 import contextlib
 import errno
 import os
-import re
 import socket
 from http import HTTPStatus
 from typing import Final
+
+import h11
 
 from swarmd.api.lifecycle.health_checks import Request
 from swarmd.concurrency import time_limit
@@ -17,12 +18,9 @@ from workers.agent.executors.health import Processes, Result
 from workers.agent.probes import ownership
 from workers.agent.probes.connections import CheckError, Connector
 
-# Informational responses, such as 103 Early Hints, can precede the final one.
-_STATUS: Final = re.compile(
-    rb"(?>HTTP/1\.\d 1\d\d.*?\n\r?\n)*+HTTP/1\.\d ([2-9]\d\d)\s", flags=re.DOTALL
-)
-_MAX_HEAD_BYTES: Final = 16384
-_MAX_BODY_READS: Final = 64
+_HEADERS: Final = (("User-Agent", "swarmd-health"), ("Accept", "*/*"), ("Connection", "close"))
+_MAX_HEAD_BYTES: Final = 65536
+_MAX_BODY_READS: Final = 32
 _BODY_SECONDS: Final = 0.2
 
 
@@ -62,14 +60,22 @@ class Prober:
 
 async def _get(client: socket.socket, path: str, host: str) -> int:
     """Send a request and return the status code."""
-    loop, head = asyncio.get_running_loop(), b""
-    headers = f"Host: {host}\r\nUser-Agent: swarmd-health\r\nAccept: */*\r\nConnection: close\r\n"
-    await loop.sock_sendall(client, f"GET {path} HTTP/1.1\r\n{headers}\r\n".encode())
-    while len(head) < _MAX_HEAD_BYTES and b"HTTP/".startswith(head[:5]):
-        if not (data := await loop.sock_recv(client, _MAX_HEAD_BYTES)):
-            raise CheckError("the task closed the connection without a response")
-        if match := _STATUS.match(head := head + data):
-            return int(match[1])
+    loop, http = asyncio.get_running_loop(), h11.Connection(h11.CLIENT, _MAX_HEAD_BYTES)
+    request = h11.Request(method="GET", target=path, headers=[("Host", host), *_HEADERS])
+    await loop.sock_sendall(client, http.send(request))
+    received = 0
+    with contextlib.suppress(h11.RemoteProtocolError):
+        while not isinstance(event := http.next_event(), h11.Response):
+            if event is h11.NEED_DATA:
+                if received >= _MAX_HEAD_BYTES:
+                    break
+                if not (data := await loop.sock_recv(client, 4096)):
+                    raise CheckError("the task closed the connection without an HTTP response")
+                received += len(data)
+                http.receive_data(data)
+                await asyncio.sleep(0)  # A flood of 1xx responses must not delay other tasks.
+        else:
+            return event.status_code
     raise CheckError("the response is not HTTP/1: use --health-tcp or --health-cmd")
 
 

@@ -12,6 +12,7 @@ import socket
 from collections.abc import Callable, Collection, Iterator
 from contextlib import AbstractContextManager, ExitStack, closing
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from swarmd.api.lifecycle.health_checks import PACKET_MARK
@@ -44,7 +45,7 @@ class Connector:
         if not task.pid:
             raise ProcessLookupError
         loop = asyncio.get_running_loop()
-        enter: _Enter = partial(_inside, task) if task.has_own_network else contextlib.nullcontext
+        enter: _Enter = partial(_inside, task) if _is_elsewhere(task) else contextlib.nullcontext
         try:
             with enter():
                 table = cleanup.enter_context(closing(SocketTable()))
@@ -74,6 +75,14 @@ class Connector:
         if len(self._owned) > _MAX_CACHED_TASKS:
             del self._owned[next(iter(self._owned))]
         return owned
+
+
+def _is_elsewhere(task: Processes) -> bool:
+    """Return whether the task is in another network namespace, as its engine can be."""
+    if task.container_id and not task.has_own_network:
+        with contextlib.suppress(OSError):
+            return not Path(f"/proc/{task.pid}/ns/net").samefile("/proc/self/ns/net")
+    return task.has_own_network
 
 
 def _bind(

@@ -352,3 +352,10 @@ def test_relative_bind_source_starts_at_the_current_directory(tmp_path, monkeypa
     monkeypatch.chdir(tmp_path)
     (mount,) = create_host_spec("--bind", "./a:/b").task.container.mounts
     assert mount.source == str(tmp_path / "a")
+
+
+def test_new_health_check_replaces_one_of_another_kind() -> None:
+    spec = update_spec(create_host_spec("--health-cmd", "true"), "--health-http", "80/up")
+    assert not spec.task.container.healthcheck.test
+    assert {"swarmd.health-tcp": "80"} == update_spec(spec, "--health-tcp", "80").annotations.labels
+    assert not update_spec(spec, "--no-healthcheck").annotations.labels

@@ -418,3 +418,9 @@ def test_post_start_command_becomes_a_job_that_follows_the_service(convert):
     assert (values.depends_on, values.run_at_boot) == ({"st_web": "healthy"}, True)
     assert job.HasField("replicated_job")
     assert not values.notify
+
+
+@pytest.mark.parametrize(("text", "seconds"), [("1min 5s", 65), ("0", None), ("infinity", None)])
+def test_watchdog_is_converted(convert, text, seconds):
+    result = convert(f"{START}WatchdogSec={text}")
+    assert (seconds, []) == (options.of_service(result.spec).watchdog, result.warnings)
