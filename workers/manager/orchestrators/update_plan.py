@@ -125,6 +125,9 @@ class Rollout:
         )
         # Slots whose task had exited with 0 before the update. That task may be reaped soon.
         self.completed_slots: set[Key] = set() if previous is None else previous.completed_slots
+        self._failing: dict[
+            str, float
+        ] = {}  # the start times of tasks that are stopped as unhealthy
         self._failed: dict[str, None] = {}  # in the order in which they failed
 
     def observe(self, key: Key, slot: Sequence[api.Task], get_node: NodeLookup) -> None:
@@ -156,6 +159,10 @@ class Rollout:
         # Clamp timestamps so that setting the clock back cannot extend a wait.
         self._settled = {key: min(since, now) for key, since in self._settled.items()}
         self._observing_since = min(self._observing_since, now)
+        # A health verdict counts now, because the exit may follow only after a long grace period.
+        window = self._failure_window
+        self._failed |= {key: None for key, since in self._failing.items() if now - since <= window}
+        self._failing.clear()
         step = Step(shut_down=[task for slot in self._surplus.values() for task in slot])
         if services.update_paused(self.service):
             return step
@@ -189,13 +196,9 @@ class Rollout:
         return is_dirty(self.service, task, get_node(task.node_id))
 
     def _observe_new_task(self, key: Key, task: api.Task, slot: Sequence[api.Task]) -> None:
-        if tasks.is_running(task) and conditions.stop_reason(task.status):
-            # The verdict counts, because the exit may follow only after a long grace period.
-            running = self.last_running.get(task.id)
-            uptime = tasks.since(task) - (tasks.since(running) if running else tasks.created(task))
-            if tasks.impairment(task) is Impairment.UNHEALTHY and uptime <= self._failure_window:
-                self._failed[task.id] = None
-        elif tasks.is_running(task):
+        if conditions.stop_reason(task.status) and tasks.impairment(task) is Impairment.UNHEALTHY:
+            self._failing[task.id] = tasks.since(task)
+        if tasks.is_running(task):
             self.last_running[task.id] = task
             if reloads.has_failed(task):
                 self._failed[task.id] = None

@@ -269,8 +269,7 @@ def test_health_verdict_in_the_monitor_period_fails_the_update_before_the_task_e
         harness = UpdateHarness(1, monitor=times.duration(5))
         harness.update_all(rollout := harness.rollout())
         harness.now += seconds
-        harness.report(1, State.RUNNING)
         conditions.set_stop_reason(harness.slots[1][-1].status, conditions.StopReason.UNHEALTHY)
         harness.observe(rollout, 1)
-        verdict = rollout.step(harness.now + 60).verdict
+        verdict = rollout.step(harness.now).verdict
         assert expected == (verdict and verdict.state)
