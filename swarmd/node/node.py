@@ -123,7 +123,7 @@ class Node:
         self._transition(NodeEvent.START)
         self._started_monotonic = self._dependencies.clock.monotonic()
         self._started_at = self._dependencies.clock.now()
-        self._task = asyncio.create_task(self._run(), name="node")  # noqa: TID251, RUF100 - the root task
+        self._task = asyncio.create_task(self._run(), name="node")  # noqa: TID251 - the root task
 
     async def stop(self) -> None:
         """Stop the node and wait for it to close. Raise the node's error, if any."""

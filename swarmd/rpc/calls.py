@@ -249,13 +249,13 @@ class Calls:
             head = error.response if isinstance(error, headers.NotGrpcError) else headers.RESPONSE
             stream.send(b"", b"", head + headers.trailers(error.status, str(error)))
             return
-        self._tasks[call] = asyncio.create_task(self._run(call))  # noqa: TID251, RUF100 - see `_run`
+        self._tasks[call] = asyncio.create_task(self._run(call))  # noqa: TID251 - see `_run`
         call.cancel_handler = self._cancel
 
     async def close(self, grace_seconds: float) -> None:
         """Wait up to `grace_seconds` for running calls, then cancel them."""
         if self._tasks:
-            await asyncio.wait(self._tasks.values(), timeout=grace_seconds)  # noqa: TID251, RUF100
+            await asyncio.wait(self._tasks.values(), timeout=grace_seconds)  # noqa: TID251
         for call in self._tasks:
             self._cancel(call)
         await asyncio.gather(*self._tasks.values(), return_exceptions=True)

@@ -106,7 +106,7 @@ class Process:
         self.pid = self._handle.pid
         self._reader = LineReader(up, self._on_line, lambda: None)
         self._writer = LineWriter(down)
-        self._exit = asyncio.create_task(  # noqa: TID251, RUF100 - reaps the process even if nobody waits
+        self._exit = asyncio.create_task(  # noqa: TID251 - reaps the process even if nobody waits
             self._wait_for_exit(), name=f"wait for {self.pid}"
         )
 

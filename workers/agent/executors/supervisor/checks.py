@@ -6,6 +6,7 @@ import json
 from dataclasses import replace
 from typing import Any
 
+from swarmd.concurrency import OwnedTasks
 from swarmd.launcher import python_command
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.health import HealthCheck, Result
@@ -53,6 +54,7 @@ class Checks:
 
     def __init__(self) -> None:
         self._runner: asyncio.subprocess.Process | None = None
+        self._tasks = OwnedTasks()
         self._reader: asyncio.Task[None] | None = None
         self._start_lock = asyncio.Lock()
         self._number = 0
@@ -95,13 +97,13 @@ class Checks:
         if self._runner is not None and self._reader is not None:
             assert self._runner.stdin is not None
             self._runner.stdin.close()
-            await asyncio.wait([self._reader])
+            await self._tasks.join()
 
     async def _ensure_runner(self) -> asyncio.StreamWriter:
         async with self._start_lock:
             if self._reader is None or self._reader.done():
                 self._runner = await _start_runner()
-                self._reader = asyncio.create_task(self._read_responses(self._runner))
+                self._reader = self._tasks.start(self._read_responses(self._runner))
         assert self._runner is not None
         assert self._runner.stdin is not None
         return self._runner.stdin
