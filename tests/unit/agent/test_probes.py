@@ -4,12 +4,14 @@ import asyncio
 import contextlib
 import os
 import socket
+import struct
 import subprocess
 
 import pytest
 
 from swarmd.api.lifecycle.health_checks import Request
 from workers.agent.executors.health import Processes, Result
+from workers.agent.executors.supervisor.leftovers import INSTANCE_VARIABLE, TASK_VARIABLE
 from workers.agent.probes import Prober
 
 THIS = Processes(os.getpid())
@@ -31,9 +33,18 @@ async def serving(response, listener=None):
 
 
 @contextlib.contextmanager
-def other_process(*sockets):
+def other_process(*sockets, **env):
     descriptors = [item.fileno() for item in sockets]
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, pass_fds=descriptors) as process:
+    with subprocess.Popen(
+        ["cat"],
+        stdin=subprocess.PIPE,
+        pass_fds=descriptors,
+        env=env,
+        stdout=subprocess.PIPE,
+        bufsize=0,
+    ) as process:
+        process.stdin.write(b".")
+        process.stdout.read(1)
         yield Processes(process.pid)
 
 
@@ -94,3 +105,26 @@ async def test_shared_port_is_checked_through_the_own_listener():
         with other_process(own) as task:
             results = [await prober.check(task, Request(port, "/"), 30) for _ in range(20)]
     assert ({True}, []) == ({result.passed for result in results}, requests)
+
+
+@pytest.mark.parametrize("resets", [False, True])
+async def test_tcp_check_passes_if_the_server_closes_at_once(resets):
+    def close_next():
+        with listener.accept()[0] as peer:
+            peer.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", resets, 0))
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        asyncio.get_running_loop().add_reader(listener, close_next)
+        result = await Prober().check(THIS, Request(listener.getsockname()[1]), 30)
+        asyncio.get_running_loop().remove_reader(listener)
+    assert result.passed, result.output
+
+
+async def test_daemon_without_a_cgroup_is_found_by_its_environment():
+    marks = {INSTANCE_VARIABLE: "one", TASK_VARIABLE: "web"}
+    listener = socket.create_server(("127.0.0.1", 0))
+    with listener, other_process() as main, other_process(listener, **marks):
+        for task_id in ("web", "db"):
+            task = Processes(main.pid, markers=("one", task_id))
+            result = await Prober().check(task, Request(listener.getsockname()[1]), 30)
+            assert (task_id == "web") == result.passed

@@ -37,6 +37,8 @@ class Processes:
     cgroup: str = ""
     port: int = 0
     """The port that the node allocated for a host process."""
+    markers: tuple[str, str] | None = None
+    """The supervisord instance and task ID in the environment of a host process."""
     container_id: str = ""
     has_own_network: bool = False
     address: str = ""

@@ -50,7 +50,9 @@ class Prober:
         except OSError as error:
             if is_shortage(error) or error.errno in (errno.ENOENT, errno.EADDRINUSE):
                 raise TemporaryError(f"cannot connect to the task: {error.strerror}") from error
-            return Result(passed=False, output=f"port {port}: {os.strerror(error.errno or 0)}")
+            was_accepted = error.errno in (errno.ECONNRESET, errno.EPIPE)
+            output = f"port {port}: {os.strerror(error.errno or 0)}"
+            return Result(passed=was_accepted and not request.path, output=output)
         return Result(passed=status < HTTPStatus.BAD_REQUEST, output=f"HTTP status {status}")
 
     async def has_exclusive_resource(self, task: Processes) -> bool:

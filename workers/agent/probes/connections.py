@@ -64,6 +64,8 @@ class Connector:
         await loop.sock_connect(client, server)
         peer = table.receiver(client.getsockname(), server)
         if peer is None or peer.is_listening or listener not in table.listeners(port):
+            if code := client.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+                raise OSError(code, os.strerror(code))
             raise CheckError(f"the connection to port {port} was closed or redirected")
         return client
 

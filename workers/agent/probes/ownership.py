@@ -2,13 +2,14 @@
 
 import contextlib
 import os
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
 import psutil
 
 from workers.agent.executors.health import Processes
 from workers.agent.executors.supervisor.cgroup import members_of
+from workers.agent.executors.supervisor.leftovers import find_processes
 from workers.agent.executors.supervisor.survivors import is_server_socket
 from workers.agent.probes.sockets import TcpSocket
 
@@ -19,13 +20,15 @@ def own_sockets(task: Processes, sockets: Collection[TcpSocket]) -> frozenset[Tc
     for pid in _list_pids(task):
         with contextlib.suppress(OSError, psutil.Error):  # The process has exited.
             try:
-                for descriptor in Path(f"/proc/{pid}/fd").iterdir() if remaining else ():
+                for descriptor in Path(f"/proc/{pid}/fd").iterdir():
                     with contextlib.suppress(FileNotFoundError):
                         remaining.pop(str(descriptor.readlink()), None)
             except PermissionError:  # Only root can inspect a program with file capabilities.
                 if (process := psutil.Process(pid)).status() != psutil.STATUS_ZOMBIE:
                     uid = process.uids().real
                     remaining = {key: item for key, item in remaining.items() if item.uid != uid}
+        if not remaining:
+            break
     return frozenset(sockets).difference(remaining.values())
 
 
@@ -51,11 +54,13 @@ def _is_exclusive(pid: int, allocated_port: int) -> bool:
     return False
 
 
-def _list_pids(task: Processes) -> list[int]:
+def _list_pids(task: Processes) -> Iterator[int]:
     if task.cgroup:
-        return list(members_of(Path(task.cgroup)))
-    try:
-        main = psutil.Process(task.pid)
-        return [task.pid, *(child.pid for child in main.children(recursive=True))]
-    except psutil.NoSuchProcess:
-        return []
+        yield from members_of(Path(task.cgroup))
+        return
+    yield task.pid
+    with contextlib.suppress(psutil.NoSuchProcess):
+        yield from (child.pid for child in psutil.Process(task.pid).children(recursive=True))
+    if task.markers:  # A daemon is no longer a descendant.
+        instance, task_id = task.markers
+        yield from (pid for pid, owner in find_processes(instance) if owner == task_id)

@@ -45,6 +45,7 @@ from workers.agent.executors.supervisor import (
 )
 from workers.agent.executors.supervisor.checks import Checks
 from workers.agent.executors.supervisor.credentials import TaskCredentials
+from workers.agent.executors.supervisor.leftovers import instance_id
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.messages import (
     RESTARTED,
@@ -147,7 +148,8 @@ class SupervisorController:
     async def processes(self) -> health.Processes:
         status = await self._require_status()
         cgroup = status.cgroups[0].rpartition("/")[0] if status.cgroups else ""
-        return health.Processes(status.pid, status.started_at, cgroup, self._network.port)
+        markers = instance_id(self._link.url), self._task.id
+        return health.Processes(status.pid, status.started_at, cgroup, self._network.port, markers)
 
     async def shutdown(self) -> None:
         """Send the stop signal, then SIGKILL after the grace period; wait for all processes."""
