@@ -93,3 +93,11 @@ def updates_all_at_once(service: api.Service) -> bool:
     """Return whether the current update ignores the spec's parallelism and delay."""
     is_current = 0 < service.all_at_once_version == service.spec_version.index
     return is_current and not rolling_back(service)
+
+
+def next_spec_version(service: api.Service) -> int:
+    """Return the version for a new spec, which is the service's own version unless that is taken.
+
+    It is taken if the last transaction wrote the service before it changed the spec.
+    """
+    return max(service.meta.version.index, service.spec_version.index + 1)

@@ -177,3 +177,16 @@ def test_recreated_service_waits_for_the_old_process(mode):
         assert len(cluster.running_ids() - old) == 1
 
     simulate(script)
+
+
+def test_update_follows_a_deployment_that_changed_the_scale():
+    """That deployment writes the service twice in one transaction."""
+
+    async def script(cluster):
+        spec = cluster.spec("web")
+        for release, replicas in (("1", 1), ("1", 2), ("2", 2)):
+            spec.task.container.env[:], spec.replicated.replicas = [f"RELEASE={release}"], replicas
+            await cluster.deploy(spec)
+            assert cluster.releases() == [release] * replicas
+
+    simulate(script)

@@ -374,7 +374,7 @@ def _replace_spec(
     _set_spec(service, spec)
     # Tasks record this version of the spec. It is never compared with the service's own version,
     # which increases with this update.
-    service.spec_version.CopyFrom(service.meta.version)
+    service.spec_version.index = services.next_spec_version(service)
     service.ClearField("update_status")
 
 

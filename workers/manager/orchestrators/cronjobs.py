@@ -99,7 +99,7 @@ def trigger_run(tx: WriteTx, service_id: str, replicas: int) -> api.Service | No
     if services.is_replicated(service):
         service.spec.replicated.replicas = replicas
     service.spec.task.force_update += 1
-    service.spec_version.CopyFrom(service.meta.version)
+    service.spec_version.index = services.next_spec_version(service)
     service.ClearField("update_status")
     return tx.services.update(service)
 
