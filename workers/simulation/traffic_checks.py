@@ -87,8 +87,10 @@ class TrafficChecks:
     def _check_change(self, client: Host) -> None:
         """Check that no update interrupts a route even briefly, with or without a manager."""
         monitor, established = self._monitor, self._monitor.now() - _ROUTE_SECONDS
-        for _, entry in self._entries(client):
-            for process in self._reached.get(client, {}).get(entry, ()):
+        before = self._reached.get(client, {})
+        self._reached[client] = {key: before.get(key, []) for _, key in self._entries(client)}
+        for entry, reached in self._reached[client].items():
+            for process in reached:
                 is_stable = self._serving_since.get(process, established) < established
                 if not (is_stable and self._is_serving(process)):
                     continue
