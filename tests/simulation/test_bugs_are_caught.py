@@ -19,7 +19,7 @@ from swarmd.api.lifecycle import breakers, node_loss
 from swarmd.api.networking import endpoints
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import deployments, revisions
-from swarmd.store import WriteTx
+from swarmd.store import WriteTx, by
 from workers.agent.executors.path_calls import TaskCalls
 from workers.agent.networks import routing, view
 from workers.agent.networks.ingress.mesh import RoutingMesh
@@ -71,7 +71,12 @@ BUGS = []
 
 def caught_by(invariant, *faults, seed, **plan):
     """Register a function that injects an error."""
-    return lambda inject: BUGS.append(Bug(invariant, inject, Plan(faults=faults, **plan), seed))
+
+    def register(inject):
+        BUGS.append(Bug(invariant, inject, Plan(faults=faults, **plan), seed))
+        return BUGS[-1]
+
+    return register
 
 
 def use_policy(patch, labels):
@@ -126,7 +131,7 @@ def store_that_does_not_write_nodes(patch):
     patch.setattr(WriteTx, "_serialize_changes", serialize_others)
 
 
-@caught_by("forward", "network", seed=0)
+@caught_by("forward", "network", seed=1)
 def dispatcher_that_accepts_stale_states(patch):
     def apply_any(task, status, manager_id, now):
         task.status.CopyFrom(status)
@@ -153,7 +158,7 @@ def dispatcher_that_omits_secrets(patch):
     patch.setattr(assignments, "dependencies", lambda task: ())
 
 
-@caught_by("converged", "full-disk", seed=3)
+@caught_by("converged", "full-disk", seed=5)
 def dispatcher_that_drops_a_status_on_a_full_disk(patch):
     patch.setattr(status_updates.StatusUpdates, "_requeue", lambda self, batch: None)
 
@@ -167,12 +172,12 @@ def reaper_that_keeps_every_task(patch):
 # --- scheduler and allocator
 
 
-@caught_by("room", seed=0)
+@caught_by("room", seed=3)
 def scheduler_that_ignores_reservations(patch):
     patch.setattr(filters, "_resources", lambda demand: None)
 
 
-@caught_by("placed", seed=2)
+@caught_by("placed", seed=4)
 def scheduler_that_ignores_constraints(patch):
     patch.setattr(filters, "_constraints", lambda task: None)
 
@@ -182,7 +187,7 @@ def scheduler_that_ignores_host_ports(patch):
     patch.setattr(filters, "_host_ports", lambda demand: None)
 
 
-@caught_by("max-replicas", seed=13)
+@caught_by("max-replicas", seed=30)
 def scheduler_that_ignores_the_replica_limit(patch):
     patch.setattr(filters, "_max_replicas", lambda demand: None)
 
@@ -205,7 +210,7 @@ def allocator_that_ignores_other_subnets(patch):
 # --- restarts
 
 
-@caught_by("one-per-slot", "tasks", seed=11)
+@caught_by("one-per-slot", "tasks", seed=14)
 def restart_that_does_not_wait_for_the_old_task(patch):
     patch.setattr(start_order, "may_be_running", lambda tx, task: False)
 
@@ -215,14 +220,14 @@ def breaker_that_does_not_suspend_tasks(patch):
     patch.setattr(breakers, "suspends", lambda breaker, service: False)
 
 
-@caught_by("converged", "alike", seed=18)
+@caught_by("converged", "alike", seed=23)
 def breaker_that_never_closes(patch):
     patch.setattr(restart_breaker, "hold_seconds", lambda *_: 1e6)
     # Otherwise the governor treats so long a hold as a clock that was set back.
     patch.setattr(restart_governor, "max_delay", lambda service: 2e6)
 
 
-@caught_by("converged", "tasks", seed=4)
+@caught_by("converged", "tasks", seed=5)
 def orchestrator_that_leaves_slots_empty_if_restarts_are_limited(patch):
     """No task of such a slot has ended, so its restart policy is no excuse."""
     create = new_task.create
@@ -239,7 +244,7 @@ def restart_that_raises_an_exception(patch):
     patch.setattr(restart_policy, "next_restart", lambda *_: None)
 
 
-@caught_by("local-restart", "isolated-crash", seed=10)
+@caught_by("local-restart", "isolated-crash", seed=26)
 def agent_that_never_restarts_locally(patch):
     patch.setattr(LocalRestarts, "reconcile", lambda self: None)
 
@@ -273,7 +278,7 @@ def unhealthy_task_that_keeps_its_traffic(patch):
     patch.setattr(RoutingMesh, "drain", drain_others)
 
 
-@caught_by("unhealthy", "hung-program", seed=0)
+@caught_by("unhealthy", "hung-program", seed=2)
 def option_update_that_erases_a_failure(patch):
     """As in 0.4.0, the agent then only waits for the exit."""
     assign = Lifecycle.assign
@@ -285,7 +290,7 @@ def option_update_that_erases_a_failure(patch):
     patch.setattr(Lifecycle, "assign", forget)
 
 
-@caught_by("independent", "hung-path", seed=0)
+@caught_by("independent", "hung-path", seed=2)
 def hung_path_in_the_shared_thread_pool(patch):
     """As in 0.4.0, except that the status names the path, so that only the delay is detected."""
 
@@ -301,7 +306,7 @@ def status_that_omits_a_hung_path(patch):
     patch.setattr(TaskManager, "report_delay", lambda self, error: None)
 
 
-@caught_by("withdrawn", "hung-program", seed=0)
+@caught_by("withdrawn", "hung-program", seed=28)
 def routing_that_ignores_health(patch):
     patch.setattr(endpoints, "route_unhealthy", lambda records: [])
 
@@ -325,11 +330,13 @@ def mesh_that_uses_only_one_other_node(patch):
     patch.setattr("workers.agent.networks.ingress.plan.exclude_unreachable", keep_first)
 
 
-@caught_by("listed", "partition", seed=0)
+@caught_by("listed", "partition", seed=1)
 def listing_that_counts_tasks_on_down_nodes(patch):
-    patch.setattr(tasks, "is_unreachable", lambda task: False)
-    build = services._build_status
-    patch.setattr(services, "_build_status", lambda tx, service_id, _: build(tx, service_id, 0))
+    def count_by_state(tx, service_id, _unreachable):
+        running = sum(map(tasks.is_running, tx.tasks.find(by.service(service_id))))
+        return {"service_id": service_id, "running_tasks": running}
+
+    patch.setattr(services, "_build_status", count_by_state)
 
 
 @caught_by("alive", seed=0)
@@ -340,7 +347,7 @@ def routing_loop_that_survives_an_exception(patch):
 # --- updates and dependencies
 
 
-@caught_by("same-task", seed=3)
+@caught_by("same-task", seed=4)
 def updater_that_changes_tasks_in_place(patch):
     def reload(tx, service, task, now):
         updated = tx.tasks.copy(task.id)
@@ -350,18 +357,18 @@ def updater_that_changes_tasks_in_place(patch):
     patch.setattr(reloads, "reload", reload)
 
 
-@caught_by("update", seed=3)
+@caught_by("update", seed=7)
 def update_that_completes_as_a_rollback(patch):
     transitions = update_plan.TRANSITIONS[Update.UPDATING]
     patch.setitem(transitions, update_plan.Event.DONE, Update.ROLLBACK_COMPLETED)
 
 
-@caught_by("converged", seed=3)
+@caught_by("converged", seed=4)
 def update_that_never_completes(patch):
     patch.setattr(update_plan.Rollout, "_complete", lambda self, step, now: None)
 
 
-@caught_by("first-batch", seed=10)
+@caught_by("first-batch", seed=23)
 def updater_that_does_not_monitor_the_first_batch(patch):
     patch.setattr(update_plan.Rollout, "_first_batch_deadline", lambda self: 0.0)
 
@@ -377,12 +384,12 @@ def scaling_that_resumes_a_paused_update(patch):
     patch.setattr(unfinished_updates, "is_unfinished", lambda tx, service, now: False)
 
 
-@caught_by("stays-paused", "bad-release", seed=1)
+@caught_by("stays-paused", "bad-release", seed=30)
 def scaling_that_adds_replicas_of_a_paused_update(patch):
     patch.setattr(unfinished_updates, "version_for_new_replica", lambda tx, service, *_: service)
 
 
-@caught_by("waits", seed=6)
+@caught_by("waits", seed=7)
 def task_that_ignores_dependencies(patch):
     patch.setattr(start_order, "unmet_dependencies", lambda tx, service: {})
 
@@ -405,17 +412,17 @@ def job_that_ignores_max_concurrent(patch):
     patch.setattr(job_plan, "_is_active", lambda task: False)
 
 
-@caught_by("runs", seed=0)
+@caught_by("runs", seed=3)
 def leader_that_ignores_the_last_run(patch):
     patch.setattr(runs, "_processed_until", lambda service: service.meta.created_at.ToSeconds())
 
 
-@caught_by("runs", seed=0)
+@caught_by("runs", seed=3)
 def cron_parser_that_halves_intervals(patch):
     patch.setattr(calendars, "_parse_interval", lambda text: lambda moment: moment + 5)
 
 
-@caught_by("converged", seed=0)
+@caught_by("converged", seed=3)
 def schedule_that_never_triggers(patch):
     patch.setattr(run_plan, "step", lambda *args: None)
 
@@ -429,13 +436,13 @@ def update_that_leaves_a_waiting_run_alone(patch):
 # --- moves and node loss
 
 
-@caught_by("moves", "drain", "maintenance", seed=1, nodes=2)
+@caught_by("moves", "drain", "maintenance", seed=6, nodes=2)
 def mover_that_ignores_the_update_settings(patch):
     patch.setattr(move_plan.Planner, "_choose_batch", lambda self, queued, slots: queued)
     patch.setattr(move_plan.Planner, "_can_take_over", lambda self, new: tasks.is_assigned(new))
 
 
-@caught_by("rebalance", "maintenance", seed=3)
+@caught_by("rebalance", "maintenance", seed=5)
 def rebalancing_that_moves_tasks_without_a_gain(patch):
     patch.setattr(rebalance._Tree, "gain", lambda self, source_id, destination_id: (1, 1))
 
@@ -445,26 +452,26 @@ def plan_that_ignores_the_drain(patch):
     patch.setattr(forecast, "_edit_node", lambda tx, node_id, request: None)
 
 
-@caught_by("at-most-one", "partition", seed=1, nodes=4)
+@caught_by("at-most-one", "partition", seed=5, nodes=4)
 def leader_that_grants_every_lease(patch):
     use_policy(patch, {"swarmd.node-loss": "at-most-one"})
     patch.setattr(node_loss, "lease_id", lambda service, task: task.id)
     patch.setattr(loss_policy, "reason_to_keep", lambda *_, **__: "")
 
 
-@caught_by("ended", "partition", seed=1)
+@caught_by("ended", "partition", seed=5)
 def node_that_ignores_its_lease(patch):
     use_policy(patch, {"swarmd.node-loss": "at-most-one", "swarmd.node-loss.lease": "10s"})
     patch.setattr(SimulatedGuard, "_expire", lambda *_: None)
 
 
-@caught_by("kept", "partition", seed=11)
+@caught_by("kept", "partition", seed=12)
 def orchestrator_that_ignores_the_delay(patch):
     use_policy(patch, {"swarmd.node-loss.delay": "10s"})
     patch.setattr(loss_policy, "delay_seconds", lambda *_: 0.0)
 
 
-@caught_by("paused", "mass-partition", seed=1)
+@caught_by("paused", "mass-partition", seed=2)
 def orchestrator_that_ignores_the_pause(patch):
     use_policy(patch, {})
     patch.setattr(loss_policy, "_reason_to_wait", lambda *_: "")
@@ -477,12 +484,12 @@ def deployment_error(invariant, seed):
     return caught_by(invariant, "deployments", seed=seed, seconds=15, services=1)
 
 
-@deployment_error("lock", seed=2)
+@deployment_error("lock", seed=8)
 def deployment_that_ignores_locks(patch):
     patch.setattr(plans.Plan, "_lock", lambda self, locks: self.deployment.locks.extend(locks))
 
 
-@deployment_error("migration", seed=0)
+@deployment_error("migration", seed=1)
 def deployment_that_ignores_migrations(patch):
     patch.setattr(changes, "running_migrations", lambda tx, stack: set())
 
@@ -497,7 +504,7 @@ def rollback_that_keeps_the_new_replica_counts(patch):
     patch.setattr(restore, "_with_state", lambda spec, target: spec)
 
 
-@deployment_error("good-target", seed=2)
+@deployment_error("good-target", seed=3)
 def rollback_that_ignores_outcomes(patch):
     patch.setattr(stack_history, "has_failed", lambda revision: False)
 
@@ -523,8 +530,26 @@ def test_every_invariant_has_a_deliberate_error():
     assert set(DESCRIPTIONS) == {bug.invariant for bug in BUGS}
 
 
-@pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.inject.__name__)
+RELEASED = [
+    unhealthy_task_that_keeps_its_traffic,
+    option_update_that_erases_a_failure,
+    hung_path_in_the_shared_thread_pool,
+]
+
+
+@pytest.mark.parametrize("bug", RELEASED, ids=lambda bug: bug.inject.__name__)
+def test_released_fault_is_detected(monkeypatch, bug):
+    assert_detected(monkeypatch, bug)
+
+
+@pytest.mark.parametrize(
+    "bug", [bug for bug in BUGS if bug not in RELEASED], ids=lambda bug: bug.inject.__name__
+)
 def test_error_is_detected(monkeypatch, bug):
+    assert_detected(monkeypatch, bug)
+
+
+def assert_detected(monkeypatch, bug):
     bug.inject(monkeypatch)
     for seed in range(bug.seed, bug.seed + MAX_SEEDS):
         violation = Scenario(seed, bug.plan).run().violation

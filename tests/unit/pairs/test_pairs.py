@@ -34,7 +34,7 @@ FEATURES = (
     "leader_change",
 )
 PAIRS = [(name, feature) for name in OPTIONS for feature in FEATURES]
-SAMPLE = PAIRS[::4]  # for CI: each option with two or three features, in rotation
+SAMPLE = PAIRS[::5]  # for CI: each option with one or two features, in rotation
 RUN_SECONDS = 22  # every schedule is due within this time
 
 

@@ -210,3 +210,10 @@ def test_other_reasons_decide_the_final_status() -> None:
     assert (State.FAILED, text) == final_status(expired, State.COMPLETE)
     assert (State.SHUTDOWN, "") == final_status(StopReason.REQUESTED, State.SHUTDOWN)
     assert (State.COMPLETE, "") == final_status(StopReason.EXITED, State.COMPLETE)
+
+
+def test_node_shutdown_stops_a_prepared_task_only_if_the_agent_started_it():
+    prepared = Lifecycle(State.READY, State.READY)
+    assert prepared == prepared.shut_down_node()
+    stopped = replace(prepared, started_locally=True).shut_down_node()
+    assert StopReason.NODE_SHUTDOWN is stopped.stop_reason
