@@ -40,6 +40,8 @@ class Routing:
         self._readiness = ReadinessTracker(host, clock)
         self._tasks: Callable[[], Iterable[LocalTask]] = tuple
         self._node: Callable[[], api.Node] = lambda: api.Node(id=node_id)
+        self._inputs: object = None
+        self._expected_ports: dict[str, set[int]] = {}
         self.loop = ReconcileLoop(
             "update the routing view", self._update, clock, pause_seconds=_PAUSE_SECONDS
         )
@@ -79,10 +81,20 @@ class Routing:
         return _READINESS_POLL_SECONDS if self.view.value.unready else None
 
     def _recompute(self, withdrawn: frozenset[str]) -> None:
-        view = compute(self.records.value, self._node(), self._tasks(), withdrawn)
-        expected = plan.tcp_ports(view)
-        pids = [(task.id, pid) for task, pid in self.task_pids()] if expected else []
-        unready = frozenset(self._readiness.unready_ports(pids, expected))
+        records, node = self.records.value, self._node()
+        local = [(task, status) for task, status in self._tasks() if task.networks]
+        inputs = (
+            records,
+            node,
+            withdrawn,
+            [(task, status.SerializeToString()) for task, status in local],
+        )
+        view = self.view.value
+        if inputs != self._inputs:  # a readiness poll must not visit every task of the cluster
+            view = compute(records, node, local, withdrawn)
+            self._inputs, self._expected_ports = inputs, plan.tcp_ports(view)
+        pids = [(task.id, status.container.pid) for task, status in local]
+        unready = frozenset(self._readiness.unready_ports(pids, self._expected_ports))
         ports = self._host.dynamic_ports(self._ports_path) if view.nodes else {}
         self.view.set(replace(view, unready=unready, dynamic_ports=ports))
 

@@ -79,7 +79,7 @@ def compute(
         elif _is_active(task, status) and (record := _describe(task, status, node, previous)):
             listed[task.id] = record
     # The order to stop can arrive before the record of a start-first replacement on another node.
-    served = endpoints.healthy_services(listed.values())
+    served = endpoints.healthy_services(listed.values()) if outgoing else ()
     listed |= {record.id: record for record in outgoing if record.service_id not in served}
     listed |= {record.id: record for record in endpoints.route_unhealthy(listed.values())}
     used = {key for task, _ in local if task.id in listed for key in listed[task.id].addresses}

@@ -5,7 +5,7 @@ deleted from the database. If the agent crashes in between, the next one complet
 """
 
 import asyncio
-from collections import ChainMap, Counter
+from collections import ChainMap
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Iterator
 from dataclasses import replace
 from functools import partial
@@ -215,10 +215,6 @@ class TaskSet:
     def managers(self) -> Collection[TaskManager]:
         """Return the managers of the assigned tasks."""
         return self._managers.values()
-
-    def states(self) -> Counter[int]:
-        """Return the number of tasks in each state."""
-        return Counter(manager.status.state for manager in self._managers.values())
 
     def assigned(self) -> list[api.Task]:
         """Return the currently assigned tasks."""

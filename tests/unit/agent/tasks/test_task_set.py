@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from collections import Counter
 from contextlib import asynccontextmanager
 
 import pytest
@@ -20,6 +21,10 @@ from workers.agent.tasks.task_db import TaskDb
 from workers.agent.tasks.task_set import TaskSet
 
 State = api.TaskState
+
+
+def count_states(tasks: TaskSet) -> dict[int, int]:
+    return dict(Counter(manager.status.state for manager in tasks.managers()))
 
 
 class Node:
@@ -56,7 +61,7 @@ class Node:
     async def wait_states(self, **expected: int) -> None:
         counts = {State.Value(name): count for name, count in expected.items()}
         async with asyncio.timeout(60):
-            while dict(self.tasks.states()) != counts:  # noqa: ASYNC110 - no event to wait for
+            while count_states(self.tasks) != counts:  # noqa: ASYNC110 - no event to wait for
                 await asyncio.sleep(0.001)
 
     async def wait_removed(self, task: api.Task) -> None:
@@ -157,6 +162,6 @@ async def test_task_waits_for_its_secret_after_an_agent_restart(node) -> None:
     node.engine.behaviour = TaskBehaviour()
     async with node.running() as tasks:
         await node.clock.wait_sleepers()
-        assert {State.PREPARING: 1} == dict(tasks.states())
+        assert {State.PREPARING: 1} == count_states(tasks)
         tasks.apply(complete(secret, task))  # Retried without advancing the clock.
         await node.wait_states(RUNNING=1)

@@ -259,17 +259,15 @@ def _listen_port(task: FoundTask, port: api.PortConfig) -> int:
 
 def tcp_ports(view: RoutingView) -> dict[str, set[int]]:
     """Return the TCP ports that the local tasks are expected to listen on, by task ID."""
-    ports: dict[str, set[int]] = {}
-    for service in view.services.values():
-        targets = {
-            port.target_port
-            for port in service.ports
+    return {
+        task.id: {
+            _listen_port(task, port)
+            for port in view.services[task.service_id].ports
             if port.publish_mode == INGRESS and port.protocol == api.PortConfig.TCP
         }
-        for task in view.service_tasks(service.id) if targets else ():
-            if task.node_id == view.node_id:
-                ports[task.id] = {task.chosen_ports.get(port, port) for port in targets}
-    return ports
+        for task in view.tasks.values()
+        if task.node_id == view.node_id and not task.starting and task.service_id in view.services
+    }
 
 
 def forwarding_targets(ports: Iterable[PublishedPort]) -> frozenset[str]:
