@@ -32,6 +32,7 @@ log = get_logger(__name__)
 MIN_UPTIME_SECONDS: Final = 1.0
 """How long a task that cannot report its readiness must run before its release counts."""
 _PAUSE_SECONDS: Final = 0.05  # bounds the work while many tasks change
+_TASKS_PER_PAUSE: Final = 100
 _RETRY_SECONDS: Final = 1.0
 _SERVICE_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,254}")
 _TARGET: Final = re.compile(r"\.\./releases/([^/]+)")
@@ -68,9 +69,11 @@ class CurrentLinks:
         """Update the links after each change to the tasks, until cancelled."""
         async for _ in changes:
             while True:
-                is_final = not any(map(_is_on_probation, self._local_tasks()))
+                local_tasks = list(self._local_tasks())
+                is_final = not any(map(_is_on_probation, local_tasks))
+                pause = _PAUSE_SECONDS * max(1, len(local_tasks) / _TASKS_PER_PAUSE)
                 await self.update()
-                await self._clock.sleep(_RETRY_SECONDS if self._failures.error else _PAUSE_SECONDS)
+                await self._clock.sleep(_RETRY_SECONDS if self._failures.error else pause)
                 if is_final and not self._failures.error:
                     break
 

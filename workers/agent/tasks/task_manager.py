@@ -263,9 +263,7 @@ class TaskManager:
                 await self._before_remove(self.task, controller)
                 await controller.remove()
         elif call is Call.WAIT:
-            controller = await self._engine.get(call)
-            async with background(self._watch.follow_engine(controller)):
-                await self._watch.wait_exit(controller)
+            await self._watch.wait(await self._engine.get(call))
         else:
             await (await self._engine.get(call)).wait()
         return await self._engine.details()
@@ -275,14 +273,8 @@ class TaskManager:
         await self._router.prepare(self.task)
         # Save first, so that after a crash the database shows that the task may have started.
         await self._statuses.wait_saved()
-        controller = await self._engine.get(Call.START)
-        async with (
-            self._starts.begin(self.task.service_id),
-            background(self._watch.follow_engine(controller)),
-        ):
-            with contextlib.suppress(errors.AlreadyStartedError):
-                await controller.start()
-            await self._watch.wait_first_verdict(controller)
+        async with self._starts.begin(self.task.service_id):
+            await self._watch.start(await self._engine.get(Call.START))
         details = await self._engine.details()
         if self.task.endpoint.ports and details.HasField("container"):
             started = self.snapshot()

@@ -330,7 +330,7 @@ class TaskSet:
         )
         self._group.create_task(self._run_manager(manager))
         self._task_added.notify()
-        self._router.refresh()
+        self._refresh_routes(task)
         return manager
 
     async def _run_manager(self, manager: TaskManager) -> None:
@@ -341,7 +341,7 @@ class TaskSet:
         self.leases.release(task_id)
         self._unsupervised.pop(task_id, None)
         self._notify()
-        self._router.refresh()
+        self._refresh_routes(manager.task)
         self._db.delete(task_id)
         reassigned = self._reassigned.pop(task_id, None)
         if reassigned is not None:
@@ -363,7 +363,7 @@ class TaskSet:
                 self._networks.wake()
         elif manager.state.started_locally:
             self._unsupervised[manager.task.id] = manager
-        self._router.refresh()
+        self._refresh_routes(manager.task)
         self._notify()
 
     async def _wait_until_startable(self, task: api.Task) -> None:
@@ -455,6 +455,10 @@ class TaskSet:
     def _retry_with_volume(self, volume_id: str) -> None:
         for task in tasks_using(self.assigned(), volume_id):
             self._managers[task.id].retry()
+
+    def _refresh_routes(self, task: api.Task) -> None:
+        if task.networks or task.endpoint.ports:
+            self._router.refresh()
 
     def _retry_on_networks(self) -> None:
         for manager in self._managers.values():

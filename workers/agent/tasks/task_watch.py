@@ -4,7 +4,7 @@ Nothing here stops a task. A finding becomes a stop reason or a part of the stat
 """
 
 import asyncio
-from contextlib import aclosing
+from contextlib import AsyncExitStack, aclosing, nullcontext, suppress
 from functools import partial
 
 from swarmd import api
@@ -17,6 +17,7 @@ from swarmd.clock import Clock
 from swarmd.concurrency import background, first_of
 from swarmd.logs import get_logger
 from workers.agent.executors import Controller, Monitored, health
+from workers.agent.executors.errors import AlreadyStartedError
 from workers.agent.executors.health import Health, HealthState, Updates
 from workers.agent.networks.router import TrafficRouter
 from workers.agent.probes import Prober
@@ -46,14 +47,32 @@ class TaskWatch:
         self._prober = prober
         self._clock = clock
 
-    async def follow_engine(self, controller: Controller) -> None:
-        """Record a stop reason as soon as the engine has one."""
+    async def start(self, controller: Controller) -> None:
+        """Start the task, and watch it until it is healthy, is unhealthy or has exited."""
+        task = self._record.task
+        is_slow = _may_have_check(task) or options.of_task(task).notify
+        async with background(self._follow_engine(controller)) if is_slow else nullcontext():
+            with suppress(AlreadyStartedError):
+                await controller.start()
+            await self._wait_first_verdict(controller)
+
+    async def wait(self, controller: Controller) -> None:
+        """Watch a running task until it exits. Only the watchers that it needs are started."""
+        task = self._record.task
+        needs_upkeep = task.endpoint.ports or options.of_task(task).restart_memory
+        async with AsyncExitStack() as watchers:
+            await watchers.enter_async_context(background(self._follow_engine(controller)))
+            if _may_have_check(task):
+                await watchers.enter_async_context(background(self._follow_health(controller)))
+            if needs_upkeep or reloads.is_pending(task, self._record.status):
+                await watchers.enter_async_context(background(self._maintain()))
+            await controller.wait()
+
+    async def _follow_engine(self, controller: Controller) -> None:
         if isinstance(controller, Monitored) and (stop := await controller.wait_stop_reason()):
             self._record.stop(*stop)
 
-    async def wait_first_verdict(self, controller: Controller) -> None:
-        """Wait until a starting task is healthy, is unhealthy or has exited."""
-
+    async def _wait_first_verdict(self, controller: Controller) -> None:
         async def wait(updates: Updates) -> None:
             async for current in updates:
                 if current.state is HealthState.UNHEALTHY:
@@ -64,11 +83,6 @@ class TaskWatch:
         if updates := await self._health(controller, HealthState.STARTING):
             async with aclosing(updates):
                 await first_of(controller.wait(), wait(updates))
-
-    async def wait_exit(self, controller: Controller) -> None:
-        """Watch a running task until it exits."""
-        async with background(self._follow_health(controller)), background(self._maintain()):
-            await controller.wait()
 
     async def _health(self, controller: Controller, state: HealthState) -> Updates | None:
         """Return the results of the task's health check, or None if it has none."""
@@ -151,3 +165,7 @@ class TaskWatch:
         status = self._record.status
         if request or TaskCondition.MEMORY_EXCEEDED.holds(status):
             self._record.annotate(status.message, request)
+
+
+def _may_have_check(task: api.Task) -> bool:
+    return health_checks.has_check(task) or not tasks.is_host_process(task)

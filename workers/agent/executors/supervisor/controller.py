@@ -127,7 +127,9 @@ class SupervisorController:
             raise AlreadyStartedError(f"task {self._task.id} was already started")
 
     async def wait(self) -> None:
-        async with background(self._planner.follow_paths(self._clock)):
+        async with contextlib.AsyncExitStack() as stack:
+            if options.of_task(self._task).sandbox:
+                await stack.enter_async_context(background(self._planner.follow_paths(self._clock)))
             await self._raise_for_exit(await self._wait_replaceable())
 
     async def wait_stop_reason(self) -> tuple[StopReason, str] | None:

@@ -177,13 +177,12 @@ class Planner:
         return await exec_process.start(mode, child, request, status.pid)
 
     async def follow_paths(self, clock: Clock) -> None:
-        """Keep a sandbox's paths current until cancelled. Return if the task has none."""
+        """Keep a sandbox's paths current until cancelled."""
 
         async def describe() -> Child:
             return await self.context(await self._link.wait(self._task.id, lambda _: True))
 
-        if options.of_task(self._task).sandbox:
-            await self._system.follow_paths(describe, self._calls, clock)
+        await self._system.follow_paths(describe, self._calls, clock)
 
     async def _host(self) -> HostInfo:
         await self._link.wait_connected()
