@@ -202,7 +202,6 @@ class Runtime:
                 base.create_task(self._db.run())
                 group.create_task(tasks.run())
                 group.create_task(self.routing.run(tasks.task_statuses, lambda: networks.node))
-                group.create_task(self._route_local_tasks())
                 group.create_task(self._mesh.run())
                 group.create_task(self.log_archive.run(tasks.assigned))
                 group.create_task(self._artifacts.run(tasks.live, links))
@@ -220,10 +219,6 @@ class Runtime:
         await self._stop_requested.wait()
         await shut_down(agent, self.tasks, self._clock)
         self._link.report(TasksStopped())
-
-    async def _route_local_tasks(self) -> None:
-        async for _ in self.tasks.changes():
-            self.routing.loop.wake()
 
     async def _report_dns_demand(self) -> None:
         """Notify the parent whenever this node starts or stops needing a DNS server."""

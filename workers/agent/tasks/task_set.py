@@ -289,6 +289,7 @@ class TaskSet:
         self._db.put(task)
         if manager is not None:
             manager.update(task)
+            self._refresh_routes(task)
         else:
             if conditions.waits_for_node(task.status):
                 task.status.err = ""  # the manager's note that this node was down
