@@ -149,6 +149,7 @@ def test_task_fails_if_its_relay_is_killed(manager):
     (relay,) = relays() - before
     os.kill(relay, signal.SIGKILL)
     wait(lambda: any("socket relay" in t.status.err for t in manager.tasks(task.service_id)))
+    wait(lambda: task.id not in manager.running(task.service_id), "the stop to finish")
     assert task.id not in manager.engine.task_ids()
 
 
