@@ -10,6 +10,7 @@ from swarmd import api
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.lifecycle.dependencies import Condition
 from tests.support import builders
+from tests.support.impaired_tasks import impaired_tasks
 
 State = api.TaskState
 
@@ -58,3 +59,10 @@ def test_graph_has_a_topological_order_or_a_cycle(graph: dict[str, set[str]]):
             for name in graph
             for dependency in graph[name] & set(graph)
         )
+
+
+def test_withdrawn_task_has_started_but_is_not_healthy():
+    db = builders.service("db")
+    _, (unhealthy, *_) = impaired_tasks(db)
+    assert dependencies.is_met(Condition.STARTED, db, [unhealthy])
+    assert not dependencies.is_met(Condition.HEALTHY, db, [unhealthy])

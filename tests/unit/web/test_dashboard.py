@@ -13,6 +13,7 @@ from swarmd.api.protos.stats_pb2 import TaskStats
 from swarmd.errors import UnavailableError
 from tests.fakes.clock import FakeClock
 from tests.support import builders
+from tests.support.impaired_tasks import impaired_tasks
 from workers.web.dashboard.app import DashboardApp
 from workers.web.dashboard.details import placement_view
 from workers.web.dashboard.feed import Feed
@@ -211,3 +212,10 @@ async def test_session_expires_after_its_last_stream_is_closed():
     assert links.session(used)
     clock.advance(seconds=2)
     assert 403 == (await get(used)).status
+
+
+def test_impaired_tasks_are_not_counted():
+    web = builders.service("web", replicas=4)
+    down, impaired = impaired_tasks(web)
+    healthy = builders.task(web, state=api.TaskState.RUNNING)
+    assert 1 == service_view(web, [healthy, *impaired], None, NOW, {down.id: down})["running"]

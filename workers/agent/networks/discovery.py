@@ -1,5 +1,6 @@
 """Receive the service discovery records from the managers."""
 
+import copy
 import functools
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
@@ -8,6 +9,7 @@ from typing import Any, Final, TypeVar
 
 from grpc import aio
 
+from swarmd.api.networking import addresses
 from swarmd.api.protos.discovery_pb2 import (
     FollowRequest,
     FollowResponse,
@@ -23,7 +25,7 @@ from swarmd.concurrency import Watched
 from swarmd.errors import SwarmError, UnimplementedError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.errors import from_rpc_error
-from workers.agent.networks import node_addresses
+from swarmd.rpc.sockets import join_host_port, source_host, split_host_port
 from workers.agent.networks.view import Records
 from workers.common.reconcile import Failures
 
@@ -31,6 +33,7 @@ log = get_logger(__name__)
 _Record = TypeVar("_Record", FoundNetwork, FoundNode, FoundService, FoundTask)
 _FIRST_RETRY_SECONDS: Final = 0.1
 _MAX_RETRY_SECONDS: Final = 8.0
+_ANY_PORT = 1
 
 
 class Discovery:
@@ -78,7 +81,7 @@ class Discovery:
     def apply(self, messages: Iterable[FollowResponse]) -> None:
         """Apply a batch of changes and notify the watchers, in one step."""
         records = functools.reduce(_merge, messages, self.records.value)
-        nodes = node_addresses.replace_loopback_hosts(records.nodes.values(), self._manager_address)
+        nodes = replace_loopback_hosts(records.nodes.values(), self._manager_address)
         self.records.set(replace(records, nodes={node.id: node for node in nodes}))
 
 
@@ -96,3 +99,27 @@ def _merge(records: Records, message: FollowResponse) -> Records:
         services=update(records.services, message.services),
         tasks=update(records.tasks, [*message.starting_tasks, *message.tasks]),
     )
+
+
+def replace_loopback_hosts(
+    nodes: Iterable[FoundNode], manager_address: Callable[[str], str]
+) -> list[FoundNode]:
+    """Replace loopback hosts with the address that this node uses to reach each manager.
+
+    `manager_address` maps a node ID to HOST:PORT. If that is a loopback address too, the manager is
+    on this host, and the source address for reaching another node is used.
+    """
+    records = [copy.copy(node) if _is_local(node.host) else node for node in nodes]
+    remote_host = next((node.host for node in records if not _is_local(node.host)), "")
+    for node in records:
+        if _is_local(node.host):
+            host = split_host_port(manager_address(node.id))[0]
+            if _is_local(host) and remote_host:
+                host = source_host(join_host_port(remote_host, _ANY_PORT))
+            node.host = host or node.host
+    return records
+
+
+def _is_local(host: str) -> bool:
+    address = addresses.parse(host)
+    return not host or (address is not None and address.is_loopback)

@@ -125,9 +125,7 @@ class Rollout:
         )
         # Slots whose task had exited with 0 before the update. That task may be reaped soon.
         self.completed_slots: set[Key] = set() if previous is None else previous.completed_slots
-        self._failing: dict[
-            str, float
-        ] = {}  # the start times of tasks that are stopped as unhealthy
+        self._failing: dict[str, float] = {}  # the start times of tasks stopped as unhealthy
         self._failed: dict[str, None] = {}  # in the order in which they failed
 
     def observe(self, key: Key, slot: Sequence[api.Task], get_node: NodeLookup) -> None:

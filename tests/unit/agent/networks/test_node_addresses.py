@@ -1,7 +1,7 @@
 """Replacement of loopback addresses in service discovery data."""
 
 from swarmd.api.protos.discovery_pb2 import FoundNode
-from workers.agent.networks.node_addresses import replace_loopback_hosts
+from workers.agent.networks.discovery import replace_loopback_hosts
 
 
 def resolve_hosts(manager_address: str, *hosts: str) -> list[str]:

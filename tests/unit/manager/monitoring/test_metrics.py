@@ -13,6 +13,7 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders, store_helpers
+from tests.support.impaired_tasks import impaired_tasks
 from workers.common.wsgi import with_head
 from workers.manager.monitoring.metrics import ServiceCounters, metrics_app
 
@@ -58,7 +59,8 @@ async def test_service_replica_gauges(store: Store, app: Any) -> None:
     getattr(agents.spec, "global").SetInParent()
     running = [builders.task(service, state=State.RUNNING) for service in (web, web, agents)]
     starting = builders.task(agents, state=State.PREPARING)
-    await store_helpers.add(store, web, agents, *running, starting)
+    down, impaired = impaired_tasks(web)
+    await store_helpers.add(store, web, agents, *running, starting, down, *impaired)
     samples = await metrics(app)
     assert 3 == samples["swarm_service_replicas_desired", "web"]
     assert 2 == samples["swarm_service_replicas_running", "web"]
