@@ -108,6 +108,9 @@ def replace_loopback_hosts(
 
     `manager_address` maps a node ID to HOST:PORT. If that is a loopback address too, the manager is
     on this host, and the source address for reaching another node is used.
+
+    A manager that listens on all addresses and has no default route cannot determine its own
+    address. Its agent connects over loopback, which other hosts cannot use.
     """
     records = [copy.copy(node) if _is_local(node.host) else node for node in nodes]
     remote_host = next((node.host for node in records if not _is_local(node.host)), "")

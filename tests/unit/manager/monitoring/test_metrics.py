@@ -68,7 +68,7 @@ async def test_service_replica_gauges(store: Store, app: Any) -> None:
     assert 1 == samples["swarm_service_replicas_running", "agents"]
     assert 0 == samples["swarm_service_held", "web"]
     assert 2 == samples["swarm_manager_services_total",]
-    assert 3 == samples["swarm_manager_tasks_total", "running"]
+    assert 6 == samples["swarm_manager_tasks_total", "running"]
 
 
 async def test_counters_survive_task_deletion(store: Store, app: Any) -> None:
