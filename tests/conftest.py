@@ -62,7 +62,7 @@ _MATRIX = "faults/matrix/test_matrix.py"  # Its tests are too many for one proce
 _START_FIRST = (
     "faults/quorum",
     "faults/test_three_managers.py",
-    "integration/test_two_nodes.py",
+    "integration/cluster/test_two_nodes.py",
     "simulation",
 )
 # The fraction of the run by which all files of a slow suite have started.

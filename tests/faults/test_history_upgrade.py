@@ -2,10 +2,9 @@
 
 import pytest
 
-from tests.faults.test_upgrade import switch_release
 from tests.support.cluster import wait
 from tests.support.paths import ROOT
-from tests.support.releases import UpgradableNode, check_out, install_release
+from tests.support.releases import UpgradableNode, check_out, install_release, switch_release
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

@@ -5,10 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.test_upgrade import switch_release
 from tests.support.cluster import RealNode
 from tests.support.paths import ROOT
-from tests.support.releases import UpgradableNode, check_out, install_release
+from tests.support.releases import UpgradableNode, check_out, install_release, switch_release
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

@@ -22,12 +22,12 @@ import pytest
 from swarmd import api
 from swarmd.security.key_file import is_encrypted
 from swarmd.state.state_dir import StateDir
-from tests.integration.test_autolock import WRONG_KEY
 from tests.support.cluster import wait
 from tests.support.doc_page import DocPage, Operator
 from tests.support.fault_injector import FaultInjector
 from tests.support.networks import Lan, lan
 from tests.support.quorum import (
+    WRONG_KEY,
     Managers,
     get_node,
     host_pids,

@@ -3,14 +3,19 @@
 import os
 import signal
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from tests.support.cluster import wait
 from tests.support.paths import ROOT
 from tests.support.quorum import join_environment, skip_reason
-from tests.support.releases import RELEASED, UpgradableNode, check_out, install_release
+from tests.support.releases import (
+    RELEASED,
+    UpgradableNode,
+    check_out,
+    install_release,
+    switch_release,
+)
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
@@ -19,13 +24,6 @@ pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 def node() -> Iterator[UpgradableNode]:
     with UpgradableNode() as upgradable:
         yield upgradable
-
-
-def switch_release(node: UpgradableNode, release: Path) -> None:
-    node.use(release)
-    result = node.swarmd("restart")
-    assert 0 == result.returncode, result.stdout + result.stderr
-    assert node.runs(release)
 
 
 def scale(node: UpgradableNode, service: str, replicas: int) -> None:

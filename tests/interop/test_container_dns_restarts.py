@@ -13,7 +13,7 @@ import dns.query
 import pytest
 
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
-from tests.interop.test_overlay_networks import ctl
+from tests.interop.net_nodes import ctl
 from tests.support.cluster import wait
 from tests.support.dns_peers import EXTERNAL_NAME, call_in, query, upstream
 from tests.support.docker_engine import IMAGE

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
-from tests.interop.test_overlay_networks import ctl, task_address
+from tests.interop.net_nodes import ctl, task_address
 from tests.support.cluster import wait
 from tests.support.networks import NetNode, lan
 

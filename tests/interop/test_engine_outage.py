@@ -7,9 +7,9 @@ import pytest
 
 from swarmd.errors import ExitStatus
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
-from tests.interop.test_overlay_networks import ctl
-from tests.interop.test_virtual_ips import SERVE, task_ids, traffic, wait_all_respond
+from tests.interop.net_nodes import SERVE, ctl, task_ids, wait_all_respond
 from tests.support.cluster import wait
+from tests.support.http_traffic import traffic
 from tests.support.networks import lan
 
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(240)]

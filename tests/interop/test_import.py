@@ -13,14 +13,14 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.cli.main import main as swarmd
 from swarmd.clock import SystemClock
 from swarmd.security import data_key, key_file, unlock_key
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state.state_dir import StateDir
 from swarmd.store import ReadTx, SqliteBackend, Store
 from tests.interop.docker_hosts import SWARM_PORT, DockerHost, docker_host
-from tests.support.cluster import RealNode, invoke_cli, wait
+from tests.interop.importing import run_import
+from tests.support.cluster import RealNode, wait
 from tests.support.networks import NetNode, lan
 
 pytestmark = pytest.mark.interop
@@ -50,10 +50,6 @@ class Swarm:
     def files(self) -> Path:
         """The files of the stopped, autolocked manager."""
         return self.manager.root / "data/swarm"
-
-
-def run_import(*args: object, stdin: str = "") -> "subprocess.CompletedProcess[str]":
-    return invoke_cli(swarmd, "swarmd", ["import", *map(str, args)], stdin, {})
 
 
 def container_states(engine: DockerHost) -> set[str]:

@@ -16,6 +16,7 @@ import pytest
 
 from swarmd import api
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
+from tests.interop.net_nodes import ctl, task_address, task_addresses
 from tests.interop.traffic_stack import (
     CLIENT_ADDRESS_PATH,
     RELAY_PATH,
@@ -104,12 +105,6 @@ def encrypted(nodes: list[DockerBackedNode], front: str) -> str:
     return "hidden"
 
 
-def ctl(manager: NetNode, *args: str) -> str:
-    result = manager.ctl(*args)
-    assert 0 == result.returncode, result.stderr
-    return result.stdout
-
-
 def serve(
     manager: NetNode,
     name: str,
@@ -126,23 +121,6 @@ def serve(
         *("--stop-grace-period=1s", f"--constraint=node.id=={node.id}", *flags),
         f"--args=sh,-c,{script},{body or name}",
     )
-
-
-def task_addresses(manager: NetNode, service: str, network: str = "front") -> list[str]:
-    """Return the addresses of the service's running tasks on a network."""
-    return [
-        attachment.addresses[0].partition("/")[0]
-        for task in manager.tasks()
-        for attachment in task.networks
-        if (task.service_annotations.name, attachment.network.spec.annotations.name)
-        == (service, network)
-        and task.status.state == task.desired_state == api.TaskState.RUNNING
-    ]
-
-
-def task_address(manager: NetNode, service: str, network: str = "front") -> str:
-    """Return one running task's address, or an empty string if there is none."""
-    return next(iter(task_addresses(manager, service, network)), "")
 
 
 def is_connected(nodes: list[DockerBackedNode]) -> bool:

@@ -1,27 +1,31 @@
 """nginx, which resolves its upstreams only once, in front of services on three nodes."""
 
 import contextlib
-import json
 import shutil
 import subprocess
 import sys
-from collections import Counter
 from pathlib import Path
 
 import pytest
 
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
-from tests.interop.test_overlay_networks import ctl
+from tests.interop.net_nodes import (
+    SERVE,
+    UpgradableNetNode,
+    ctl,
+    inspect,
+    restart,
+    task_ids,
+    wait_all_respond,
+)
 from tests.support.cluster import wait
 from tests.support.http_traffic import traffic
 from tests.support.networks import NetNode, lan
 from tests.support.paths import ROOT
-from tests.support.releases import UpgradableNode, check_out, install_release
+from tests.support.releases import check_out, install_release
 
 NGINX = shutil.which("nginx") or ""
 pytestmark = [pytest.mark.interop, pytest.mark.skipif(not NGINX, reason="not installed: nginx")]
-
-SERVE = "cd $(mktemp -d); echo $TASK >index.html; exec busybox httpd -f -p ${PORT:-80}"
 UDP_SERVER = """
 import os, socket
 server = socket.socket(type=socket.SOCK_DGRAM)
@@ -72,25 +76,6 @@ def nginx_command(directory: Path, *upstreams: str) -> list[str]:
     config = CONFIG.replace("LOCATIONS", " ".join(locations)).replace("TEMP", str(directory))
     (directory / "nginx.conf").write_text(config)
     return [NGINX, "-e", "stderr", "-c", f"{directory}/nginx.conf"]
-
-
-def inspect(manager: NetNode, name: str) -> dict:
-    return json.loads(ctl(manager, "service", "inspect", "--format=json", name))[0]
-
-
-def task_ids(manager: NetNode, name: str) -> set[str]:
-    return set().union(*manager.tasks_by_node(inspect(manager, name)["ID"]).values())
-
-
-def wait_all_respond(manager: NetNode, name: str, counts: Counter[str]) -> None:
-    before = {task: counts[task] for task in task_ids(manager, name)}
-    assert before
-    wait(lambda: all(counts[task] > count for task, count in before.items()), "every task")
-
-
-def restart(node: NetNode) -> None:
-    result = node.swarmd("restart")
-    assert 0 == result.returncode, result.stderr
 
 
 @pytest.fixture(scope="module")
@@ -202,10 +187,6 @@ def test_start_first_update_of_a_single_replica_refuses_no_connection(net, tmp_p
             for _ in range(5):
                 ctl(node, "service", "update", "--force", "web")
                 wait_all_respond(node, "web", counts)
-
-
-class UpgradableNetNode(NetNode, UpgradableNode):
-    """A node on a simulated host that can switch releases."""
 
 
 def test_upgrade_adds_virtual_ips_and_rollback_removes_them(net, tmp_path):

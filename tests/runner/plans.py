@@ -55,7 +55,7 @@ def complete(jobs: str, *, is_ci: bool) -> Plan:
     )
     version_tests = select(LISTS["versions"])
     if not is_ci:
-        version_tests += select(["unit", "integration/test_lifecycle.py"], ["unit/pairs"])
+        version_tests += select(["unit", "integration/node/test_lifecycle.py"], ["unit/pairs"])
     versions = [
         Stage(name, ["deploy/test-versions", environment, "--", *_AS_ROOT[1:], *version_tests])
         for name, environment in (("newest-python", "newest"), ("lowest-dependencies", "lowest"))

@@ -84,3 +84,9 @@ class Workspace:
             raise ValueError("\n".join(lines))
         warnings = [line.partition(": ")[2] for line in lines if line.startswith("warning: ")]
         return Conversion(result.stdout, warnings)
+
+
+LIB, ETC = "lib/systemd/system", "etc/systemd/system"
+START = "ExecStart=/bin/echo ran\n"
+
+WEB = "[program:web]\ncommand=web\n"

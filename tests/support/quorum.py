@@ -19,6 +19,7 @@ import grpc
 from swarmd import api
 from swarmd.api.protos import etcd_pb2 as etcd
 from swarmd.api.protos import etcd_pb2_grpc
+from swarmd.security import unlock_key
 from swarmd.store.etcd.keys import LEADER
 from tests.fakes.running_node import freeze, is_alive
 from tests.support.cluster import RealNode, wait
@@ -290,3 +291,6 @@ def manager_cluster(
         managers = Managers([stack.enter_context(make(number)) for number in range(size)])
         managers.form()
         yield managers
+
+
+WRONG_KEY = unlock_key.encode(b"x" * 32)

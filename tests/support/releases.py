@@ -63,3 +63,10 @@ class UpgradableNode(RealNode):
         """Return whether the manager process runs from this release."""
         command = Path(f"/proc/{self.worker_pid('manager')}/cmdline").read_text()
         return command.startswith(f"{release}/")
+
+
+def switch_release(node: UpgradableNode, release: Path) -> None:
+    node.use(release)
+    result = node.swarmd("restart")
+    assert 0 == result.returncode, result.stdout + result.stderr
+    assert node.runs(release)

@@ -3,6 +3,7 @@
 import ast
 import functools
 import gc
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -106,6 +107,16 @@ def test_modules_are_started_through_the_launcher():
     ]
     # The parent process imports nothing from `workers`.
     assert [("swarmd/cli/supervisord.py", "[sys.executable, '-m', 'swarmd']")] == commands
+
+
+def test_no_module_imports_a_test_module():
+    violations = [
+        f"{_name(path)}:{node.lineno}"
+        for path in FILES
+        for node in _nodes(path)
+        if isinstance(node, ast.ImportFrom) and re.search(r"\btest_", ast.unparse(node))
+    ]
+    assert [] == violations
 
 
 def test_import_contracts():

@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from tests.integration.test_deployments import ctl, served, spawn, write_release
+from tests.integration.deployments.stacks import ctl, served, spawn, write_release
 from tests.support.cluster import RealNode, wait
 from tests.support.quorum import Managers, host_pids, signal_all, skip_reason
 from tests.support.releases import UpgradableNode, check_out, install_release

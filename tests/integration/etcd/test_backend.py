@@ -1,62 +1,31 @@
 """Tests for the replicated store on a real three-member etcd cluster."""
 
 import asyncio
-import contextlib
 import signal
-from collections.abc import AsyncIterator
 
 import pytest
 
 from swarmd import api
 from swarmd.errors import NotLeaderError, SwarmError, UnavailableError
-from swarmd.store import Committed, Created, Deleted, Row, Select, Store, Updated, WriteTx
+from swarmd.store import Created, Deleted, Row, Select, Store, Updated
 from swarmd.store.quota import QuotaUsage
 from tests.integration.etcd.conftest import make_store
+from tests.integration.etcd.stores import (
+    create,
+    get_lease_id,
+    names,
+    relabel,
+    run_follower,
+    wait_for,
+)
 from tests.support.etcd import Quorum
 
 # ruff: noqa: SIM117 - nested blocks show the lifetime of each manager
 pytestmark = pytest.mark.timeout(120)
 
 
-def create(name: str, payload: bytes = b""):
-    def change(tx: WriteTx) -> api.Config:
-        spec = api.ConfigSpec(annotations=api.Annotations(name=name), data=payload)
-        return tx.configs.create(api.Config(id=f"id-{name}", spec=spec))
-
-    return change
-
-
-def relabel(name: str, value: str):
-    def change(tx: WriteTx) -> api.Config:
-        config = tx.configs.copy(f"id-{name}")
-        config.spec.annotations.labels["v"] = value
-        return tx.configs.update(config)
-
-    return change
-
-
 def remove(name: str):
     return lambda tx: tx.configs.delete(f"id-{name}")
-
-
-async def wait_for(store: Store, version: int) -> None:
-    async with asyncio.timeout(60), store.watch(Select(Committed, frozenset())) as watcher:
-        while store.version < version:
-            await watcher.next()
-
-
-@contextlib.asynccontextmanager
-async def run_follower(store: Store) -> AsyncIterator[None]:
-    """Campaign in the background, which follows the leader until the block ends."""
-
-    async def campaign() -> None:
-        async with store.lead():
-            await asyncio.Event().wait()
-
-    task = asyncio.create_task(campaign())
-    yield
-    task.cancel()
-    await asyncio.wait([task])
 
 
 async def test_followers_see_commits_in_order(quorum: Quorum):
@@ -141,16 +110,6 @@ async def test_deposed_leader_cannot_write(quorum: Quorum):
                 assert first.lease.lost.is_set()
                 await second.update(create("theirs"))
                 assert ["before", "theirs"] == names(second)
-
-
-async def get_lease_id(store: Store) -> int:
-    entry, _ = await store._backend._client.get(b"leader")  # type: ignore[attr-defined]
-    assert entry is not None
-    return entry.lease
-
-
-def names(store: Store) -> list[str]:
-    return sorted(config.spec.annotations.name for config in store.view().configs.find())
 
 
 async def test_writes_wait_for_etcd_election(quorum: Quorum):

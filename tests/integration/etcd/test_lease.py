@@ -11,7 +11,7 @@ from swarmd.store import Store
 from swarmd.store.etcd import EtcdClient
 from swarmd.store.etcd.lease import GUARD_SOCKET
 from tests.integration.etcd.conftest import make_store
-from tests.integration.etcd.test_backend import create, get_lease_id, names
+from tests.integration.etcd.stores import create, get_lease_id, names
 from tests.support.cluster import wait
 from tests.support.etcd import Member, Quorum
 from workers.etcd.lease_guard import LeaseGuard

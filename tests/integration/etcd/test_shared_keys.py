@@ -12,7 +12,7 @@ from swarmd.security.encryption import RecordCipher, key_id
 from swarmd.store import Deleted, Select, Store, Updated
 from swarmd.store.etcd import EtcdBackend, EtcdClient, EtcdLease, keys
 from swarmd.store.etcd.key_record import KeyRecord
-from tests.integration.etcd.test_backend import create, names, relabel, run_follower, wait_for
+from tests.integration.etcd.stores import create, names, relabel, run_follower, wait_for
 from tests.support.etcd import Member, Quorum
 
 # ruff: noqa: SIM117 - nested blocks show the lifetime of each manager

@@ -18,12 +18,11 @@ from docker.errors import APIError, NotFound
 from docker.types import ServiceMode
 
 from swarmd import api
+from tests.interop.docker_api.clients import CLIENTS
 from tests.support.cluster import RealNode, wait
 from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(180)]
-
-CLIENTS = sorted({path for path in ("/usr/bin/docker", shutil.which("docker")) if path})
 SLEEP = ("host", "sleep", "1000")
 Docker = Callable[..., "subprocess.CompletedProcess[str]"]
 

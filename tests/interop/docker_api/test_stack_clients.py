@@ -12,11 +12,10 @@ import pytest
 import yaml
 
 from swarmd import api
-from tests.interop.docker_api.test_clients import CLIENTS
+from tests.interop.docker_api.clients import CLIENTS
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
-from tests.interop.test_import import run_import
-from tests.interop.test_overlay_networks import ctl
-from tests.interop.test_virtual_ips import UpgradableNetNode, restart
+from tests.interop.importing import run_import
+from tests.interop.net_nodes import UpgradableNetNode, ctl, restart
 from tests.support.cluster import wait
 from tests.support.networks import lan
 from tests.support.paths import ROOT

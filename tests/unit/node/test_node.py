@@ -168,7 +168,7 @@ async def test_report_includes_the_fatal_error(harness):
 
 @pytest.mark.parametrize("role", ["manager", "worker"])
 async def test_role_is_read_from_the_existing_certificate(harness, role):
-    from tests.unit.node.test_plan import certificate  # noqa: PLC0415
+    from tests.unit.node.certificates import certificate  # noqa: PLC0415
 
     path = harness.node._state_dir.node_certificate
     path.parent.mkdir(parents=True)

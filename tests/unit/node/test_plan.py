@@ -1,14 +1,8 @@
 """The subprocesses and configuration for each node state."""
 
-import datetime as dt
 from dataclasses import replace
 
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.serialization import Encoding
-from cryptography.x509.oid import NameOID
 
 from swarmd.ipc.messages import Configure, Locked, LogLevel, Managers, NodeChanged, UnlockKey
 from swarmd.node.plan import (
@@ -21,6 +15,7 @@ from swarmd.node.plan import (
     with_identity,
     with_lock,
 )
+from tests.unit.node.certificates import certificate
 
 FIRST = NodeFacts()
 JOINING = NodeFacts(joins=True)
@@ -114,24 +109,6 @@ def test_first_agent_is_not_configured_initially():
 def test_agent_receives_the_local_manager_address():
     messages = config_messages(MANAGER, CONFIGURE, LEVEL)
     assert (CONFIGURE, LEVEL, Managers(("10.0.0.1:4242",))) == messages["agent"]
-
-
-def certificate(*units: str) -> bytes:
-    key = ec.generate_private_key(ec.SECP256R1())
-    now = dt.datetime.now(dt.UTC)
-    subject = [x509.NameAttribute(NameOID.ORGANIZATION_NAME, "cluster")]
-    subject += [x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, unit) for unit in units]
-    built = (
-        x509.CertificateBuilder()
-        .subject_name(x509.Name([*subject, x509.NameAttribute(NameOID.COMMON_NAME, "node")]))
-        .issuer_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "swarm-ca")]))
-        .public_key(key.public_key())
-        .serial_number(1)
-        .not_valid_before(now)
-        .not_valid_after(now + dt.timedelta(days=1))
-        .sign(key, hashes.SHA256())
-    )
-    return built.public_bytes(Encoding.PEM)
 
 
 @pytest.mark.parametrize(

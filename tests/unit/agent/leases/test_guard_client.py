@@ -10,7 +10,7 @@ import pytest
 from swarmd.api import tasks
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import on_disk
-from tests.unit.agent.leases.test_renewal import leased_task
+from tests.unit.agent.leases.leased_tasks import leased_task
 from workers.agent.leases import lease_file
 from workers.agent.leases.guard_client import GuardClient
 

@@ -7,11 +7,11 @@ import grpc
 import pytest
 from grpc import aio
 
-from swarmd import api
 from swarmd.api.protos.node_loss_pb2 import RenewLeasesResponse
 from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock
 from tests.support import builders
+from tests.unit.agent.leases.leased_tasks import State, leased_task
 from workers.agent.executors.errors import (
     ExecutorError,
     NotReadyError,
@@ -21,16 +21,6 @@ from workers.agent.executors.errors import (
 from workers.agent.leases import lease_file
 from workers.agent.leases.guard_client import GuardClient
 from workers.agent.leases.holder import LeaseHolder
-
-State = api.TaskState
-
-
-def leased_task(seconds=30, state=State.READY, grace=10):
-    task = builders.task(state=state)
-    task.spec.container.stop_grace_period.FromSeconds(grace)
-    task.service_annotations.labels["swarmd.node-loss"] = "at-most-one"
-    task.service_annotations.labels["swarmd.node-loss.lease"] = f"{seconds}s"
-    return task
 
 
 class Node:

@@ -3,9 +3,8 @@
 from ipaddress import IPv4Address
 
 from swarmd import api
-from swarmd.api import networks
 from swarmd.api.protos.discovery_pb2 import FoundNode, FoundService
-from tests.support import builders
+from tests.unit.agent.networks.overlays import NODE, attachment, task
 from workers.agent.networks.overlay import arp, wireguard
 from workers.agent.networks.overlay.desired import (
     HostNetwork,
@@ -22,24 +21,8 @@ NODES = {
 }
 
 
-def attachment(name: str, address: str, **spec) -> api.NetworkAttachment:
-    network = api.Network(id=name, spec={"annotations": {"name": name}, **spec})
-    network.driver_state.name = networks.NODES
-    network.driver_state.options["com.docker.network.driver.overlay.vxlanid_list"] = "4097"
-    return api.NetworkAttachment(network=network, addresses=[address])
-
-
-def task(image: str, address: str) -> api.Task:
-    spec = api.TaskSpec(container=builders.container(image=image))
-    service = builders.service(task_spec=spec)
-    return builders.task(service, networks=[attachment("front", address)])
-
-
 def networks_for(node: api.Node, *tasks: api.Task, services=()) -> dict[str, HostNetwork]:
     return desired_networks(node, tasks, NODES, services)
-
-
-NODE = api.Node(id="n1", attachments=[attachment("front", "10.0.1.5/24")])
 
 
 def test_network_is_needed_only_while_it_has_local_tasks():

@@ -12,7 +12,7 @@ from swarmd import api
 from swarmd.concurrency import Watched, background
 from swarmd.system.commands import CommandError
 from tests.fakes.clock import FakeClock
-from tests.unit.agent.networks.test_desired import NODE, attachment, task
+from tests.unit.agent.networks.overlays import NODE, attachment, task
 from workers.agent.executors.errors import NotReadyError, RejectedError, TemporaryError
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.isolation.packet_filter import PacketFilter

@@ -6,7 +6,7 @@ import pytest
 
 from swarmd import api
 from swarmd.system.commands import CommandError
-from tests.unit.agent.networks.test_wireguard import tunnel
+from tests.unit.agent.networks.overlays import tunnel
 from workers.agent.networks.overlay import encryption
 from workers.agent.networks.overlay.encryption import Encryption
 from workers.agent.networks.overlay.observed import HostState

@@ -5,17 +5,11 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from swarmd.api.protos.discovery_pb2 import FoundNode
+from tests.unit.agent.networks.overlays import NODES, tunnel
 from workers.agent.networks.overlay import wireguard
 from workers.agent.networks.overlay.observed import Device
-from workers.agent.networks.overlay.wireguard import Peer, Tunnel
+from workers.agent.networks.overlay.wireguard import Peer
 
-NODES = {
-    "n1": FoundNode(id="n1", host="192.0.2.1", addresses={"x": "10.0.1.5"}, wireguard_key="own"),
-    "n2": FoundNode(id="n2", host="192.0.2.2", addresses={"x": "10.0.1.6"}, wireguard_key="k2"),
-    "n3": FoundNode(id="n3", host="192.0.2.3", addresses={"y": "10.0.2.6"}, wireguard_key="k3"),
-    "n4": FoundNode(id="n4", host="192.0.2.4", addresses={"x": "10.0.1.7"}),
-}
 PEER_ADDRESS = wireguard.address("n2")
 DUMP = "\n".join(
     [
@@ -23,12 +17,6 @@ DUMP = "\n".join(
         f"k2\t(none)\t192.0.2.2:4790\t{PEER_ADDRESS}/128\t1700000000\t1\t1\t25",
     ]
 )
-
-
-def tunnel() -> Tunnel:
-    desired = wireguard.desired_tunnel("n1", 4789, ["x"], NODES)
-    assert desired is not None
-    return desired
 
 
 def test_peers_are_nodes_with_shared_network_and_key():

@@ -2,11 +2,8 @@
 
 import pytest
 
-from tests.unit.ctl.importers import test_supervisor, test_systemd
+from tests.support.conversion import START, WEB
 
-convert_program = test_supervisor.convert
-convert_units = test_systemd.convert_units
-convert_unit = test_systemd.convert
 ROTATION = {"max-size": "50m", "max-file": "11"}
 
 
@@ -49,7 +46,7 @@ def driver_of(result) -> tuple[str, dict[str, str]]:
     ],
 )
 def test_program_log_settings_are_preserved(convert_program, lines, name, options):
-    result = convert_program(test_supervisor.WEB + lines)
+    result = convert_program(WEB + lines)
     assert (name, options) == driver_of(result)
     assert [] == result.warnings
 
@@ -64,7 +61,7 @@ def test_program_log_settings_are_preserved(convert_program, lines, name, option
     ],
 )
 def test_program_log_setting_without_equivalent_is_reported(convert_program, lines, key):
-    (warning,) = convert_program(test_supervisor.WEB + lines).warnings
+    (warning,) = convert_program(WEB + lines).warnings
     assert f" {key} " in warning
 
 
@@ -80,7 +77,7 @@ def test_program_log_setting_without_equivalent_is_reported(convert_program, lin
     ],
 )
 def test_unit_log_settings_are_preserved(convert_unit, lines, name, options):
-    result = convert_unit(test_systemd.START + lines)
+    result = convert_unit(START + lines)
     assert (name, options) == driver_of(result)
     assert [] == result.warnings
 
@@ -94,5 +91,5 @@ def test_unit_log_settings_are_preserved(convert_unit, lines, name, options):
     ],
 )
 def test_unit_log_setting_without_equivalent_is_reported(convert_unit, lines):
-    (warning,) = convert_unit(test_systemd.START + lines).warnings
+    (warning,) = convert_unit(START + lines).warnings
     assert lines.splitlines()[-1].partition("=")[0] in warning

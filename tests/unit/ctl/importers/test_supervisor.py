@@ -9,8 +9,8 @@ from swarmd import api
 from swarmd.api import defaults
 from swarmd.api.lifecycle import stopping
 from swarmd.api.settings import options
+from tests.support.conversion import WEB
 
-WEB = "[program:web]\ncommand=web\n"
 EXPECTED_FILE = """\
 # Converted from main.conf
 # Set these variables before deploying: KEY
@@ -54,15 +54,8 @@ services:
 
 
 @pytest.fixture
-def convert(workspace, monkeypatch):
-    monkeypatch.chdir(workspace.root)
-
-    def run(text: str | bytes, run_as: str = "root", **environment: str):
-        workspace.write({"main.conf": text})
-        flags = ("--no-pin", f"--run-as={run_as}")
-        return workspace.convert("supervisor", "main.conf", *flags, **environment)
-
-    return run
+def convert(convert_program):
+    return convert_program
 
 
 def test_output_is_readable_and_contains_no_password(convert):

@@ -4,7 +4,6 @@ import pwd
 import random
 import re
 import subprocess
-from textwrap import dedent
 
 import pytest
 
@@ -14,27 +13,16 @@ from swarmd.api.settings import options
 from swarmd.ctl.importers import systemd_calendar, systemd_syntax
 from tests.fuzz import unit_files
 from tests.fuzz.run import mutations
+from tests.support.conversion import ETC, LIB, START
 
-LIB, ETC = "lib/systemd/system", "etc/systemd/system"
-START = "ExecStart=/bin/echo ran\n"
 SERVICE = "[Service]\n" + START
 PRINT = "ExecStart=/usr/bin/printf <%%s> "
 Restart = api.RestartPolicy.RestartCondition
 
 
 @pytest.fixture
-def convert_units(workspace):
-    def run(files: dict[str, str], *names: str):
-        workspace.write({f"{LIB}/{name}": text for name, text in files.items()})
-        paths = (workspace.root / LIB / name for name in names or files)
-        return workspace.convert("systemd", "--no-pin", "--timezone=UTC", *paths)
-
-    return run
-
-
-@pytest.fixture
-def convert(convert_units):
-    return lambda lines: convert_units({"web.service": "[Service]\n" + dedent(lines)})
+def convert(convert_unit):
+    return convert_unit
 
 
 def test_process_settings_are_converted(convert):

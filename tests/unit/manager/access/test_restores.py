@@ -9,7 +9,7 @@ from swarmd.api.protos.access_pb2 import Grant
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.store_helpers import add
-from tests.unit.manager.access.test_specs import service
+from tests.unit.manager.access.specs import service
 from workers.manager.access import restores
 from workers.manager.access.permissions import RefusedError
 

@@ -11,7 +11,6 @@ from swarmd.api import labels, networks
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.protos.revisions_pb2 import Revision
-from swarmd.api.settings import options
 from swarmd.ctl.compose.stack import build_stack
 from swarmd.errors import NotFoundError
 from swarmd.security.identity import UnixAccount
@@ -20,6 +19,7 @@ from tests.fakes.clock import FakeClock
 from tests.support import builders, compose
 from tests.support.paths import ROOT
 from tests.support.store_helpers import add
+from tests.unit.manager.access.specs import service
 from workers.manager.access import fields, specs
 from workers.manager.access.permissions import Permissions, RefusedError
 
@@ -36,19 +36,6 @@ def deployer(*stacks: str, ports=()) -> Permissions:
     ]
     viewer = Grant(user="ci", role=Grant.OPERATOR, stack="blog")
     return Permissions(UnixAccount("ci"), [*grants, viewer])
-
-
-def service(name="shop_web", stack="shop", *, container=None, task=None, ports=(), **values):
-    """Build a service that a deployer may create, and apply changes to it."""
-    result = builders.service(name, labels={labels.STACK: stack} if stack else {})
-    spec = result.spec
-    spec.task.container.user = "www"
-    json_format.ParseDict({"container": container or {}, **(task or {})}, spec.task)
-    for published, target in ports:
-        spec.endpoint.ports.add(published_port=published, target_port=target)
-    for option, text in {"sandbox": "true", **values}.items():
-        options.set_option(spec, options.OPTIONS[option], text)
-    return result
 
 
 @pytest.fixture

@@ -1,79 +1,21 @@
 """Address allocation on Docker overlay networks."""
 
-import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from random import Random
-
 import pytest
 
 from swarmd import api
 from swarmd.api.networking import network_addresses
-from swarmd.store import MemoryBackend, Store
+from swarmd.store import Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders, store_helpers
-from workers.manager.allocator.allocator import Allocator
-from workers.manager.ipam.address_pool import AddressPool
-from workers.manager.scheduler.scheduler import Scheduler
+from tests.unit.manager.allocator.harness import docker_node, network, running, service_on, settle
 from workers.manager.startup.bootstrap import ingress_network
 
 State = api.TaskState
 DNSRR = api.EndpointSpec.ResolutionMode.DNSRR
 
 
-def docker_node(**fields) -> api.Node:
-    """Return a node with the description that Docker Engine reports."""
-    node = builders.node(**fields)
-    for name in ("bridge", "macvlan", "overlay"):
-        node.description.engine.plugins.add(type="Network", name=name)
-    node.description.engine.plugins.add(type="Log", name="json-file")
-    return node
-
-
-@asynccontextmanager
-async def running(*objects, clock: FakeClock | None = None) -> AsyncIterator[Store]:
-    """Run an allocator and a scheduler that share an address pool."""
-    clock = clock or FakeClock()
-    async with Store(MemoryBackend(), clock) as store:
-        await store_helpers.add(store, *objects)
-        pool = AddressPool()
-        components = (
-            Allocator(store, clock, Random(7), pool),
-            Scheduler(store, clock, Random(7), pool),
-        )
-        loops = [asyncio.create_task(component.run()) for component in components]
-        await settle()
-        yield store
-        for loop in loops:
-            loop.cancel()
-        await asyncio.gather(*loops, return_exceptions=True)
-
-
-async def settle() -> None:
-    for _ in range(200):
-        await asyncio.sleep(0)
-
-
-def service_on(*networks: api.Network, ports: tuple[int, ...] = (), **endpoint) -> api.Service:
-    spec = api.TaskSpec(container=builders.container("busybox"))
-    spec.networks.extend(
-        api.NetworkAttachmentConfig(target=net.id, aliases=["db"]) for net in networks
-    )
-    service = builders.service(task_spec=spec)
-    service.spec.endpoint.MergeFrom(api.EndpointSpec(**endpoint))
-    service.spec.endpoint.ports.extend(api.PortConfig(target_port=port) for port in ports)
-    return service
-
-
 def build_tasks(service: api.Service, count: int = 1, **fields) -> list[api.Task]:
     return [builders.task(service, slot=slot + 1, **fields) for slot in range(count)]
-
-
-def network(name: str, subnet: str = "") -> api.Network:
-    ipam = {"configs": [{"subnet": subnet}]} if subnet else {}
-    return builders.network(
-        spec={"annotations": {"name": name}, "ipam": ipam}, driver_state={"name": "overlay"}
-    )
 
 
 def used_addresses(store: Store) -> list[str]:

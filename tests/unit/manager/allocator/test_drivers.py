@@ -4,25 +4,16 @@ from swarmd import api
 from swarmd.api import networks
 from swarmd.api.settings import kinds
 from tests.support import builders, store_helpers
-from tests.unit.manager.allocator.test_addresses import (
+from tests.unit.manager.allocator.harness import (
+    MANAGER,
     docker_node,
     network,
     running,
     service_on,
     settle,
+    swarmd_node,
 )
 from workers.manager.startup.bootstrap import ingress_network
-
-MANAGER = api.NodeRole.MANAGER
-
-
-def swarmd_node(**fields) -> api.Node:
-    """Return a swarmd node that supports overlay networks."""
-    node = builders.node(**fields)
-    for name in ("bridge", "swarmd"):
-        node.description.engine.plugins.add(type="Network", name=name)
-    kinds.describe(node.description)
-    return node
 
 
 def network_with_driver(name: str, carrier: str) -> api.Network:

@@ -3,8 +3,14 @@
 from swarmd import api
 from swarmd.api.settings import kinds
 from tests.support import builders
-from tests.unit.manager.allocator.test_addresses import network, running, service_on, settle
-from tests.unit.manager.allocator.test_drivers import MANAGER, swarmd_node
+from tests.unit.manager.allocator.harness import (
+    MANAGER,
+    network,
+    running,
+    service_on,
+    settle,
+    swarmd_node,
+)
 
 
 def existing_service(front: api.Network, address: str = "") -> api.Service:

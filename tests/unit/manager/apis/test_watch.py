@@ -1,8 +1,7 @@
 """Tests for the Watch service."""
 
-import asyncio
 from collections.abc import AsyncIterator
-from typing import Any, Self
+from typing import Any
 
 import pytest
 
@@ -11,13 +10,10 @@ from swarmd.errors import Status
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders
+from tests.unit.manager.apis.watching import ALL, CREATE, REMOVE, UPDATE, Stream, entry
 from tests.unit.manager.control.calls import INVALID, call_error, put
-from workers.manager.apis.watch import WatchServicer
 
-CREATE, UPDATE, REMOVE = 1, 2, 4
-ALL = CREATE | UPDATE | REMOVE
 ACTION_NAMES = {CREATE: "create", UPDATE: "update", REMOVE: "remove"}
-DEADLINE_SECONDS = 60
 UNRECOGNIZED = "unrecognized action"
 CONFLICTING = "conflicting filters specified"
 
@@ -26,33 +22,6 @@ CONFLICTING = "conflicting filters specified"
 async def store() -> AsyncIterator[Store]:
     async with Store(MemoryBackend(), FakeClock()) as store:
         yield store
-
-
-def entry(kind: str, action: int = ALL, *filters: dict[str, Any]) -> api.WatchRequest.WatchEntry:
-    return api.WatchRequest.WatchEntry(kind=kind, action=action, filters=filters)
-
-
-class Stream:
-    """A Watch call. Entering the context consumes the initial empty message."""
-
-    def __init__(self, store: Store, *entries: Any, **fields: Any) -> None:
-        request = api.WatchRequest(entries=entries, **fields)
-        self.messages = WatchServicer(store).Watch(request, None)
-
-    async def __aenter__(self) -> Self:
-        assert api.WatchMessage() == await self.next()
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.messages.aclose()  # type: ignore[attr-defined]
-
-    async def next(self) -> api.WatchMessage:
-        async with asyncio.timeout(DEADLINE_SECONDS):
-            return await anext(self.messages)
-
-    async def event(self) -> api.WatchMessage.Event:
-        (event,) = (await self.next()).events
-        return event
 
 
 async def collect_events(store: Store, *entries: Any, changes: Any) -> list[str]:

@@ -10,7 +10,7 @@ from swarmd.store import MemoryBackend, Store
 from swarmd.store.transaction import WriteTx
 from tests.fakes.clock import FakeClock
 from tests.support import builders
-from tests.unit.manager.apis.test_watch import ALL, Stream, entry
+from tests.unit.manager.apis.watching import ALL, Stream, entry
 
 NAMES = ["a", "b", "c"]
 LAST = "last"

@@ -13,7 +13,7 @@ from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders
 from tests.support.store_helpers import add, edit
-from tests.unit.manager.gc.test_reaper import finished_tasks, job, reaping, remaining_ids, sweep
+from tests.unit.manager.gc.harness import finished_tasks, job, reaping, remaining_ids, sweep
 from workers.manager.gc.old_versions import VersionCollector
 from workers.manager.gc.reaper import Reaper
 

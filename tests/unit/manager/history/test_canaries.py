@@ -9,19 +9,10 @@ from swarmd.api.releases import canaries
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from tests.support import builders
 from tests.unit.manager.control_plane import State
+from tests.unit.manager.history.paused_updates import every_kind, fail_version_2
 from tests.unit.manager.history.releases import spec, version_of
 
 NODES = ("a", "b", "c")
-every_kind = pytest.mark.parametrize(
-    "kind",
-    [
-        {"replicas": 3},
-        {"replicas": None},
-        {"replicas": 3, "image": "app"},
-        {"replicas": None, "image": "app"},
-    ],
-    ids=str,
-)
 
 
 async def start(plane, count=1, **kind):
@@ -29,10 +20,6 @@ async def start(plane, count=1, **kind):
     await plane.apply(spec(**kind))
     await plane.canary(spec(version=2, **kind), count)
     await plane.wait(15)
-
-
-def fail_version_2(task):
-    return State.FAILED if version_of(task.spec) == 2 else State.RUNNING
 
 
 @every_kind

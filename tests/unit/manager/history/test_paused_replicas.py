@@ -7,9 +7,15 @@ import pytest
 from swarmd.api.lifecycle import stopping
 from tests.support import builders
 from tests.unit.manager.control_plane import State
+from tests.unit.manager.history.paused_updates import (
+    EDITS,
+    edit,
+    every_kind,
+    fail_version_2,
+    pause,
+    running_ids,
+)
 from tests.unit.manager.history.releases import spec, version_of
-from tests.unit.manager.history.test_canaries import every_kind, fail_version_2
-from tests.unit.manager.history.test_unfinished_updates import EDITS, edit, pause, running_ids
 from workers.manager.placement import unfinished_updates
 
 every_image = pytest.mark.parametrize("image", ["host", "app"])

@@ -2,42 +2,19 @@
 
 import pytest
 
-from swarmd import api
 from swarmd.api import labels, services
 from swarmd.api.lifecycle import stopping
 from tests.unit.manager.control_plane import State
+from tests.unit.manager.history.paused_updates import (
+    EDITS,
+    Update,
+    edit,
+    every_kind,
+    fail_version_2,
+    pause,
+    running_ids,
+)
 from tests.unit.manager.history.releases import spec, version_of
-from tests.unit.manager.history.test_canaries import every_kind, fail_version_2
-
-Update = api.UpdateStatus.UpdateState
-SLOW = api.UpdateConfig(parallelism=1, delay={"seconds": 2})
-EDITS = {
-    "nothing": lambda new: None,
-    "scale up": lambda new: setattr(new.replicated, "replicas", 5),
-    "label": lambda new: new.annotations.labels.update(team="a"),
-    "update config": lambda new: new.update.CopyFrom(SLOW),
-    "constraint": lambda new: new.task.placement.constraints.append("node.hostname!=other"),
-    "credentials": lambda new: setattr(new.task.container.pull_options, "registry_auth", "new"),
-}
-
-
-async def edit(plane, change):
-    new = api.ServiceSpec()
-    new.CopyFrom(plane.service().spec)
-    change(new)
-    await plane.apply(new)
-
-
-async def pause(plane, **kind):
-    await plane.apply(spec(**kind))
-    plane.behaviour = fail_version_2
-    await plane.apply(spec(version=2, **kind))
-    await plane.wait(10)
-    assert Update.PAUSED == plane.service().update_status.state
-
-
-def running_ids(plane):
-    return {task.id for task in plane.running(plane.service())}
 
 
 @pytest.mark.parametrize("name", EDITS)

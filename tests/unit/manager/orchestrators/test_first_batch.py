@@ -3,7 +3,7 @@
 from swarmd import api
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
-from tests.unit.manager.orchestrators.test_updater import begin, image, images
+from tests.unit.manager.orchestrators.updates import begin, image, images
 
 Update = api.UpdateStatus.UpdateState
 

@@ -9,7 +9,7 @@ from swarmd.api.lifecycle import memory_restarts, reloads
 from swarmd.api.settings import kinds
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
-from tests.unit.manager.orchestrators.test_updater import config, fails, image, service
+from tests.unit.manager.orchestrators.updates import config, fails, image, service
 
 Update = api.UpdateStatus.UpdateState
 

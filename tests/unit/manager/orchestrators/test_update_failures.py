@@ -6,7 +6,7 @@ from swarmd import api
 from swarmd.api import tasks
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
-from tests.unit.manager.orchestrators.test_updater import (
+from tests.unit.manager.orchestrators.updates import (
     Action,
     Order,
     begin,

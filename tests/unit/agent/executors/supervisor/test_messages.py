@@ -6,36 +6,16 @@ from dataclasses import replace
 import pytest
 
 from tests.support.legacy_plugin import KNOWN
+from tests.unit.agent.executors.supervisor.settings import SETTINGS
 from workers.agent.executors.supervisor.messages import (
     FIRST_PLUGIN,
     Changes,
     HostInfo,
-    Limits,
     PluginInfo,
     ProgramSettings,
     ProgramStatus,
 )
 
-SETTINGS = ProgramSettings(
-    id="t1",
-    group="web",
-    name="1.t1",
-    file="/bin/echo",
-    argv=["echo", "a b", "\u00e9\n\x01"],
-    environment={"A": "b=c"},
-    directory="/",
-    uid=0,
-    gid=0,
-    groups=[0, 8],
-    stdout="/tasks/t1/stdout.log",
-    stderr="",
-    started_mark="/tasks/t1/started",
-    log_bytes=1,
-    log_backups=0,
-    stop_signal=15,
-    grace_seconds=0.5,
-    limits=Limits(pids=3),
-)
 STATUS = ProgramStatus(id="t1", namespec="web:1.t1", state="EXITED", ended=True, exit_code=3)
 
 

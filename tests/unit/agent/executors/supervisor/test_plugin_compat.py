@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.agent.executors.supervisor.test_messages import SETTINGS
+from tests.unit.agent.executors.supervisor.settings import SETTINGS
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor.messages import FIRST_PLUGIN, PluginInfo
 from workers.agent.executors.supervisor.plugin_compat import adapt_settings

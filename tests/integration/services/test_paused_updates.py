@@ -6,7 +6,7 @@ import docker
 import pytest
 
 from swarmd import api
-from tests.integration.test_releases import ctl, services, versions
+from tests.integration.deployments.listings import ctl, services, versions
 from tests.support.cluster import RealNode, wait
 
 pytestmark = pytest.mark.timeout(300)

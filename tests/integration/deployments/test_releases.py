@@ -8,7 +8,7 @@ import signal
 import docker
 import pytest
 
-from swarmd import api
+from tests.integration.deployments.listings import ctl, services, versions
 from tests.support.cluster import RealNode, wait
 
 pytestmark = pytest.mark.timeout(300)
@@ -46,12 +46,6 @@ def node():
         yield node
 
 
-def ctl(node, command, status=0):
-    result = node.ctl(*command.split())
-    assert status == result.returncode, result.stdout + result.stderr
-    return result
-
-
 def deploy(node, directory, flags, version, status=0, **settings):
     (directory / "key.txt").write_text(f"private-key-{version}")
     (directory / "site.txt").write_text(f"site-{version}")
@@ -61,21 +55,6 @@ def deploy(node, directory, flags, version, status=0, **settings):
 
 def history(node, command):
     return [json.loads(line) for line in ctl(node, f"{command} --format json").stdout.splitlines()]
-
-
-def services(node, prefix):
-    request = api.ListServicesRequest(filters={"name_prefixes": [prefix]})
-    return {
-        item.spec.annotations.name: item for item in node.call("ListServices", request).services
-    }
-
-
-def versions(node, service_id):
-    return sorted(
-        task.spec.container.env[0]
-        for task in node.tasks(service_id)
-        if task.id in node.running(service_id)
-    )
 
 
 def test_stack_is_previewed_deployed_and_rolled_back(node, tmp_path):

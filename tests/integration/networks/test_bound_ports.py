@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.integration.test_network_isolation import Cluster, sh
+from tests.integration.networks.cluster import Cluster, sh
 from tests.support.cluster import wait
 from tests.support.networks import Host, NetNode, lan
 from workers.agent.executors.supervisor.isolation import cgroup_mount

@@ -11,8 +11,7 @@ import pytest
 from swarmd.security import key_file, unlock_key
 from swarmd.state.state_dir import StateDir
 from tests.support.cluster import RealNode, wait
-
-WRONG_KEY = unlock_key.encode(b"x" * 32)
+from tests.support.quorum import WRONG_KEY
 
 
 @pytest.fixture(scope="module")
