@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.errors import FailedPreconditionError, SwarmError
+from swarmd.errors import FailedPreconditionError, OutOfSequenceError, SwarmError
 from workers.simulation.checker import Checker, Violation
 from workers.simulation.engine import Behaviour
 from workers.simulation.faults import Faults
@@ -121,7 +121,10 @@ async def _update(
         service_id=service_id, service_version=service.meta.version, spec=service.spec
     )
     request.rollback = api.UpdateServiceRequest.Rollback.ValueType(rollback)
-    await client.UpdateService(request, None)
+    try:
+        await client.UpdateService(request, None)
+    except OutOfSequenceError:  # The updater wrote the service after it was read.
+        await _update(faults, service_id, edit, rollback)
 
 
 def update_to(command: str) -> Action:

@@ -21,12 +21,12 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import deployments, revisions
 from swarmd.store import WriteTx, by
 from workers.agent.executors.path_calls import TaskCalls
+from workers.agent.executors.supervisor.controller import SupervisorController
 from workers.agent.networks import routing, view
 from workers.agent.networks.ingress.mesh import RoutingMesh
 from workers.agent.tasks.local_restarts import LocalRestarts
 from workers.agent.tasks.task_manager import TaskManager
 from workers.agent.tasks.task_record import TaskRecord
-from workers.agent.tasks.task_steps import Lifecycle
 from workers.manager.control import restore, service_writes, services
 from workers.manager.deployments import changes, plans, tracking
 from workers.manager.dispatcher import assignments, status_updates
@@ -278,16 +278,22 @@ def unhealthy_task_that_keeps_its_traffic(patch):
     patch.setattr(RoutingMesh, "drain", drain_others)
 
 
-@caught_by("unhealthy", "hung-program", seed=2)
+@caught_by("unhealthy", "hung-program", seed=0)
 def option_update_that_erases_a_failure(patch):
-    """As in 0.4.0, the agent then only waits for the exit."""
-    assign = Lifecycle.assign
+    """As in 0.4.0, the update cancels the stop, and then only the exit code counts."""
+    update, raise_for_exit = TaskManager.update, SupervisorController._raise_for_exit
 
-    def forget(self, desired):
-        is_update = self.stop_reason is StopReason.UNHEALTHY and desired == self.assigned
-        return assign(replace(self, stop_reason=None) if is_update else self, desired)
+    def forget_reason(self, task):
+        has_new_options = task.service_annotations != self.task.service_annotations
+        if has_new_options and self.state.stop_reason is StopReason.UNHEALTHY:
+            self._record.state = replace(self.state, stop_reason=None)
+        update(self, task)
 
-    patch.setattr(Lifecycle, "assign", forget)
+    async def use_exit_code(self, status):
+        await raise_for_exit(self, replace(status, state="EXITED"))
+
+    patch.setattr(TaskManager, "update", forget_reason)
+    patch.setattr(SupervisorController, "_raise_for_exit", use_exit_code)
 
 
 @caught_by("independent", "hung-path", seed=2)
