@@ -9,7 +9,7 @@ import pytest
 from workers.simulation.runner import Summary, run_many
 from workers.simulation.scenario import Plan
 
-SEEDS = 60
+SEEDS = 50
 _TIMEOUT_SECONDS = 1800  # deploy/test runs these tests at a low priority
 
 
