@@ -101,8 +101,8 @@ def test_every_service_option_has_a_flag(swarm: Swarm):
     for option in stored_as_given:
         switch = option.type.switch
         value = option.example == switch[True] if switch else shlex.quote(option.example)
-        # These options conflict with a schedule or with a node-loss policy.
-        name = "plain" if option.name in ("node_loss_delay", "run_at_boot") else "web"
+        # These options conflict with a schedule, a node-loss policy or another health check.
+        name = "plain" if option.name in ("node_loss_delay", "run_at_boot", "health_tcp") else "web"
         swarm(f"docker service update {option.flag}={value} {name}")
     labels = {**swarm.inspect("web")["Spec.Labels"], **swarm.inspect("plain")["Spec.Labels"]}
     assert {option.label: option.example for option in stored_as_given} == labels

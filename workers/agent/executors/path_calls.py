@@ -12,9 +12,10 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
-from contextvars import ContextVar
+from contextvars import Context, ContextVar
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
+from queue import SimpleQueue
 from typing import Any, Final, TypeVar
 from weakref import WeakValueDictionary
 
@@ -48,6 +49,7 @@ class Call:
 
 
 Start = Callable[[Call], asyncio.Future[Any]]
+_Inbox = SimpleQueue[tuple[Call, Future[Any]]]
 _current: ContextVar[Call | None] = ContextVar("call", default=None)
 
 
@@ -71,22 +73,44 @@ def probe(paths: Iterable[str]) -> None:
             os.statvfs(path)
 
 
-def start_thread(call: Call) -> asyncio.Future[Any]:
-    """Run a call in a new thread, which does not keep the agent from exiting."""
-    outcome: Future[Any] = Future()
+class Threads:
+    """Runs each call at once, in an idle or a new thread. None keeps the agent from exiting."""
 
-    def run() -> None:
-        _current.set(call)
+    def __init__(self) -> None:
+        self._idle: list[_Inbox] = []
+        with contextlib.suppress(TemporaryError):  # A spare, in case the host runs out of PIDs.
+            self._idle.append(self._spawn())
+
+    def start(self, call: Call) -> asyncio.Future[Any]:
+        outcome: Future[Any] = Future()
+        (self._idle.pop() if self._idle else self._spawn()).put((call, outcome))
+        return asyncio.wrap_future(outcome)
+
+    def _spawn(self) -> _Inbox:
+        inbox: _Inbox = SimpleQueue()
         try:
-            outcome.set_result(call.function())
-        except Exception as error:  # noqa: BLE001 - raised where the call is awaited
-            outcome.set_exception(error)
+            threading.Thread(target=self._serve, args=[inbox], name="paths", daemon=True).start()
+        except RuntimeError as error:
+            raise TemporaryError(str(error)) from error
+        return inbox
 
+    def _serve(self, inbox: _Inbox) -> None:
+        while True:
+            Context().run(_execute, *inbox.get())
+            if len(self._idle) >= THREADS_PER_QUEUE:
+                return
+            self._idle.append(inbox)
+
+
+def _execute(call: Call, outcome: Future[Any]) -> None:
+    _current.set(call)
     try:
-        threading.Thread(target=run, name="path call", daemon=True).start()
-    except RuntimeError as error:
-        raise TemporaryError(str(error)) from error
-    return asyncio.wrap_future(outcome)
+        outcome.set_result(call.function())
+    except Exception as error:  # noqa: BLE001 - raised where the call is awaited
+        outcome.set_exception(error)
+
+
+_process_threads: Final = cache(Threads)
 
 
 class _Queue:
@@ -105,9 +129,9 @@ class _Queue:
 class PathCalls:
     """The queues of all services on a node."""
 
-    def __init__(self, clock: Clock, start: Start = start_thread) -> None:
+    def __init__(self, clock: Clock, start: Start | None = None) -> None:
         self.clock = clock
-        self.start = start
+        self.start = start or _process_threads().start
         self._queues: WeakValueDictionary[tuple[str, int, str], _Queue] = WeakValueDictionary()
 
     def queue(self, task: api.Task, operation: str) -> _Queue:

@@ -23,7 +23,7 @@ class Node:
     """A node on which every path below /nfs hangs until `recovered` is set."""
 
     def __init__(self) -> None:
-        self._calls = PathCalls(SystemClock())
+        self._calls = PathCalls(SystemClock(), path_calls.Threads().start)
         self._loop = asyncio.get_running_loop()
         self.recovered = threading.Event()
         self.hung = asyncio.Queue()
@@ -100,6 +100,7 @@ async def test_shortage_of_threads_is_temporary_and_loses_no_slot(node, monkeypa
     task = node.task("task")
     with monkeypatch.context() as patch:
         patch.setattr(threading.Thread, "start", refuse)
+        await node.abandon(node.task("uses the spare thread"), "/nfs")
         with pytest.raises(TemporaryError, match="new thread"):
             await task.run(node.read, "/srv")
     assert "/srv" == await task.run(node.read, "/srv")
