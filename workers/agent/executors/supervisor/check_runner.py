@@ -108,7 +108,8 @@ class Runner:
         try:
             check = _start(request)
         except OSError as error:
-            _respond(request["number"], why_not=f"cannot be started: {error.strerror}")
+            reason = f"cannot be started: {error.strerror}"
+            _respond(request["number"], why_not=reason, errno=error.errno)
             return
         self._running[check.pid] = check
         self._selector.register(check.output, selectors.EVENT_READ, partial(self._read, check))

@@ -8,6 +8,7 @@ from typing import Any
 
 from swarmd.concurrency import OwnedTasks
 from swarmd.launcher import python_command
+from swarmd.system.shortages import is_shortage
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.health import HealthCheck, Result
 from workers.agent.executors.supervisor import command, lookup, private_supervisord
@@ -63,7 +64,7 @@ class Checks:
     async def run(self, check: HealthCheck, child: Child) -> Result:
         """Run a check once. Its process group is killed on timeout or cancellation.
 
-        Raise TemporaryError if the runner itself exits, which does not count as a failed check.
+        Raise TemporaryError if the runner exits or cannot fork, which is not a failed check.
         """
         return _parse_result(check, await self._request(child, check.timeout))
 
@@ -144,5 +145,7 @@ def _parse_result(check: HealthCheck, response: dict[str, Any]) -> Result:
     if response.get("is_late"):
         return Result(passed=False, output=f"timed out after {check.timeout:g}s")
     if exec_error := response["why_not"]:
+        if is_shortage(OSError(response.get("errno"), exec_error)):
+            raise TemporaryError(f"the check {exec_error}")
         return Result(passed=False, output=exec_error)
     return Result(passed=response["code"] == 0, output=response["said"])
