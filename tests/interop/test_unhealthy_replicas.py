@@ -129,7 +129,10 @@ def test_hung_replica_gets_no_new_connection(cluster, image, action):
         with cluster.traffic() as counts:
             wait_responses(counts, healthy)
             assert hung.id not in counts
-            assert "Unhealthy" in cluster.ctl("service", "ps", "web")
+            assert (
+                "Unhealthy"
+                in cluster.ctl("service", "ps", "web", "--format={{.CurrentState}}").splitlines()
+            )
             assert "2 RUNNING, 1 UNHEALTHY" in cluster.ctl("explain", "web")
             wait(lambda: cluster.local_states(hung.node_id) == ["unhealthy"], "swarmd status")
             if action == "withdraw":

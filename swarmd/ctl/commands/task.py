@@ -167,7 +167,8 @@ def _row(
         "Image": task.spec.container.image,
         "DesiredState": enum_name(_State, task.desired_state),
         "CurrentState": color_state(
-            api_tasks.display_state(task, node), age(task.status.timestamp)
+            api_tasks.display_state(task, node),
+            "" if api_tasks.impairment(task, node) else age(task.status.timestamp),
         ),
         "Node": display_name(node) if node else task.node_id,
         "Error": brief_error(task.status.err) if brief else _truncate_error(task.status.err),

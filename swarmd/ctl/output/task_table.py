@@ -152,7 +152,8 @@ def _row(
     is_whole = no_trunc or conditions.waits_for_node(status)
     error = status.err if is_whole else _truncate_error(status.err, limit)
     age = format_short_age if brief else format_age
-    detail = age(status.timestamp)
+    # An impaired task keeps the timestamp of its start.
+    detail = "" if api_tasks.impairment(task, node) else age(status.timestamp)
     if count := conditions.local_restarts(status):
         detail += f" ({counted(count, 'local restart')})"
     image = task.spec.container.image
@@ -161,7 +162,7 @@ def _row(
         "Image": image if no_trunc else short_image(image),
         "Node": entry.node,
         "DesiredState": api_tasks.state_name(task.desired_state).title(),
-        "CurrentState": color_state(api_tasks.display_state(task, node).title(), detail),
+        "CurrentState": color_state(api_tasks.display_state(task, node).title(), detail.lstrip()),
         "Error": brief_error(status.err) if brief else f'"{error}"' if error else "",
         "Ports": format_task_ports(task),
     }
