@@ -29,7 +29,7 @@ def test_replica_returns_to_its_volume(cluster):
     manager, worker, docker = cluster
 
     def files():
-        manager.settled(seconds=SECONDS)
+        wait(manager.running, "a running replica", SECONDS)  # a pinned task counts as settled
         return run_ctl(manager, "exec", "db", "ls", "/data").stdout.split()
 
     def is_waiting():
