@@ -68,7 +68,7 @@ class TrafficChecks:
                 continue
             is_delayed = not all(map(self._monitor.is_settled, (client, self._host_of(process))))
             if coverage.applies("withdrawn", {"recent fault": is_delayed}):
-                message = f"{client.name}: {entry} still leads to {process}"
+                message = f"{client.name}: {entry} still routes to {process}"
                 yield Finding("withdrawn", message, _WITHDRAW_SECONDS)
 
     def _check_routed(
@@ -82,7 +82,7 @@ class TrafficChecks:
         ]
         is_delayed = not (is_settled(client) and any(map(is_settled, servers)))
         if servers and coverage.applies("routes", {"recent fault": is_delayed}) and not reached:
-            yield Finding("routes", f"{client.name}: {entry} leads to no task", _ROUTE_SECONDS)
+            yield Finding("routes", f"{client.name}: {entry} routes to no task", _ROUTE_SECONDS)
 
     def _check_change(self, client: Host) -> None:
         """Check that no update interrupts a route even briefly, with or without a manager."""
@@ -107,7 +107,7 @@ class TrafficChecks:
         routed = [task for task in view.tasks.values() if not task.starting]
         known = {address for task in routed for address in task.addresses.values()}
         for address in sorted(connections.installed_addresses(host) - known):
-            yield f"a rule leads to {address}, which is not in the view"
+            yield f"a rule routes to {address}, which is not in the view"
         serving = {process.task.id for process in self._serving_since}
         for task_id in sorted(serving ^ {task.id for task in routed}):
             yield f"the view is wrong about task {task_id[:6]}"

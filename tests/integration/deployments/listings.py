@@ -1,12 +1,6 @@
-"""Run swarmctl and read the versions of services."""
+"""Read the versions of services."""
 
 from swarmd import api
-
-
-def ctl(node, command, status=0):
-    result = node.ctl(*command.split())
-    assert status == result.returncode, result.stdout + result.stderr
-    return result
 
 
 def services(node, prefix):

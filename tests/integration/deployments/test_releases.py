@@ -8,7 +8,8 @@ import signal
 import docker
 import pytest
 
-from tests.integration.deployments.listings import ctl, services, versions
+from tests.integration.deployments.listings import services, versions
+from tests.integration.deployments.stacks import ctl
 from tests.support.cluster import RealNode, wait
 
 pytestmark = pytest.mark.timeout(300)

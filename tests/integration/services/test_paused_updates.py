@@ -6,7 +6,8 @@ import docker
 import pytest
 
 from swarmd import api
-from tests.integration.deployments.listings import ctl, services, versions
+from tests.integration.deployments.listings import services, versions
+from tests.integration.deployments.stacks import ctl
 from tests.support.cluster import RealNode, wait
 
 pytestmark = pytest.mark.timeout(300)

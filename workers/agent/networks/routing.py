@@ -23,7 +23,7 @@ _PAUSE_SECONDS: Final = 0.02  # combines a burst of changes into one view
 
 
 class Routing:
-    """The owner of the routing view. The saved view stands in for the managers after a restart."""
+    """The owner of the routing view. After a restart, it starts from the saved view."""
 
     def __init__(
         self,

@@ -73,7 +73,7 @@ class Lifecycle:
     started_locally: bool = False
     """Whether the agent started or restarted the task without a manager."""
     is_replaceable: bool = False
-    """Whether the manager was told that the task has failed, although it is still stopping."""
+    """Whether the task was reported as failed, although it is still stopping."""
     is_restart_due: bool = False
     restarts: int = 0
     """The local restarts that count as attempts, including one that is due."""

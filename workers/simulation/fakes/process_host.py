@@ -128,7 +128,7 @@ class SimulatedProcessHost(ProcessHost):
 
 
 class SimulatedExecutor(SupervisorExecutor):
-    """The real executor. It also stands in for Docker Engine, and shows its tasks to the checks."""
+    """The real executor. It also replaces Docker Engine, and exposes its tasks to the checks."""
 
     def __init__(
         self,
