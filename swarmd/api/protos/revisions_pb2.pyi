@@ -728,19 +728,45 @@ Global___GetPreviewRequest: _TypeAlias = GetPreviewRequest  # noqa: Y015
 class GetPreviewResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class DataNoticesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     OUTDATED_TASK_IDS_FIELD_NUMBER: _builtins.int
+    DATA_NOTICES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def outdated_task_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The running tasks that do not match the new specs."""
+
+    @_builtins.property
+    def data_notices(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The local data that the replacements of those tasks would lack, by task ID."""
 
     def __init__(
         self,
         *,
         outdated_task_ids: _abc.Iterable[_builtins.str] | None = ...,
+        data_notices: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["outdated_task_ids", b"outdated_task_ids"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data_notices", b"data_notices", "outdated_task_ids", b"outdated_task_ids"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -27,6 +27,11 @@ def partner_id(node: api.Node | None) -> str:
     return "" if node is None else node.spec.annotations.labels.get(PARTNER, "")
 
 
+def awaits_engine(node: api.Node | None) -> bool:
+    """Return whether the node is an imported manager whose engine is not paired yet."""
+    return node is not None and node.spec.annotations.labels.get(PARTNER) == ""
+
+
 def aliases(node: api.Node) -> list[str]:
     """Return the other IDs that the node's host has or had."""
     return node.spec.annotations.labels.get(ALIASES, "").split()

@@ -71,13 +71,13 @@ async def test_only_subnets_that_the_host_uses_change(swarm):
     assert swarm.plan.notes[0].startswith("network ingress: moves to 10.0.16.0/20")
 
 
-async def test_manager_services_and_local_data_wait_for_the_paired_engine(swarm):
+async def test_tasks_of_the_manager_wait_for_the_paired_engine(swarm):
     swarm.add_node("w")
     swarm.run(container("app", "front", replicas=2), "m", "w")
     swarm.run(container("db", "front", mounts=[VOLUME]), "m")
     swarm.run(container("proxy", port=80, where=["node.role==manager"]), "m")
     paired = "1 to start on m once its Docker Engine is paired"
-    lines = ["app: 1 running on w, 1 to start on w", f"db: {paired}", f"proxy: {paired}"]
+    lines = [f"app: 1 running on w, {paired}", f"db: {paired}", f"proxy: {paired}"]
     assert (lines, []) == await swarm.preview()
     assert {"m", "w"} == {node.id for node in swarm.plan.store.nodes}
 

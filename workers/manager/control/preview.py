@@ -8,12 +8,13 @@ from typing import NoReturn
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.protos.revisions_pb2 import GetPreviewRequest, RevisionNote
+from swarmd.api.protos.revisions_pb2 import GetPreviewRequest, GetPreviewResponse, RevisionNote
 from swarmd.errors import InvalidArgumentError, SwarmError
 from swarmd.store import Store, WriteTx, by
 from workers.manager.control import service_writes
 from workers.manager.control.service_checks import check_service_spec
 from workers.manager.history.stack_history import stack_of
+from workers.manager.placement import local_data
 from workers.manager.placement.dirty import is_dirty
 
 
@@ -23,16 +24,16 @@ class _Abandon(Exception):  # noqa: N818 - not an error
 
 async def find_outdated_tasks(
     store: Store, request: GetPreviewRequest, note: RevisionNote, rng: Random
-) -> list[str]:
-    """Return the IDs of the tasks that the changes would replace."""
-    outdated: list[str] = []
+) -> GetPreviewResponse:
+    """Return the tasks that the changes would replace, and the data that would stay behind."""
+    outdated: dict[str, str] = {}
 
     def try_changes(tx: WriteTx) -> NoReturn:
         for service_id in request.removed_service_ids:
             tx.services.delete(service_id)
         for spec in request.specs:
             try:
-                outdated.extend(_try_spec(tx, spec, note, rng))
+                outdated.update(_try_spec(tx, spec, note, rng))
             except SwarmError as error:
                 raise InvalidArgumentError(f"service {spec.annotations.name}: {error}") from error
         raise _Abandon
@@ -40,25 +41,28 @@ async def find_outdated_tasks(
     try:
         await store.update(try_changes)
     except _Abandon:
-        return outdated
+        notices = {task_id: notice for task_id, notice in outdated.items() if notice}
+        return GetPreviewResponse(outdated_task_ids=list(outdated), data_notices=notices)
 
 
-def _try_spec(tx: WriteTx, spec: api.ServiceSpec, note: RevisionNote, rng: Random) -> list[str]:
+def _try_spec(
+    tx: WriteTx, spec: api.ServiceSpec, note: RevisionNote, rng: Random
+) -> dict[str, str]:
     _assume_payloads(tx, spec.task.container)
     name = spec.annotations.name
     old = next(iter(tx.services.find(by.name(name))), None)
     if old is None or stack_of(old.spec) != stack_of(spec):
         service_writes.recreate(tx, spec, note, rng)
-        return []
+        return {}
     check_service_spec(spec)
     service = service_writes.set_spec(tx, old, spec, note)
     if services.is_job(service) or services.update_paused(service):
-        return []
-    return [
-        task.id
+        return {}
+    return {
+        task.id: local_data.left_by_update(tx, task, service)
         for task in tx.tasks.find(by.service(service.id))
         if tasks.is_wanted(task) and is_dirty(service, task, tx.nodes.get(task.node_id))
-    ]
+    }
 
 
 def _assume_payloads(tx: WriteTx, container: api.ContainerSpec) -> None:

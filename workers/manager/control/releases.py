@@ -85,8 +85,7 @@ class ReleasesApi(ReleasesServicer):
         self, request: messages.GetPreviewRequest, context: Context
     ) -> messages.GetPreviewResponse:
         note = self._note(RevisionNote.UPDATE, context)
-        task_ids = await preview.find_outdated_tasks(self._store, request, note, self._rng)
-        return messages.GetPreviewResponse(outdated_task_ids=task_ids)
+        return await preview.find_outdated_tasks(self._store, request, note, self._rng)
 
     async def GetSecretMatch(
         self, request: messages.GetSecretMatchRequest, context: Context

@@ -177,10 +177,10 @@ def _as_removed(
 
 def _restore_pins(tx: WriteTx, service: api.Service, pins: Mapping[int, str]) -> None:
     replicas = stopping.started(service.spec).replicated.replicas
-    for slot, node_id in sorted(pins.items()) if affinity.has_pins(service) else ():
+    for slot, node_id in sorted(pins.items()) if affinity.remembers_nodes(service) else ():
         if tx.nodes.get(node_id) is not None:
             tx.pins.create(affinity.new_pin(service.id, slot, node_id))
-        elif slot <= replicas:
+        elif slot <= replicas and affinity.has_pins(service):
             raise FailedPreconditionError(
                 f"replica {slot} was pinned to node {node_id}, which has been removed; to start"
                 " it without its data, deploy that release again"

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, tasks
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.scheduling import resources
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
@@ -61,17 +62,23 @@ class ConstraintEnforcer:
 def unfit_tasks(tx: ReadTx, node: api.Node) -> list[api.Task]:
     """Return the tasks that must leave the node. The oldest tasks get resources first.
 
-    A task that is bound to the node but still pending does not consume resources.
+    A task that is bound to the node but still pending does not consume resources. Neither does
+    one that waits to take those of the task that it replaces.
     """
     if not nodes.is_active(node):
         return []
     capacity = _Capacity(node.description.resources)
     active = [task for task in tx.tasks.find(by.node(node.id)) if should_run(task)]
+    active_ids = {task.id for task in active}
+
+    def consumes(task: api.Task) -> bool:
+        is_placed = task.status.state >= api.TaskState.ASSIGNED
+        return is_placed and TaskLabel.REPLACES.read(task) not in active_ids
+
     return [
         task
         for task in sorted(active, key=tasks.created)
-        if not _meets_constraints(tx, task, node)
-        or (task.status.state >= api.TaskState.ASSIGNED and not capacity.take(task))
+        if not _meets_constraints(tx, task, node) or (consumes(task) and not capacity.take(task))
     ]
 
 

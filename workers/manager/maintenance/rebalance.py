@@ -43,6 +43,8 @@ def why_fixed(service: api.Service) -> str:
         return "it is not a replicated service"
     if affinity.has_pins(service) or tasks.node_constraint(service.spec.task):
         return "its replicas are pinned"
+    if local_data.is_used_by(service.spec):
+        return "its replicas stay with their local data"
     if defaults.restart_condition(service.spec.task) == api.RestartPolicy.RestartCondition.NONE:
         return "its restart condition is none"
     return ""
@@ -66,11 +68,7 @@ def why_busy(tx: ReadTx, service: api.Service) -> str:
 
 
 async def rebalance(
-    store: Store,
-    selected: Iterable[api.Service],
-    *,
-    dry_run: bool = False,
-    spare_data: bool = False,
+    store: Store, selected: Iterable[api.Service], *, dry_run: bool = False
 ) -> RebalanceResponse:
     """Plan the moves of the services and, unless this is a dry run, request them."""
     tx, response = store.view(), RebalanceResponse()
@@ -81,11 +79,6 @@ async def rebalance(
             response.skipped[name] = reason
             continue
         current = [task for slot in move_plan.wanted_slots(tx, service) for task in slot]
-        if spare_data and any(map(local_data.names, current)):
-            response.skipped[name] = (
-                "it has local data; name it to move replicas without their data"
-            )
-            continue
         node_set = node_set or Snapshot.capture(tx).build_node_set()
         planned = islice(plan_moves(node_set, service, current), MAX_MOVES)
         changes = [change async for change in iter_cooperatively(planned, 1)]
@@ -147,7 +140,6 @@ def plan_moves(
             task_id=task.id,
             from_node_id=source.id,
             to_node_id=destination.id,
-            reason=local_data.notice(task, source.node),
         )
 
 

@@ -65,9 +65,7 @@ class MaintenanceApi(MaintenanceServicer):
         selected = [self._get_service(key) for key in dict.fromkeys(request.service_ids)]
         if not selected:
             selected = list(filter(services.is_replicated, self._store.view().services.find()))
-        return await rebalance.rebalance(
-            self._store, selected, dry_run=request.dry_run, spare_data=not request.service_ids
-        )
+        return await rebalance.rebalance(self._store, selected, dry_run=request.dry_run)
 
     async def Plan(self, request: PlanRequest, context: Any) -> PlanResponse:
         async with self._planning:

@@ -157,6 +157,10 @@ def plan_node(
             clean, superseded = _partition(
                 tx, restart_policy.occupants(slot, service), service, node
             )
+            if not clean and any(map(updater.prepares_first, superseded)):
+                replace = partial(updater.replace, service=service, now=now, rng=rng)
+                changes.append(partial(replace, slot=superseded))
+                continue
             changes += _plan_shutdown(superseded)
             if not clean:
                 template = new_task.template(service, get_cluster(tx), now)

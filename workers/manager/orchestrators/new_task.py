@@ -131,6 +131,7 @@ def put(tx: WriteTx, task: api.Task, service: api.Service) -> api.Task:
     """
     if start_order.blocking_dependencies(tx, service, task):
         task.desired_state = api.TaskState.READY
+    affinity.recall(tx, task)
     stored = tx.tasks.create(task)
     # A task that keeps an older version may have ports or networks that the service has dropped.
     if services.needs_allocation(service) or task.spec.networks or task.endpoint.spec.ports:

@@ -1,4 +1,4 @@
-"""Stores the node of each replica of a service with `swarmd.pin`."""
+"""Stores the node of each replica of a service with `swarmd.pin` or local data."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -12,7 +12,7 @@ from swarmd.api.settings import kinds
 from swarmd.clock import Clock
 from swarmd.store import AnyChange, Deleted, Select, Store, Updated, WriteTx, by
 from workers.manager.orchestrators.loop import Change, Loop
-from workers.manager.placement import affinity
+from workers.manager.placement import affinity, local_data
 
 _KIND: Final = "pin"
 
@@ -48,14 +48,16 @@ class Pins(Loop):
 
     def _plan_all(self) -> None:
         tx = self.store.view()
-        service_ids = {service.id for service in tx.services.find() if affinity.has_pins(service)}
+        service_ids = {
+            service.id for service in tx.services.find() if affinity.remembers_nodes(service)
+        }
         for service_id in sorted(service_ids | {pin.service_id for pin in tx.pins.find()}):
             self._plan_service(service_id)
 
     def _plan_service(self, service_id: str) -> None:
         tx = self.store.view()
         history = sorted(tx.tasks.find(by.service(service_id)), key=tasks.created)
-        if affinity.has_pins(tx.services.get(service_id)):
+        if affinity.remembers_nodes(tx.services.get(service_id)):
             newest = {task.slot: task for task in history if tasks.has_started(task)}
             self._changes += [partial(_store_pin, task=task) for task in newest.values()]
         else:
@@ -65,13 +67,14 @@ class Pins(Loop):
     def _starts_pinned_task(self, event: Any) -> bool:
         task: api.Task = event.object
         starts = tasks.has_started(task) and not tasks.has_started(event.old)
-        return starts and affinity.has_pins(self.store.view().services.get(task.service_id))
+        return starts and affinity.remembers_nodes(self.store.view().services.get(task.service_id))
 
 
 def _changes_pins(event: Any) -> bool:
-    """Return whether a service gained or lost the option, or was removed with it."""
-    had_pins = isinstance(event, Updated) and affinity.has_pins(event.old)
-    return affinity.has_pins(event.object) != had_pins
+    """Return whether a service gained or lost the option or its data, or was removed with it."""
+    old = event.old if isinstance(event, Updated) else None
+    rules = (affinity.has_pins, affinity.remembers_nodes)
+    return any(rule(event.object) != rule(old) for rule in rules)
 
 
 def _may_complete_upgrade(event: Any) -> bool:
@@ -82,7 +85,10 @@ def _may_complete_upgrade(event: Any) -> bool:
 
 
 def _store_pin(tx: WriteTx, task: api.Task) -> None:
-    if not affinity.has_pins(tx.services.get(task.service_id)) or runs.is_failure_hook(task):
+    service = tx.services.get(task.service_id)
+    if not affinity.remembers_nodes(service) or runs.is_failure_hook(task):
+        return
+    if not (affinity.has_pins(service) or local_data.names(task)):
         return
     pin_id = affinity.pin_id(task)
     stored = tx.pins.get(pin_id)
@@ -90,7 +96,7 @@ def _store_pin(tx: WriteTx, task: api.Task) -> None:
         if not kinds.unaware(_KIND, tx.nodes.find(by.role(api.NodeRole.MANAGER))):
             tx.pins.create(affinity.new_pin(task.service_id, task.slot, task.node_id))
     elif stored.node_id != task.node_id and tasks.is_wanted_job(task):
-        # The replica moved before the option was set, or under an older manager.
+        # The replica moved while the option was not set, or under an older manager.
         pin = tx.pins.copy(pin_id)
         pin.node_id = task.node_id
         tx.pins.update(pin)

@@ -136,7 +136,7 @@ def plan(
     _, filled, vacant = service_slots
     replicas = service.spec.replicated.replicas
     shortfall = replicas - len(filled) if replicas <= services.MAX_TASKS else 0
-    missing = slots.free_numbers(filled, max(0, shortfall))
+    missing = _free_numbers(tx, service, filled, shortfall) if shortfall > 0 else []
     # A new task inherits the history of its slot.
     continued = {number: vacant.pop(number, []) for number in missing}
     yield from _plan_new_tasks(tx, service, continued, now, rng)
@@ -147,6 +147,15 @@ def plan(
         yield partial(_remove_slot, service_id=service.id, number=slot[0].slot)
     for slot in vacant.values():
         yield from (partial(delete_when_stopped, task_id=task.id) for task in slot)
+
+
+def _free_numbers(
+    tx: ReadTx, service: api.Service, filled: Mapping[int, Slot], count: int
+) -> list[int]:
+    """Return the slots to fill, beginning with those that have left files on a node."""
+    known = {affinity.slot_of(pin) for pin in tx.pins.find(by.service(service.id))}
+    candidates = (*sorted(known - filled.keys()), *slots.free_numbers(filled, count))
+    return list(dict.fromkeys(candidates))[:count]
 
 
 def _remove_slot(tx: WriteTx, service_id: str, number: int) -> None:
@@ -161,7 +170,7 @@ def _surplus(service: api.Service, filled: Mapping[int, Slot]) -> list[Slot]:
     container = spec.container
     texts = (*container.command, *container.args, *container.env, container.dir)
     numbered = tasks.node_constraint(spec) or any(".Task.Slot" in text for text in texts)
-    if affinity.has_pins(service) or (numbered and images.is_host(container.image)):
+    if affinity.remembers_nodes(service) or (numbered and images.is_host(container.image)):
         return [filled[number] for number in sorted(filled)[replicas:]]
     return slots.surplus(list(filled.values()), replicas)
 

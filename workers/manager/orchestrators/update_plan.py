@@ -26,6 +26,7 @@ from swarmd.api.settings import options
 from swarmd.api.tasks import Impairment
 from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.new_task import belongs_to_update
+from workers.manager.placement import local_data
 from workers.manager.placement.dirty import is_dirty
 from workers.manager.slots import Key, Slot
 
@@ -348,6 +349,8 @@ def starts_first(service: api.Service, occupants: Sequence[api.Task]) -> bool:
     is_configured = active_config(service).order == api.UpdateConfig.UpdateOrder.START_FIRST
     if not is_configured or node_loss.is_at_most_one(service.spec):
         return False
+    if local_data.may_fill_node(service.spec):
+        return False  # the new task would wait forever for the old one's place
     versions = (options.of_service(service.spec), *map(options.of_task, occupants))
     return not any(map(data_locks.is_exclusive, versions))
 

@@ -231,7 +231,7 @@ def replace(
     kept = _task_to_keep(slot) if update_plan.starts_first(service, slot) else ""
     if not old.node_id and affinity.has_pins(service):
         kept = ""  # the replica has no node yet, so its two tasks could get different ones
-    if not kept and _prepares_first(old, replacement):
+    if not kept and prepares_first(old):
         kept = old.id
         TaskLabel.REPLACES.write(replacement, old.id)
     for task_id in desired - {kept}:
@@ -239,14 +239,14 @@ def replace(
     return new_task.put(tx, replacement, service)
 
 
-def _prepares_first(old: api.Task, new: api.Task) -> bool:
-    """Return whether the old task runs until a node has accepted the new one's files and user.
+def prepares_first(old: api.Task) -> bool:
+    """Return whether the old task runs until a node has the new one's image or files.
 
     Cluster volumes and generic resources cannot be assigned to both tasks at once.
     """
     exclusive = bool(old.volumes or old.assigned_generic_resources)
     running = tasks.is_running(old) and tasks.is_wanted(old)
-    return tasks.is_host_process(new) and running and not exclusive
+    return old.spec.HasField("container") and running and not exclusive
 
 
 def _task_to_keep(slot: Slot) -> str:

@@ -3,19 +3,20 @@
 A host process prefers the node it last ran on, and skips nodes that lack its executable, directory
 or user. Both facts are passed from task to task in labels. A replica of a service with `swarmd.pin`
 requires its node; that is stored as a Pin, which outlives the tasks. An imported or transferred
-replica prefers its host, and requires it if it has data there. A container prefers its node only
-if it has `local_data`.
+replica prefers its host, and requires it if it has data there or the host awaits its engine. A
+container prefers its node only if it has `local_data`. Such a replica also has a Pin, which does
+not bind it, so that it finds the node again after it was stopped or scaled away.
 """
 
 from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import nodes, services, tasks, volumes
+from swarmd.api import networks, nodes, services, tasks, volumes
 from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.protos.pins_pb2 import Pin
-from swarmd.api.scheduling import node_problems
+from swarmd.api.scheduling import node_problems, pairs
 from swarmd.api.scheduling.engines import engine_of
 from swarmd.api.settings import options
 from swarmd.store import ReadTx
@@ -44,6 +45,21 @@ def has_pins(service: api.Service | None) -> bool:
     return options.of_service(service.spec).pin
 
 
+def remembers_nodes(service: api.Service | None) -> bool:
+    """Return whether Pins are stored for the service: it is pinned, or has or had local data."""
+    if service is None:
+        return False
+    specs = (service.spec, service.previous_spec)
+    return has_pins(service) or any(map(local_data.is_used_by, specs))
+
+
+def recall(tx: ReadTx, task: api.Task) -> None:
+    """Label a new task with the node of its local data, unless it has inherited a node."""
+    pin = tx.pins.get(pin_id(task))
+    if pin is not None and local_data.names(task) and not TaskLabel.PREVIOUS_NODE.is_set(task):
+        TaskLabel.PREVIOUS_NODE.write(task, pin.node_id)
+
+
 def pin_id(task: api.Task) -> str:
     """Return the ID of the Pin for the task's replica."""
     return f"{task.service_id}-{task.slot}"
@@ -68,8 +84,9 @@ def resolve(tx: ReadTx, task: api.Task) -> Affinity:
     if host := TaskLabel.HOST.read(task):
         node = tx.nodes.get(hosts.node_for(tx, host, task))
         if node is not None and not nodes.is_drained(node) and fit.satisfies(task.spec, node):
-            return Affinity(node.id, pinned=bool(volumes.local_data(task.spec)))
-    if previous and not tasks.is_host_process(task) and local_data.names(task):
+            waits = pairs.awaits_engine(node) or bool(volumes.local_data(task.spec))
+            return Affinity(node.id, pinned=waits)
+    if previous and local_data.names(task):
         return Affinity(hosts.node_for(tx, previous, task))  # even if the node is degraded
     skipped = TaskLabel.SKIPPED_NODES.read(task)
     leaves = previous in skipped or _has_healthier_node(tx, task, previous, skipped)
@@ -119,6 +136,8 @@ def can_skip_node(tx: ReadTx, task: api.Task) -> bool:
     affinity = resolve(tx, task)
     if affinity.pinned or services.is_per_node(tx.services.get(task.service_id)):
         return False
+    if local_data.node_id(tx, task):
+        return False
     if task.node_id in affinity.skipped or len(affinity.skipped) >= MAX_SKIPPED_NODES:
         return False
     return _has_other_node(tx, task.spec, affinity.skipped | {task.node_id})
@@ -164,6 +183,11 @@ def pin_message(tx: ReadTx, task: api.Task, node_id: str, reason: str = "") -> s
     reason = "removed" if node is None else nodes.why_unavailable(node) or reason
     if services.is_global(service):
         return TaskCondition.PINNED.text(f"{hostname} ({reason})")
+    if pairs.awaits_engine(node) and pairs.task_driver(task) == networks.OVERLAY:
+        return TaskCondition.PINNED.text(
+            f"{hostname} until its Docker Engine has joined and is paired:"
+            f" swarmctl node pair {hostname}"
+        )
     flag = "--label-rm swarmd.pin"
     if service is not None and options.of_service(service.spec).data_directory:
         flag = f"--no-data-directory {flag}"

@@ -3,13 +3,14 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import nodes, tasks, volumes
+from swarmd.api import nodes, services, tasks, volumes
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import moves, node_loss
+from swarmd.api.runtime.host_tasks import taken_ports
 from swarmd.api.scheduling import node_problems, pairs
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.api.settings import options
-from swarmd.store import ReadTx
+from swarmd.store import ReadTx, by
 from workers.manager.placement import fit
 
 WAIT_SECONDS: Final = 300.0
@@ -22,6 +23,34 @@ def names(task: api.Task) -> list[str]:
     return [*volumes.local_data(task.spec), *states]
 
 
+def is_used_by(spec: api.ServiceSpec) -> bool:
+    """Return whether the spec is that of a replicated service with local data."""
+    return spec.HasField("replicated") and bool(names(task_of(spec)))
+
+
+def task_of(spec: api.ServiceSpec) -> api.Task:
+    """Return a task with the settings that determine its data and its ports."""
+    endpoint = api.Endpoint(spec=spec.endpoint, ports=spec.endpoint.ports)
+    return api.Task(spec=spec.task, service_annotations=spec.annotations, endpoint=endpoint)
+
+
+def may_fill_node(spec: api.ServiceSpec) -> bool:
+    """Return whether the service's own tasks may leave no room for another one next to its data."""
+    return is_used_by(spec) and 0 < _limit_per_node(task_of(spec)) <= spec.replicated.replicas
+
+
+def is_crowded_out(tx: ReadTx, task: api.Task, node: api.Node) -> bool:
+    """Return whether other replicas take all places that the task's spec allows on the node."""
+    if not (limit := _limit_per_node(task)):
+        return False
+    peers = tx.tasks.find(by.all_of(by.node(node.id), by.service(task.service_id)))
+    return len({peer.slot for peer in peers if tasks.is_wanted(peer)} - {task.slot}) >= limit
+
+
+def _limit_per_node(task: api.Task) -> int:
+    return 1 if any(taken_ports(task)) else task.spec.placement.max_replicas
+
+
 def node_id(tx: ReadTx, task: api.Task) -> str:
     """Return the node that has the data of a new task's replica, or "" if there is none."""
     previous = TaskLabel.PREVIOUS_NODE.read(task)
@@ -32,15 +61,15 @@ def node_id(tx: ReadTx, task: api.Task) -> str:
 
 
 def wait_seconds(service: api.Service | None) -> float:
-    """Return how long the service's replicas wait for the node that has their data."""
+    """Return how long the service's replicas wait through an outage of their data's node."""
     delay = node_loss.explicit_delay(service.spec) if service else 0.0
     return WAIT_SECONDS if delay is None else delay
 
 
 def may_return(task: api.Task, node: api.Node) -> bool:
-    """Return False if the node is lost, or if an operator has excluded it."""
+    """Return False if the node is lost or drained, or if the constraints exclude it."""
     is_lost = nodes.is_down(node) and not nodes.announced_shutdown(node)
-    return nodes.is_active(node) and not is_lost and fit.satisfies(task.spec, node)
+    return not (is_lost or nodes.is_drained(node)) and fit.satisfies(task.spec, node)
 
 
 def is_in_outage(task: api.Task, node: api.Node) -> bool:
@@ -66,4 +95,23 @@ def left_behind(tx: ReadTx, task: api.Task) -> str:
 def notice(task: api.Task, source: api.Node) -> str:
     """Describe the data that stays behind if the task's replica leaves a node, if it has any."""
     data = ", ".join(names(task))
-    return data and f"its data ({data}) stays behind on {source.description.hostname or source.id}"
+    return data and _describe(data, source)
+
+
+def left_by_update(tx: ReadTx, old: api.Task, service: api.Service) -> str:
+    """Return a notice if an update to the service's spec separates a replica from its data."""
+    if (node := tx.nodes.get(old.node_id)) is None or not names(old):
+        return ""
+    new = task_of(service.spec)
+    new.service_id, new.slot = service.id, old.slot
+    may_leave = services.is_global(service) or not options.of_task(new).pin
+    if may_leave and not fit.satisfies(new.spec, node):
+        return notice(old, node)
+    if may_leave and is_crowded_out(tx, new, node):
+        return f"if the limit per node moves it, {notice(old, node)}"
+    unused = ", ".join(name for name in names(old) if name not in names(new))
+    return unused and f"{_describe(unused, node)} and is no longer mounted"
+
+
+def _describe(data: str, node: api.Node) -> str:
+    return f"its data ({data}) stays behind on {node.description.hostname or node.id}"

@@ -19,24 +19,28 @@ class DataWaits:
     def hold(self, tx: ReadTx, task: api.Task, node: api.Node, obstacle: str) -> str:
         """Return why a task waits for a node that cannot take it, or "" if it may leave.
 
-        A wait outlasts the outage, because a node that returns reports its features in steps.
+        Only the wait through an outage is limited. A node that is full or paused keeps the task.
         """
         data_node_id = local_data.node_id(tx, task)
         if not data_node_id or hosts.node_for(tx, data_node_id, task) != node.id:
             return ""
-        is_waiting = task.id in self._started or local_data.is_in_outage(task, node)
-        if not is_waiting or not local_data.may_return(task, node):
+        if not local_data.may_return(task, node) or local_data.is_crowded_out(tx, task, node):
             return ""
-        now = self._clock.monotonic()
-        seconds = local_data.wait_seconds(tx.services.get(task.service_id))
-        deadline = self._started.setdefault(task.id, now) + seconds
-        if deadline <= now:
-            return ""
-        self._deadlines[task.id] = deadline
+        limit = ""
+        if local_data.is_in_outage(task, node):
+            now = self._clock.monotonic()
+            seconds = local_data.wait_seconds(tx.services.get(task.service_id))
+            deadline = self._started.setdefault(task.id, now) + seconds
+            if deadline <= now:
+                return ""
+            self._deadlines[task.id] = deadline
+            limit = f" for up to {times.format_duration(seconds)}"
+        else:
+            self.discard(task.id)
         return TaskCondition.PINNED.text(
             f"{node.description.hostname or node.id} ({nodes.why_unavailable(node) or obstacle})"
-            f" for up to {times.format_duration(seconds)} because its data is there; to let it"
-            f" move without its files: swarmctl node drain {node.id}"
+            f"{limit} because its data is there; to let it move without its files:"
+            f" swarmctl node drain {node.id}"
         )
 
     def discard(self, task_id: str) -> None:

@@ -55,7 +55,11 @@ class Snapshot:
 
     @classmethod
     def capture(cls, tx: ReadTx) -> Self:
-        pins = {pin.id: pin.node_id for pin in tx.pins.find()}
+        pins = {
+            pin.id: pin.node_id
+            for pin in tx.pins.find()
+            if affinity.has_pins(tx.services.get(pin.service_id))
+        }
         full_networks = frozenset(
             network.id
             for network in tx.networks.find()

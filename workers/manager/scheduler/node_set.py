@@ -1,6 +1,6 @@
 """The scheduler's model of all nodes and their tasks."""
 
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import contextmanager
 from typing import Final
@@ -107,6 +107,22 @@ class NodeSet:
             yield
         finally:
             info.add_task(task_id, reservation)
+
+    @contextmanager
+    def stopping(self, node_ids: Mapping[str, str]) -> Iterator[None]:
+        """Treat tasks as stopping for the duration of the block. `node_ids` is keyed by task ID."""
+        found = [
+            (info, task_id, info.tasks[task_id])
+            for task_id, node_id in node_ids.items()
+            if (info := self._nodes.get(node_id)) and task_id in info.tasks
+        ]
+        for info, task_id, reservation in found:
+            info.add_task(task_id, reservation._replace(desired=False))
+        try:
+            yield
+        finally:
+            for info, task_id, reservation in found:
+                info.add_task(task_id, reservation)
 
     def demand(self, task: api.Task) -> Demand:
         """Return the task's demand, which its group shares for as long as a node holds it."""

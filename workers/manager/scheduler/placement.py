@@ -3,8 +3,8 @@
 Placing a task also reserves its resources in the NodeSet, so later calls account for it.
 """
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
 from typing import NamedTuple
@@ -56,6 +56,30 @@ def place(
     if cluster_mounts(tasks[0]):
         return _place_one_by_one(nodes, tasks, now, skipped)
     return _place(nodes, tasks, now, skipped)
+
+
+def place_in_update(
+    nodes: NodeSet,
+    tasks: Sequence[api.Task],
+    replaced: Mapping[str, str],
+    now: float,
+    skipped: frozenset[str],
+) -> Iterator[Placement]:
+    """Place tasks while the `replaced` tasks, whose nodes are given by task ID, still run.
+
+    Those do not count for spreading. But a task may only take the ports, reservations and place
+    of its own predecessor, because no other is certain to stop before it starts.
+    """
+    if not tasks[0].spec.placement.max_replicas:
+        with nodes.stopping(replaced):
+            placed = place(nodes, tasks, now, skipped)
+        yield replace(placed, unassigned=())
+        tasks = placed.unassigned
+    for task in tasks:
+        old_id = TaskLabel.REPLACES.read(task)
+        with nodes.without(replaced.get(old_id, ""), old_id):
+            placed = place(nodes, [task], now, skipped)
+        yield placed
 
 
 def _place_one_by_one(

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, tasks
-from swarmd.api.conditions import TaskCondition
+from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.errors import SwarmError
@@ -24,7 +24,7 @@ from workers.manager.scheduler.data_waits import DataWaits
 from workers.manager.scheduler.decisions import Decision
 from workers.manager.scheduler.node_info import MAX_FAILURES, NodeInfo, group_key, is_desired
 from workers.manager.scheduler.node_set import NodeSet
-from workers.manager.scheduler.placement import Placement, place, place_on_node
+from workers.manager.scheduler.placement import Placement, place, place_in_update, place_on_node
 from workers.manager.write_retry import WriteRetry
 
 _PENDING: Final = api.TaskState.PENDING
@@ -147,8 +147,15 @@ class Scheduler:
         for groups in movable:
             for skipped, group in groups.items():
                 with self._guard:
-                    placed = place(self._nodes, group, self._clock.monotonic(), skipped)
-                    yield from self._to_decisions(placed, "no suitable node")
+                    for placed in self._place(group, skipped):
+                        yield from self._to_decisions(placed, "no suitable node")
+
+    def _place(self, group: Sequence[api.Task], skipped: frozenset[str]) -> Iterable[Placement]:
+        now = self._clock.monotonic()
+        if not any(map(TaskLabel.REPLACES.is_set, group)):
+            return [place(self._nodes, group, now, skipped)]
+        replaced = _replaced_tasks(self._store.view(), group[0].service_id)
+        return place_in_update(self._nodes, group, replaced, now, skipped)
 
     def _place_on_previous_nodes(
         self, group: Sequence[api.Task], movable: _Movable
@@ -308,6 +315,13 @@ class Scheduler:
         if failures == MAX_FAILURES:
             details = fields(node=node.id, service=task.service_id, failures=failures)
             log.warning("deprioritizing node for this service after task failures", extra=details)
+
+
+def _replaced_tasks(tx: ReadTx, service_id: str) -> dict[str, str]:
+    """Return the node of each task that stops once its replacement is prepared, by task ID."""
+    ready = tx.tasks.find(by.all_of(by.desired_state(api.TaskState.READY), by.service(service_id)))
+    replaced = (tx.tasks.get(TaskLabel.REPLACES.read(task)) for task in ready)
+    return {task.id: task.node_id for task in replaced if task is not None}
 
 
 def _temporary_obstacle(tx: ReadTx, task: api.Task, node: NodeInfo) -> str:

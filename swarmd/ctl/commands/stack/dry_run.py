@@ -55,7 +55,8 @@ async def describe_deployment(
     request = messages.GetPreviewRequest(
         specs=changed, removed_service_ids=[service.id for service in obsolete]
     )
-    outdated = set((await call_releases(control, "GetPreview", request)).outdated_task_ids)
+    preview = await call_releases(control, "GetPreview", request)
+    outdated = set(preview.outdated_task_ids)
     hostnames = {node.id: display_name(node) for node in await list_all(control, "node")}
     network_names = {item.id: display_name(item) for item in await list_all(control, "network")}
     for name, spec in desired.items():
@@ -78,6 +79,11 @@ async def describe_deployment(
                 *_diff(current.spec, spec, network_names, stack),
             ]
             lines += (f"  {effect}" for effect in _describe_effects(current, spec, replaced))
+            lines += sorted(
+                f"  Warning: {_task_name(name, task, {})}: {preview.data_notices[task.id]}"
+                for task in all_tasks
+                if task.id in preview.data_notices and task.service_id == current.id
+            )
     return lines
 
 

@@ -45,13 +45,6 @@ async def test_host_process_runs_until_its_replacement_is_prepared(cluster, repl
     assert {1} == set(cluster.max_running.values())
 
 
-async def test_container_stops_before_its_replacement_is_prepared(cluster):
-    web = await cluster.deploy(service(image="nginx"))
-    await cluster.behave(v2=State.PREPARING)
-    await cluster.update(web, version("v2"))
-    assert [] == cluster.versions(web)
-
-
 @pytest.mark.parametrize("claim", [holds_volume, holds_device])
 async def test_task_with_an_exclusive_resource_stops_first(cluster, claim):
     web = await cluster.deploy(service())

@@ -10,9 +10,10 @@ from swarmd.api.conditions import NodeCondition
 from swarmd.api.protos.explain_pb2 import ExplainServiceRequest
 from swarmd.api.protos.maintenance_pb2 import PlanRequest, RebalanceRequest
 from swarmd.api.scheduling import node_problems
-from tests.unit.manager.orchestrators.scheduled_cluster import policy, service, version
+from swarmd.store import by
+from tests.unit.manager.orchestrators.scheduled_cluster import config, policy, service, version
 from workers.manager.maintenance.server import MaintenanceApi
-from workers.manager.placement.local_data import WAIT_SECONDS
+from workers.manager.placement.local_data import WAIT_SECONDS, left_by_update
 from workers.manager.scheduler.explain_api import ExplainApi
 
 VOLUME = {"type": "VOLUME", "source": "data"}
@@ -127,13 +128,94 @@ async def test_replica_leaves_a_lost_node_and_stays_with_its_new_data(cluster):
     assert ["b"] == cluster.locations(db)
 
 
-async def test_plan_and_rebalance_name_the_data(cluster):
+async def test_plan_names_the_data_and_rebalance_spares_it(cluster):
     db = await deploy(cluster, replicas=2)
     server = MaintenanceApi(cluster.store, cluster.clock, Random("plan"))
     for request in (PlanRequest(drained_node_ids=["a"]), PlanRequest(lost_node_ids=["a"])):
         assert STAYS_BEHIND == (await server.Plan(request, None)).changes[0].reason
-    assert "local data" in (await server.Rebalance(RebalanceRequest(), None)).skipped["db"]
-    (move,) = (await server.Rebalance(RebalanceRequest(service_ids=[db.id]), None)).moves
-    assert STAYS_BEHIND == move.reason
+    for request in (RebalanceRequest(), RebalanceRequest(service_ids=[db.id])):
+        assert "local data" in (await server.Rebalance(request, None)).skipped["db"]
     await cluster.advance(2)
-    assert ["a", "b"] == cluster.locations(db)
+    assert ["a", "a"] == cluster.locations(db)
+
+
+async def scale(cluster, db, replicas):
+    await cluster.update(db, lambda spec: setattr(spec.replicated, "replicas", replicas))
+    for task in cluster.store.view().tasks.find(by.desired_state(api.TaskState.REMOVE)):
+        await cluster.store.update(lambda tx, task=task: tx.tasks.delete(task.id))
+
+
+@pytest.mark.parametrize("seed", range(8))
+async def test_each_replica_keeps_its_node_through_any_replacements(cluster, seed):
+    rng = Random(seed)
+    db = await deploy(cluster, replicas=2, update=config(rng.choice(["STOP_FIRST", "START_FIRST"])))
+    await scale(cluster, db, 3)
+    for step in range(8):
+        await scale(cluster, db, rng.choice([0, 2, 3]))
+        await scale(cluster, db, replicas := rng.randint(1, 3))
+        match rng.randrange(4):
+            case 0:
+                await cluster.crash(db)
+            case 1:
+                await cluster.update(db, version(f"step {step}"))
+            case 2:
+                await cluster.replace(cluster.running(db)[-1])
+            case _:
+                await cluster.start_leader()
+        await cluster.advance(60)
+        assert ["a", "a", "b"][:replicas] == cluster.locations(db)
+
+
+async def test_replica_returns_from_a_version_without_the_volume(cluster):
+    db = await deploy(cluster)
+    await cluster.update(db, lambda spec: spec.task.container.ClearField("mounts"))
+    assert ["b"] == cluster.locations(db)
+    await cluster.update(db, lambda spec: spec.task.container.mounts.add(**VOLUME))
+    assert ["a"] == cluster.locations(db)
+
+
+@pytest.mark.parametrize("obstacle", ["paused", "full"])
+async def test_replica_waits_without_limit_for_a_node_that_is_up(cluster, obstacle):
+    async def set_memory(name, size):
+        await cluster.change(
+            cluster.node(name), lambda n: setattr(n.description.resources, "memory_bytes", size)
+        )
+
+    await set_memory("a", 100)
+    db = await deploy(cluster, resources={"reservations": {"memory_bytes": 100}})
+    await set_memory("b", 100)
+    await (
+        set_memory("a", 1) if obstacle == "full" else cluster.set_node("a", availability="PAUSE")
+    )
+    await cluster.crash(db)
+    await cluster.advance(2 * WAIT_SECONDS)
+    assert "because its data is there" in cluster.desired(db)[0].status.err
+    await set_memory("a", 100)
+    await cluster.set_node("a", availability="ACTIVE")
+    assert ["a"] == cluster.locations(db)
+
+
+async def test_start_first_stops_first_if_the_node_has_one_place(cluster):
+    db = await deploy(cluster, update=config("START_FIRST"), placement={"max_replicas": 1})
+    await cluster.update(db, version("v2"))
+    assert (["a"], ["v2"]) == (cluster.locations(db), cluster.versions(db))
+
+
+@pytest.mark.parametrize(
+    ("edit", "warns", "locations"),
+    [
+        (lambda task: None, False, ["a", "a"]),
+        (lambda task: task.placement.constraints.append("node.id==b"), True, ["b", "b"]),
+        (lambda task: setattr(task.placement, "max_replicas", 1), True, ["a", "b"]),
+        (lambda task: setattr(task.container.mounts[0], "source", "other"), True, ["a", "a"]),
+    ],
+)
+async def test_update_that_leaves_data_is_predicted(cluster, edit, warns, locations):
+    db = await deploy(cluster, replicas=2, update=config())
+    changed = api.Service(id=db.id, spec=db.spec)
+    version("v2")(changed.spec)
+    edit(changed.spec.task)
+    notice = left_by_update(cluster.store.view(), cluster.running(db)[0], changed)
+    assert warns == (STAYS_BEHIND in notice)
+    await cluster.update(db, lambda spec: spec.CopyFrom(changed.spec))
+    assert (locations, ["v2", "v2"]) == (sorted(cluster.locations(db)), cluster.versions(db))
