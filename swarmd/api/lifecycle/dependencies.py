@@ -150,3 +150,22 @@ def dependents_first(by_name: Mapping[str, api.Service]) -> Iterator[list[api.Se
         needed = {other for service in remaining.values() for other in read(service.spec)}
         batch = [name for name in remaining if name not in needed] or list(remaining)
         yield [remaining.pop(name) for name in batch]
+
+
+def dependents(members: Iterable[api.Service]) -> dict[str, set[str]]:
+    """Return the names of the services that depend directly on each service."""
+    graph: dict[str, set[str]] = {}
+    for service in members:
+        for name in read(service.spec):
+            graph.setdefault(name, set()).add(service.spec.annotations.name)
+    return graph
+
+
+def reachable(graph: Mapping[str, Collection[str]], start: str) -> set[str]:
+    """Return the names that are one or more edges away from `start`."""
+    found, queue = set[str](), [start]
+    while queue:
+        added = set(graph.get(queue.pop(), ())) - found
+        found |= added
+        queue += added
+    return found

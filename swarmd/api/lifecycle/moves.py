@@ -7,12 +7,15 @@ task in a label. The whole state is in the tasks, so any leader can continue a m
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum, StrEnum, auto
+from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, tasks
 from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.lifecycle import restarts
 from swarmd.api.settings import options
+
+_MAX_FAILURES: Final = 3
 
 
 class Reason(StrEnum):
@@ -90,6 +93,11 @@ def is_unschedulable(task: api.Task) -> bool:
     status = task.status
     is_unassigned = status.state <= api.TaskState.PENDING
     return is_unassigned and bool(status.err) and not TaskCondition.WAITING.holds(status)
+
+
+def keeps_failing(task: api.Task) -> bool:
+    """Return whether so many of the task's predecessors have failed that a drain stops waiting."""
+    return TaskLabel.RESTART_FAILURES.read(task) >= _MAX_FAILURES
 
 
 def describe_failure(task: api.Task) -> str:

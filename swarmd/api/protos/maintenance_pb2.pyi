@@ -250,21 +250,48 @@ Global___PlanRequest: _TypeAlias = PlanRequest  # noqa: Y015
 class PlanResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class Affected(_message.Message):
+        """A service that depends, directly or not, on services that would have no replica left."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        SERVICE_NAME_FIELD_NUMBER: _builtins.int
+        DEPENDENCIES_FIELD_NUMBER: _builtins.int
+        service_name: _builtins.str
+        @_builtins.property
+        def dependencies(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+        def __init__(
+            self,
+            *,
+            service_name: _builtins.str = ...,
+            dependencies: _abc.Iterable[_builtins.str] | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["dependencies", b"dependencies", "service_name", b"service_name"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     CHANGES_FIELD_NUMBER: _builtins.int
     LOSES_QUORUM_FIELD_NUMBER: _builtins.int
+    AFFECTED_FIELD_NUMBER: _builtins.int
     loses_quorum: _builtins.bool
     """Whether too few managers would remain to elect a leader. No task is rescheduled without one."""
     @_builtins.property
     def changes(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaskChange]: ...
+    @_builtins.property
+    def affected(self) -> _containers.RepeatedCompositeFieldContainer[Global___PlanResponse.Affected]: ...
     def __init__(
         self,
         *,
         changes: _abc.Iterable[Global___TaskChange] | None = ...,
         loses_quorum: _builtins.bool = ...,
+        affected: _abc.Iterable[Global___PlanResponse.Affected] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "loses_quorum", b"loses_quorum"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["affected", b"affected", "changes", b"changes", "loses_quorum", b"loses_quorum"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

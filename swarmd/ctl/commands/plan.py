@@ -81,9 +81,13 @@ async def plan(
     fits = not response.loses_quorum and all(row["Action"] != "unavailable" for row in rows)
     if output_format == "json":
         document = {"OK": fits, "LosesQuorum": response.loses_quorum, "Changes": rows}
-        echo_untrusted(to_json(document, indent=2))
+        affected = [
+            {"Service": item.service_name, "DependsOn": list(item.dependencies)}
+            for item in response.affected
+        ]
+        echo_untrusted(to_json(document | {"Affected": affected}, indent=2))
     else:
-        _show(rows, loses_quorum=response.loses_quorum)
+        _show(rows, response)
     return ExitStatus.CLEAN if fits else ExitStatus.DEGRADED
 
 
@@ -110,16 +114,21 @@ async def _find_labelled(control: Control, label: str) -> list[str]:
     return matches
 
 
-def _show(rows: Sequence[Mapping[str, Any]], *, loses_quorum: bool) -> None:
+def _show(rows: Sequence[Mapping[str, Any]], response: PlanResponse) -> None:
     if rows:
         task_changes.show_rows(rows, with_reasons=True)
+    for item in response.affected:
+        names = ", ".join(item.dependencies)
+        echo_untrusted(
+            f"{item.service_name} is affected: it depends on {names}, which would be down"
+        )
     counts = Counter(row["Action"] for row in rows)
     click.echo(
         f"{counts['move']} to move, {counts['start']} to start, {counts['stop']} to stop,"
         f" {counts['unavailable']} unavailable",
         err=True,
     )
-    if loses_quorum:
+    if response.loses_quorum:
         click.echo(
             "The managers would lose their quorum: no task is replaced until it is restored",
             err=True,

@@ -28,6 +28,7 @@ from swarmd.rpc.lists import get_status_name
 _MIN_POLL_SECONDS: Final = 0.05
 _MAX_POLL_SECONDS: Final = 0.5
 _CONFIRM_SECONDS: Final = 3.0  # the scheduler may still use the room that the old task left
+_MIN_START_SECONDS: Final = 600.0
 _TRANSIENT_STATUSES: Final = ("UNAVAILABLE", "DEADLINE_EXCEEDED")
 
 
@@ -76,6 +77,7 @@ class _Move:
     state: State = State.WAITING
     line: str = ""
     changed_at: float = 0.0
+    began_at: float = 0.0
 
     def __post_init__(self) -> None:
         self.line = f"{printable(display_name(self.old))}: the manager has not responded"
@@ -90,6 +92,18 @@ class _Move:
         if self.state is State.STOPPED:  # otherwise, it was scaled away or runs once per node
             return not (self.is_replica and never_restarts)
         return self.state is State.DONE
+
+    def is_hopeless(self, outcome: Outcome, slot: Sequence[api.Task], now: float) -> bool:
+        """Return whether the task has stopped, and its replacement fails or takes too long."""
+        new = outcome.successor
+        if outcome.state is not State.MOVING or new is None:
+            return False
+        self.began_at = self.began_at or now
+        if any(task.id == self.old.id and tasks.is_assigned(task) for task in slot):
+            return False
+        return moves.keeps_failing(new) or now - self.began_at >= max(
+            options.of_task(new).drain_timeout, _MIN_START_SECONDS
+        )
 
     def has_ended(self, now: float) -> bool:
         if self.state is State.BLOCKED or (self.state is State.STOPPED and self.is_replica):
@@ -131,12 +145,17 @@ class _Follower:
             if not nodes.is_drained(node):
                 raise SwarmError(f"node {display_name(node)} is no longer drained")
         for move in self.moves:
+            if self.drained and move.state is State.DONE and move.has_ended(time.monotonic()):
+                continue  # it may fail later, when the drain stops one of its dependencies
             old = move.old
             slot = slots[old.service_id, moves.slot_of(old)]
             source = self._nodes.get(old.node_id)
             if not old.slot and (partner_id := pairs.partner_id(source)):
                 slot = slot + slots[old.service_id, partner_id]
-            self._record(move, moves.outcome(old, slot, source))
+            outcome = moves.outcome(old, slot, source)
+            if self.drained and move.is_hopeless(outcome, slot, time.monotonic()):
+                outcome = Outcome(State.CRASHED, outcome.error, outcome.successor)
+            self._record(move, outcome)
 
     def _record(self, move: _Move, outcome: Outcome) -> None:
         if outcome.state is not move.state:
@@ -154,7 +173,7 @@ class _Follower:
         source = self._hostname(move.old.node_id)
         is_up = new is None or tasks.is_running(new)
         text = {
-            State.WAITING: f"still on {source}, waiting for the service's other tasks",
+            State.WAITING: f"still on {source}, waiting for other tasks",
             State.MOVING: f"stopping on {source}" if is_up else f"starting{place}",
             State.DONE: f"running{place}",
             State.STOPPED: "stopped" if move.succeeded else "stopped; restart condition is none",

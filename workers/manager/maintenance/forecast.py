@@ -12,7 +12,8 @@ from typing import Any, Final, Self
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.lifecycle import node_loss
+from swarmd.api.jobs import runs
+from swarmd.api.lifecycle import dependencies, node_loss, stopping
 from swarmd.api.protos.maintenance_pb2 import PlanRequest, PlanResponse, TaskChange
 from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError, NotFoundError
@@ -95,13 +96,17 @@ async def forecast(
             _compare(tx, before, request),
             key=lambda change: (change.service_name, change.slot, change.from_node_id),
         )
-        return PlanResponse(changes=changes, loses_quorum=_loses_quorum(tx, request))
+        return PlanResponse(
+            changes=changes,
+            loses_quorum=_loses_quorum(tx, request),
+            affected=_find_affected(tx, changes),
+        )
 
 
 async def settle(store: Store, clock: Clock, rng: Random) -> None:
     """Let the stopping tasks exit, then allocate and schedule the new ones."""
-    stopping = [task for task in store.view().tasks.find() if not tasks.is_wanted_job(task)]
-    await apply(store, [partial(_exit, task_id=task.id) for task in stopping])
+    leaving = [task for task in store.view().tasks.find() if not tasks.is_wanted_job(task)]
+    await apply(store, [partial(_exit, task_id=task.id) for task in leaving])
     addresses = AddressPool()
     await Allocator(store, clock, rng, addresses).allocate_existing()
     await Scheduler(store, clock, rng, addresses).schedule_existing()
@@ -220,6 +225,26 @@ def _compare(
             to_node_id=new.node_id if new is not None and is_placed else "",
             reason=reason,
         )
+
+
+def _find_affected(tx: ReadTx, changes: Sequence[TaskChange]) -> list[PlanResponse.Affected]:
+    """Return the active services that depend on one that loses its last replica."""
+    current, members = current_tasks(tx).values(), tx.services.find()
+    active = {task.service_id for task in current}
+    served = {t.service_id for t in current if tasks.is_assigned(t) and not _is_lost(tx, t)}
+    lost = sorted({change.service_name for change in changes if change.service_id not in served})
+    graph = dependencies.dependents(members)
+    clients = {name: dependencies.reachable(graph, name) for name in lost}
+    names = sorted(
+        item.spec.annotations.name
+        for item in members
+        if item.id in active or (runs.has_schedule(item) and not stopping.is_stopped(item.spec))
+    )
+    return [
+        PlanResponse.Affected(service_name=name, dependencies=needed)
+        for name in names
+        if (needed := [other for other in lost if name in clients[other]])
+    ]
 
 
 def _without_task(

@@ -8,7 +8,7 @@ from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.lifecycle.moves import describe_failure, is_draining
 from swarmd.store import ReadTx, WriteTx
 from workers.manager import slots
-from workers.manager.orchestrators import moves, restarts
+from workers.manager.orchestrators import drain_order, moves, restarts
 from workers.manager.orchestrators.decision import Action, Situation, decide
 from workers.manager.placement import affinity
 
@@ -25,6 +25,7 @@ def observe(
         slot,
         affinity.wait_message(tx, task, delay_passed=delay_passed),
         any(is_draining(other, tx.nodes.get(other.node_id)) for other in slots.desired(slot)),
+        drain_order.is_global_dependency(tx, task, service),
     )
 
 

@@ -27,6 +27,7 @@ class Action(Enum):
     LEAVE = "nothing"
     KEEP = "keep it until its node returns"
     STOP = "stop it"
+    STOP_LATER = "stop it in its turn"
     RETIRE = "stop it without a replacement"
     REPLACE = "replace it"
     MOVE = "move it in its turn"
@@ -48,6 +49,8 @@ class Situation:
     """Why the task waits for a node that is down. See `affinity.wait_message`."""
     is_slot_draining: bool = False
     """Whether a task of the slot still runs on a drained node."""
+    is_global_dependency: bool = False
+    """See `drain_order.is_global_dependency`."""
 
     @cached_property
     def cause(self) -> Cause | None:
@@ -134,6 +137,11 @@ RULES: Final = (
     Rule("A pin, lease or node-loss policy ties it to a down node", _waits_for_node, Action.KEEP),
     Rule(
         "It belongs to a global job, and its node was shut down", _resumes_with_node, Action.LEAVE
+    ),
+    Rule(
+        "It is a global task on a drained node, and another service depends on it",
+        lambda case: case.is_global_dependency,
+        Action.STOP_LATER,
     ),
     Rule(
         "It is a global task, and its node is lost or drained", _is_bound_to_lost_node, Action.STOP

@@ -18,10 +18,10 @@ from swarmd.api.releases import canaries
 from swarmd.api.settings import options
 from swarmd.store import ReadTx, by
 from workers.manager import slots
-from workers.manager.orchestrators import recovery, update_plan
+from workers.manager.orchestrators import drain_order, recovery, update_plan
 from workers.manager.orchestrators.actions import observe
 from workers.manager.orchestrators.decision import Action, decide
-from workers.manager.placement import affinity, fit
+from workers.manager.placement import fit
 from workers.manager.slots import Slot
 
 TIMEOUT_SECONDS: Final = 600.0
@@ -88,7 +88,7 @@ class Planner:
     def step(self, service_slots: list[Slot], found: Iterable[Move]) -> Step:
         """Return the actions to take now."""
         step, queued = Step(), list[Move]()
-        can_leave = self._has_destination()
+        can_leave = drain_order.has_destination(self.tx, self.service)
         for move in found:
             is_drain = move.reason is Reason.DRAIN
             gives_up = self._timed_out(move) or (is_drain and not can_leave)
@@ -154,15 +154,6 @@ class Planner:
         """Return whether the replacement can use the old task's node once that task stops."""
         node = self.tx.nodes.get(old.node_id)
         return node is not None and nodes.can_take_tasks(node) and fit.satisfies(old.spec, node)
-
-    def _has_destination(self) -> bool:
-        """Return whether a replica could run on a node that is not drained."""
-        return not affinity.has_pins(self.service) and any(
-            nodes.is_active(node)
-            and not nodes.is_down(node)
-            and fit.satisfies(self.service.spec.task, node)
-            for node in self.tx.nodes.find()
-        )
 
     def _timed_out(self, move: Move) -> bool:
         limit = TIMEOUT_SECONDS

@@ -9,11 +9,18 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskLabel
-from swarmd.api.lifecycle.moves import source_id
+from swarmd.api.lifecycle.moves import Reason, source_id
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, Select, Store, by
-from workers.manager.orchestrators import actions, event_filters, move_plan, moves
+from workers.manager.orchestrators import (
+    actions,
+    drain_order,
+    event_filters,
+    move_plan,
+    moves,
+    restarts,
+)
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.move_plan import Step
 
@@ -37,6 +44,9 @@ class Mover(TimedLoop):
         super().__init__(store, clock, rng)
         self._active: dict[str, _Progress | None] = {}
         self._nodes_changed_at = clock.monotonic()
+        self._leaving: frozenset[drain_order.Replica] = frozenset()
+        self._arrived: frozenset[drain_order.Replica] = frozenset()
+        self._drain_progress: dict[str, float] = {}  # by the ID of a service on a drained node
 
     def selects(self) -> Sequence[Select[Any]]:
         return (
@@ -65,9 +75,10 @@ class Mover(TimedLoop):
     async def reconcile(self) -> None:
         started = self.clock.monotonic()
         changes: list[Change] = []
+        released = self._find_released()
         async for service_id in iter_cooperatively(list(self._active), 1):
             with self.guard:
-                changes += self._plan(service_id)
+                changes += self._plan(service_id, may_drain=service_id in released)
         planning = self.clock.monotonic() - started
         if changes:
             await self.commit(changes)
@@ -82,7 +93,28 @@ class Mover(TimedLoop):
         for task in filter(tasks.is_wanted, candidates):
             self._active.setdefault(task.service_id, None)
 
-    def _plan(self, service_id: str) -> list[Change]:
+    def _find_released(self) -> set[str]:
+        """Return the IDs of the services whose tasks may leave the drained nodes now."""
+        tx, now = self.store.view(), self.clock.monotonic()
+        if not self._active:
+            self._leaving, self._arrived, self._drain_progress = frozenset(), frozenset(), {}
+            return set()
+        with self.guard:
+            drain = drain_order.Drain(tx, self._nodes_settled(), self._leaving)
+            # Each replica counts once, so that one that keeps restarting cannot hold a drain.
+            arrived = self._leaving - drain.moving - self._arrived
+            known = {} if arrived else self._drain_progress
+            self._arrived = self._arrived | arrived if drain.service_ids else frozenset()
+            self._leaving = drain.moving
+            self._drain_progress = {key: known.get(key, now) for key in drain.service_ids}
+            return {
+                key
+                for key, since in self._drain_progress.items()
+                if (service := tx.services.get(key)) and not drain.holds(service, now - since)
+            }
+        return set(self._active)  # a fault must not block every drain
+
+    def _plan(self, service_id: str, *, may_drain: bool) -> list[Change]:
         tx = self.store.view()
         service = tx.services.get(service_id)
         if service is None or services.is_job(service):
@@ -90,7 +122,17 @@ class Mover(TimedLoop):
             return []
         slots = move_plan.wanted_slots(tx, service)
         found = move_plan.find_moves(tx, slots)
+        if not may_drain:
+            found = [move for move in found if move.reason is not Reason.DRAIN]
+        elif stops := [
+            task
+            for slot in slots
+            for task in slot
+            if drain_order.is_global_dependency(tx, task, service)
+        ]:
+            return [partial(restarts.shut_down, task_id=task.id) for task in stops]
         if not found:
+            self._active[service_id] = None
             # A task that is starting on a drained node may be running before it is shut down.
             if not any(nodes.is_drained(tx.nodes.get(t.node_id)) for slot in slots for t in slot):
                 del self._active[service_id]

@@ -156,6 +156,7 @@ EXAMPLES = [
     ],
     [situation(kept, released), situation(kept, moving_in, mode="global")],
     [situation(node_shut_down, mode="global_job")],
+    [replace(situation(node_drained, mode="global"), is_global_dependency=True)],
     [situation(node_shut_down, mode="global"), situation(node_drained, mode="global_job")],
     [situation(exited, has_successor(TaskLabel.MOVED_FROM), slot_draining)],
     [situation(exited, moving_in, slot_draining), situation(kept, moving_in, slot_draining)],
