@@ -82,6 +82,11 @@ class TaskCondition(_Condition):
     SETUP_FAILED = "err", "artifact: the setup command {}"
     ENGINE_LOST = "err", "{} is gone, and the task with it", r"(.*)is gone, and the task with it\Z"
     LEASE_EXPIRED = "err", "lease expired: the node lost contact with the managers"
+    OUTCOME_UNKNOWN = (
+        "err",
+        "outcome unknown: the node lost contact with the managers until the job's lease expired",
+    )
+    """An exclusive task no longer runs, and may have done none, some or all of its work."""
     MEMORY_EXCEEDED = "err", "restart requested: memory use is {}"
     """The agent asks the manager to replace the running task."""
     LOOPBACK_ONLY = (
@@ -314,6 +319,8 @@ class TaskLabel:
     """Marks the history of a replica that has started over, after a boot or on request."""
     NODE_LOST: Final = _flag("swarmd.node-lost")
     """Marks a task that was shut down without a replacement because its node was down."""
+    EXCLUSIVE: Final = _seconds("swarmd.exclusive")
+    """Marks a task of a job that must not overlap. The value is its default lease, or 0."""
     FAILURE_HOOK: Final = _flag("swarmd.aftermath")
     """Marks the task that runs a scheduled job's on-failure command."""
     PREVIOUS_NODE: Final = _text("swarmd.previous-node")

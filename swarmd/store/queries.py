@@ -99,6 +99,11 @@ def kind(value: str) -> Query:
     return Equals("kind", value)
 
 
+def dependency(service_name: str) -> Query:
+    """Match the services that depend on the named one."""
+    return Equals("dependency", service_name)
+
+
 def referenced_secret(secret_id: str) -> Query:
     return Equals("secret", secret_id)
 

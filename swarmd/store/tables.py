@@ -14,6 +14,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 from sortedcontainers import SortedList
 
 from swarmd import api
+from swarmd.api.labels import DEPENDS_ON
 from swarmd.api.networking import network_addresses
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
@@ -100,6 +101,11 @@ def _config_keys(spec: api.TaskSpec) -> Keys:
     return tuple(reference.config_id for reference in references) if references else ()
 
 
+def _dependency_keys(service: api.Service) -> Keys:
+    text = service.spec.annotations.labels.get(DEPENDS_ON)
+    return tuple(item.partition("=")[0].strip() for item in text.split(",")) if text else ()
+
+
 def _volume_keys(task: api.Task) -> Keys:
     attachments = task.volumes
     return tuple(attachment.id for attachment in attachments) if attachments else ()
@@ -152,6 +158,7 @@ _SERVICE_INDEXES: Final[Mapping[str, Callable[[api.Service], Keys]]] = {
     "runtime": lambda service: _runtime_keys(service.spec.task),
     "network": lambda service: _network_keys(service.spec.task.networks or service.spec.networks),
     "secret": lambda service: _secret_keys(service.spec.task),
+    "dependency": _dependency_keys,
     "config": lambda service: _config_keys(service.spec.task),
     "address": network_addresses.of_service,
 }

@@ -1,6 +1,7 @@
 """Node-loss policies and the rescheduling pause, in real partitions between network namespaces."""
 
 import contextlib
+import json
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -9,6 +10,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import tasks
+from tests.integration.deployments.stacks import spawn
 from tests.support.cluster import wait
 from tests.support.networks import Lan, NetNode, lan
 from tests.support.quorum import suspend
@@ -103,6 +105,35 @@ def test_at_most_one_task_runs_during_a_partition(cluster, tmp_path: Path, agent
     assert not (tmp_path / "overlap").exists()
     assert len(started()) == len(set(started())), "a task was restarted locally"
     wait(lambda: not any("leases.guard" in line for line in node.processes().values()), "no guard")
+
+
+@pytest.mark.parametrize("case", ["short", "completed", "stopped"])
+def test_migration_runs_once_in_a_partition(cluster, tmp_path: Path, case):
+    job = {
+        "image": "host",
+        "command": ["sh", "-c", "echo run >> runs; until [ -e end ]; do sleep 0.1; done"],
+        "working_dir": str(tmp_path),
+        "stop_grace_period": "1s",
+        "x-swarmd": {} if case == "short" else {"node_loss_lease": "5s"},
+        "deploy": {"mode": "replicated-job", "placement": {"constraints": ["node.role==worker"]}},
+    }
+    (tmp_path / "stack.json").write_text(json.dumps({"services": {"migrate": job}}))
+    with spawn(cluster.manager, f"stack deploy -c {tmp_path}/stack.json {case}") as deploy:
+        wait((tmp_path / "runs").exists, "the migration")
+        service = cluster.ctl("service", "ls", "--quiet").strip()
+        task_id, node = cluster.wait_task(service)
+        with cluster.net.partition(node.host):
+            wait(lambda: cluster.kept(service), "the node to be down")
+            if case != "stopped":
+                (tmp_path / "end").touch()
+            if case != "short":
+                assert "outcome unknown" in deploy.communicate(timeout=120)[1]
+            wait(lambda: task_id not in node.task_processes().values(), "the migration to end")
+        assert (0 if case == "short" else 1) == deploy.wait(120)
+    cluster.wait_workers()
+    state = api.TaskState.FAILED if case == "stopped" else api.TaskState.COMPLETE
+    wait(lambda: [state] == [t.status.state for t in cluster.manager.tasks(service)], "its result")
+    assert "run\n" == (tmp_path / "runs").read_text()
 
 
 def test_kept_tasks_continue_when_their_node_returns(cluster):

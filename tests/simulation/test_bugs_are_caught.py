@@ -31,7 +31,7 @@ from workers.manager.control import restore, service_writes, services
 from workers.manager.deployments import changes, plans, tracking
 from workers.manager.dispatcher import assignments, status_updates
 from workers.manager.gc import reaper
-from workers.manager.history import stack_history
+from workers.manager.history import migrations, stack_history
 from workers.manager.ipam import address_pool, subnets
 from workers.manager.maintenance import forecast, rebalance
 from workers.manager.orchestrators import (
@@ -46,7 +46,7 @@ from workers.manager.orchestrators import (
     start_order,
     update_plan,
 )
-from workers.manager.placement import affinity, loss_policy, unfinished_updates
+from workers.manager.placement import affinity, exclusive, loss_policy, unfinished_updates
 from workers.manager.scheduler import filters
 from workers.simulation import node_loss as simulated
 from workers.simulation import specs
@@ -530,6 +530,21 @@ def runner_that_continues_a_cancelled_deployment(patch):
 @deployment_error("converged", seed=2)
 def deployment_that_never_ends(patch):
     patch.setattr(tracking.Tracker, "decide", lambda *_: None)
+
+
+@deployment_error("migrated", seed=0)
+def working_release_that_waits_for_a_later_migration(patch):
+    patch.setattr(migrations, "working_revision", lambda *_: None)
+
+
+@caught_by("job-overlap", "deployments", "job-partition", seed=0, seconds=15, services=1)
+def migration_that_is_replaced_like_any_task(patch):
+    patch.setattr(exclusive, "is_exclusive", lambda *_: False)
+
+
+@caught_by("migrates-once", "deployments", "job-partition", seed=0, seconds=15, services=1)
+def migration_that_is_retried_after_an_unknown_outcome(patch):
+    patch.setattr(node_loss, "is_unresolved_migration", lambda _: False)
 
 
 def test_every_invariant_has_a_deliberate_error():

@@ -52,6 +52,8 @@ _DELETED: Final = "orchestrators delete the stopped tasks of removed slots and n
 EXTENSIONS: Final[dict[Transition, str]] = {
     ("orchestrator", "new", "pending"): _NO_ALLOCATION,
     ("user", NONE, "new"): "a start or a deployment creates the task of a replica that is down",
+    ("orchestrator", NONE, "complete"): "a rollback skips a job",
+    ("agent", "failed", "complete"): "a migration whose outcome was unknown had succeeded",
     ("user", "new", "pending"): _NO_ALLOCATION,
     **{("agent", state, "shutdown"): _STOPPED for state in _STARTUP_STATES},
     ("agent", "starting", "failed"): _START_FAILED,

@@ -136,6 +136,8 @@ class Deployer:
             spec.task.restart.max_attempts = rng.choice((0, 1, 1))
             if self._flip(0.3):
                 container.env.append(SLOW_JOB)
+            if self._flip(0.4):
+                spec.annotations.labels["swarmd.skip-on-rollback"] = "true"
             return spec
         spec.annotations.labels[labels.DEPENDS_ON] = f"{STACK}_migrate=completed"
         if name == "worker" and self._flip(0.9):  # a change of the mode is refused

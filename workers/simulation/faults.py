@@ -11,7 +11,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import services
+from swarmd.api import services, tasks
 from swarmd.api.settings import options
 from workers.common.program import SHARED_THREADS
 from workers.simulation.deployer import Deployer
@@ -126,6 +126,20 @@ async def partition(faults: Faults) -> None:
     host.link.cut(up=True, down=True)
     await faults.sleep_randomly()
     host.link.cut(up=False, down=False)
+
+
+async def job_partition(faults: Faults) -> None:
+    """Cut off the next host that runs a job, sometimes for longer than the job's lease."""
+    for _ in range(20):
+        for host in faults.hosts.values():
+            running = (host.engine.processes[task_id].task for task_id in host.engine.running)
+            if host.link.is_connected and any(map(tasks.belongs_to_job, running)):
+                faults.trace(f"fault: {host.name} is cut off during a job")
+                host.link.cut(up=True, down=True)
+                await asyncio.sleep(faults.rng.choice((35, 35, 100)))
+                host.link.cut(up=False, down=False)
+                return
+        await asyncio.sleep(0.5)
 
 
 async def mass_partition(faults: Faults) -> None:
@@ -390,6 +404,7 @@ KINDS: Final[Mapping[str, Fault]] = {
     "isolated-crash": isolated_crash,
     "agent-restart": agent_restart,
     "partition": partition,
+    "job-partition": job_partition,
     "mass-partition": mass_partition,
     "one-way": one_way,
     "network": bad_network,

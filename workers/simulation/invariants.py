@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import defaults, nodes, tasks, times
-from swarmd.api.conditions import TaskLabel
+from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.networking import network_addresses
@@ -65,6 +65,9 @@ DESCRIPTIONS: Final[Mapping[str, str]] = {
     "job": "a job completes each slot once, never loses a completion, and never has more"
     " active tasks than max_concurrent",
     "lock": "no two active deployments share a lock, and each has that of the stack it changes",
+    "migrated": "a service that has worked starts its replicas despite a later migration",
+    "migrates-once": "a migration that has completed is not retried",
+    "job-overlap": "a slot of a migration or scheduled job never has two processes",
     "migration": "no deployment other than a stop replaces or removes a running migration",
     "succeeded": "a deployment succeeds only after its specs have replaced the old ones and run",
     "rolled-back": "an automatic rollback restores the specs, replica counts and stopped state",
@@ -110,8 +113,9 @@ def check_task_change(cluster: ClusterModel, new: api.Task, old: api.Task) -> Vi
     """Check an update to a task."""
     coverage.evaluate("forward", "same-task")
     is_boot_result = TaskLabel.AWAITS_BOOT.read(old) and tasks.is_terminal(new)
+    is_late_result = TaskCondition.OUTCOME_UNKNOWN.holds(old.status) and tasks.is_terminal(new)
     if (
-        new.status.state < old.status.state and not is_boot_result
+        new.status.state < old.status.state and not (is_boot_result or is_late_result)
     ) or new.desired_state < old.desired_state:
         yield "forward", f"{describe_task(new)} was {describe_task(old)}"
     if old.node_id and new.node_id != old.node_id:
@@ -184,11 +188,17 @@ def check_dependencies(cluster: ClusterModel, task: api.Task) -> Violations:
     is_restart = TaskLabel.START_REASON.is_set(task)
     has_run = model.release_of(task) in cluster.allowed_releases
     checks = {"waits": {"restart or rollback": is_restart}, "new-release": {"has run": has_run}}
-    for invariant, exemptions in checks.items():
-        if coverage.applies(invariant, exemptions):
-            for name, condition in dependencies.read(service.spec).items():
-                if not dependencies.is_met(condition, *cluster.find_service(name)):
-                    yield invariant, f"{describe_task(task)} starts before {name} is {condition}"
+    for name, condition in dependencies.read(service.spec).items():
+        other, other_tasks = cluster.find_service(name)
+        is_migrated = condition is dependencies.Condition.COMPLETED and (
+            has_run
+            or (other is not None and dependencies.is_restored(other))
+            or cluster.was_migrated(task, name)
+        )
+        for invariant, exemptions in checks.items():
+            applies = coverage.applies(invariant, {**exemptions, "migrated": is_migrated})
+            if applies and not dependencies.is_met(condition, other, other_tasks):
+                yield invariant, f"{describe_task(task)} starts before {name} is {condition}"
 
 
 def check_network(cluster: ClusterModel, network: api.Network) -> Violations:

@@ -13,6 +13,7 @@ from swarmd import api
 from swarmd.api import defaults
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs.runs import is_failure_hook
+from swarmd.api.lifecycle import dependencies
 from swarmd.api.networking import network_addresses
 from swarmd.api.nodes import former_hostnames
 from swarmd.api.protos.governor_pb2 import Breaker
@@ -61,6 +62,7 @@ class ClusterModel:
     """The tasks that were deleted from each slot since it last got a new one."""
     resized_runs: set[tuple[str, int]] = field(default_factory=set)
     """The job runs during which the number of completions or the concurrency changed."""
+    _migrated: set[tuple[str, str, object]] = field(default_factory=set)
     allowed_releases: set[Release] = field(default_factory=set)
     """The releases of which a task was allowed to start, or was created by a rollback."""
     max_parallelism: dict[str, float] = field(default_factory=lambda: defaultdict(float))
@@ -97,7 +99,23 @@ class ClusterModel:
         ]
         return next(iter(matches), None), service_tasks
 
+    def was_migrated(self, task: api.Task, job_name: str) -> bool:
+        """Return whether the task's release has been current while the job was complete."""
+        return (job_name, task.service_id, release_of(task)[2:]) in self._migrated
+
+    def _note_migrated(self) -> None:
+        for service in self.services.values():
+            for name in dependencies.awaited([service]):
+                job, job_tasks = self.find_service(name)
+                is_complete = dependencies.is_met(dependencies.Condition.COMPLETED, job, job_tasks)
+                if is_complete or (job is not None and dependencies.is_restored(job)):
+                    task = api.Task(
+                        spec=service.spec.task, service_annotations=service.spec.annotations
+                    )
+                    self._migrated.add((name, service.id, release_of(task)[2:]))
+
     def put_service(self, service: api.Service) -> None:
+        self._note_migrated()
         old, spec = self.services.get(service.id, service), service.spec
         self.services[service.id] = service
         if old.spec.replicated_job != spec.replicated_job:

@@ -15,7 +15,14 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.concurrency import background, first_of
 from swarmd.store import Row
-from workers.simulation import convergence, coverage, deployment_checks, node_loss, specs
+from workers.simulation import (
+    convergence,
+    coverage,
+    deployment_checks,
+    migration_checks,
+    node_loss,
+    specs,
+)
 from workers.simulation.checker import Checker, Transition, Violation
 from workers.simulation.clock import START, START_TIMES
 from workers.simulation.disk import Disk
@@ -151,8 +158,9 @@ class Scenario:
             rng=rng,
         )
         hosts = {node.id: make_host(node) for node in nodes}
+        jobs = migration_checks.JobProcesses(checker.cluster)
         for host in hosts.values():
-            host.engine.on_start = partial(_check_overlap, checker, hosts)
+            host.engine.on_start = partial(_check_overlap, checker, hosts, jobs)
         start_time = self._make_rng("moment").choice(START_TIMES)
         for clock in (manager.clock, *(host.clock for host in hosts.values())):
             clock.offset = start_time - START
@@ -175,7 +183,9 @@ class Scenario:
         )
         self._monitor = monitor = Monitor(faults)
         checks = TrafficChecks(monitor, checker.cluster).poll, ProcessChecks(monitor, checker).poll
-        async with background(monitor.run(*checks)):
+        async with background(
+            monitor.run(*checks, partial(migration_checks.find_blocked, monitor))
+        ):
             violation = await first_of(checker.violated, self._run_script(faults, checker))
         outcome.commits, outcome.manager_starts = checker.commits, manager.starts
         outcome.breaker_openings = checker.breaker_openings
@@ -264,10 +274,16 @@ class Scenario:
         return Violation("converged", "; ".join(differences), self._loop.time())
 
 
-def _check_overlap(checker: Checker, hosts: dict[str, Host], task: api.Task) -> None:
+def _check_overlap(
+    checker: Checker, hosts: dict[str, Host], jobs: migration_checks.JobProcesses, task: api.Task
+) -> None:
     engines = (host.engine for host in hosts.values())
     running = (engine.processes[task_id] for engine in engines for task_id in engine.running)
-    for violation in node_loss.check_start(checker.cluster, task, running):
+    process = hosts[task.node_id].engine.processes[task.id]
+    for violation in (
+        *node_loss.check_start(checker.cluster, task, running),
+        *jobs.check_start(process),
+    ):
         checker.report_violation(*violation)
 
 

@@ -35,6 +35,7 @@ def is_met(condition: Condition, one: api.Service | None, found: Iterable[api.Ta
 
     A service that is missing, scaled to zero or scheduled never blocks its dependents. One that
     is stopped only blocks those that wait for its completion. One that is rejected has started.
+    A run that a rollback repeats has completed even if it fails.
     """
     service = one  # the parameter names are public
     if service is None or runs.has_schedule(service):
@@ -52,9 +53,9 @@ def is_met(condition: Condition, one: api.Service | None, found: Iterable[api.Ta
         )
     )
     if condition is Condition.COMPLETED:
-        return _has_completed(
-            service, [task for task in service_tasks if _is_current(task, service)]
-        )
+        current = [task for task in service_tasks if _is_current(task, service)]
+        may_fail = is_restored(service) and not runs_at_boot
+        return _has_completed(service, current) or (may_fail and any(map(_has_failed, current)))
     states = _STARTED if condition is Condition.STARTED else (_RUNNING, _COMPLETE)
     return any(
         (task.status.state in states or (condition is Condition.STARTED and _cannot_run(task)))
@@ -64,6 +65,25 @@ def is_met(condition: Condition, one: api.Service | None, found: Iterable[api.Ta
         and (tasks.is_running(task) or _is_current(task, service))
         for task in service_tasks
     )
+
+
+def is_restored(service: api.Service) -> bool:
+    """Return whether a rollback started the current run, with a spec that had completed before."""
+    restored = service.migration.restored
+    return (
+        service.migration.HasField("restored")
+        and restored.spec_version == service.spec_version.index
+        and restored.job_iteration == services.job_iteration(service)
+    )
+
+
+def is_skipped(service: api.Service) -> bool:
+    """Return whether the job's current tasks complete without running."""
+    return service.migration.restored.skipped and is_restored(service)
+
+
+def _has_failed(task: api.Task) -> bool:
+    return tasks.has_outcome(task) and task.status.state != _COMPLETE
 
 
 def _cannot_run(task: api.Task) -> bool:

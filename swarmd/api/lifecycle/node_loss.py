@@ -3,7 +3,8 @@
 from typing import TYPE_CHECKING, Final
 
 from swarmd import api
-from swarmd.api import services, tasks, times
+from swarmd.api import labels, services, tasks, times
+from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.settings import options
 from swarmd.api.settings.option_types import NodeLoss
 
@@ -12,6 +13,10 @@ if TYPE_CHECKING:
 
 PROBE_FEATURE: Final = "node.probe"
 """The key in `kinds.SINCE` of the nodes that answer the leader's probe requests."""
+JOB_FEATURE: Final = "service.migration"
+"""The key in `kinds.SINCE` of the managers that grant the default leases of jobs."""
+JOB_GUARD: Final = api.PluginDescription(type="Store", name="node.job-guard")
+"""Advertised by a node that can stop any of its jobs at the end of a default lease."""
 KILL_SECONDS: Final = 2.0
 """The time that a node has to kill a task after its lease has expired."""
 MAX_CLOCK_DRIFT: Final = 0.02
@@ -31,10 +36,32 @@ def is_at_most_one(spec: api.ServiceSpec) -> bool:
     )
 
 
+def has_other_policy(spec: api.ServiceSpec) -> bool:
+    """Return whether the service sets a delay or a policy other than at-most-one."""
+    is_set = _is_set("node_loss", spec.annotations) or explicit_delay(spec) is not None
+    return is_set and not is_at_most_one(spec)
+
+
+def can_guard_jobs(node: api.Node) -> bool:
+    return JOB_GUARD in node.description.engine.plugins
+
+
+def mark_unknown_outcome(task: api.Task, status: api.TaskStatus) -> None:
+    """Turn the expiry of an exclusive task's lease into a failure, which is not excused."""
+    if TaskLabel.EXCLUSIVE.is_set(task) and TaskCondition.LEASE_EXPIRED.holds(status):
+        TaskCondition.OUTCOME_UNKNOWN.write(status)
+
+
+def is_unresolved_migration(task: api.Task) -> bool:
+    """Return whether the task may have completed, and so only a user may run it again."""
+    is_unknown = TaskCondition.OUTCOME_UNKNOWN.holds(task.status)
+    return is_unknown and labels.CRON not in task.service_annotations.labels
+
+
 def lease_seconds(task: api.Task) -> float:
     """Return the duration of the lease that the task needs in order to run, or 0 for none."""
-    if _LABEL not in task.service_annotations.labels:
-        return 0.0
+    if not task.service_annotations.labels.get(_LABEL):
+        return TaskLabel.EXCLUSIVE.read(task)
     values = options.of_task(task)
     return values.node_loss_lease if values.node_loss is NodeLoss.AT_MOST_ONE else 0.0
 
@@ -42,7 +69,7 @@ def lease_seconds(task: api.Task) -> float:
 def min_lease_seconds(task: api.Task) -> float:
     """Return the shortest duration for which a leader of any release grants the task's lease."""
     seconds = lease_seconds(task)
-    if _is_set("node_loss_lease", task.service_annotations):
+    if _is_set("node_loss_lease", task.service_annotations) or TaskLabel.EXCLUSIVE.read(task):
         return seconds
     return min(seconds, _OLD_DEFAULT_LEASE_SECONDS)
 

@@ -4,6 +4,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, tasks
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.runtime import data_locks
 from swarmd.api.settings import options
 from swarmd.api.settings.option_types import NodeLoss
@@ -36,6 +37,7 @@ def allows_early_replacement(task: api.Task) -> bool:
     )
     is_exclusive = (
         must_finish(task)
+        or TaskLabel.EXCLUSIVE.is_set(task)
         or has_host_port
         or values.node_loss is not NodeLoss.REPLACE
         or values.runtime_directory

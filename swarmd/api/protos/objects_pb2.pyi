@@ -581,6 +581,83 @@ class Service(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class Migration(_message.Message):
+        """What is known about the earlier runs of a service that runs to completion."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        @_typing.final
+        class Restored(_message.Message):
+            """A run that a rollback has started, with a spec that had completed before."""
+
+            DESCRIPTOR: _descriptor.Descriptor
+
+            SPEC_VERSION_FIELD_NUMBER: _builtins.int
+            JOB_ITERATION_FIELD_NUMBER: _builtins.int
+            SKIPPED_FIELD_NUMBER: _builtins.int
+            spec_version: _builtins.int
+            """The message is obsolete if either differs from the service's."""
+            job_iteration: _builtins.int
+            skipped: _builtins.bool
+            """Its tasks complete without running."""
+            def __init__(
+                self,
+                *,
+                spec_version: _builtins.int = ...,
+                job_iteration: _builtins.int = ...,
+                skipped: _builtins.bool = ...,
+            ) -> None: ...
+            _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+            def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+            _ClearFieldArgType: _TypeAlias = _typing.Literal["job_iteration", b"job_iteration", "skipped", b"skipped", "spec_version", b"spec_version"]  # noqa: Y015
+            def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+            def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+        @_typing.final
+        class DependentsEntry(_message.Message):
+            DESCRIPTOR: _descriptor.Descriptor
+
+            KEY_FIELD_NUMBER: _builtins.int
+            VALUE_FIELD_NUMBER: _builtins.int
+            key: _builtins.str
+            value: _builtins.int
+            def __init__(
+                self,
+                *,
+                key: _builtins.str = ...,
+                value: _builtins.int = ...,
+            ) -> None: ...
+            _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+            def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+            _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+            def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+            def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+        COMPLETED_REVISION_FIELD_NUMBER: _builtins.int
+        DEPENDENTS_FIELD_NUMBER: _builtins.int
+        RESTORED_FIELD_NUMBER: _builtins.int
+        completed_revision: _builtins.int
+        """The last revision that had completed when the service was changed."""
+        @_builtins.property
+        def dependents(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+            """The revision that each dependent ran at that time, by service ID."""
+
+        @_builtins.property
+        def restored(self) -> Global___Service.Migration.Restored: ...
+        def __init__(
+            self,
+            *,
+            completed_revision: _builtins.int = ...,
+            dependents: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+            restored: Global___Service.Migration.Restored | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["restored", b"restored"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["completed_revision", b"completed_revision", "dependents", b"dependents", "restored", b"restored"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ID_FIELD_NUMBER: _builtins.int
     META_FIELD_NUMBER: _builtins.int
     SPEC_FIELD_NUMBER: _builtins.int
@@ -596,6 +673,7 @@ class Service(_message.Message):
     AMENDED_VERSION_FIELD_NUMBER: _builtins.int
     ALL_AT_ONCE_VERSION_FIELD_NUMBER: _builtins.int
     DEPLOYED_SCALE_FIELD_NUMBER: _builtins.int
+    MIGRATION_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     pending_delete: _builtins.bool
     amended_version: _builtins.int
@@ -630,6 +708,10 @@ class Service(_message.Message):
     def deployed_scale(self) -> Global___Service.Scale:
         """What the stack file declared in the last deployment. Older managers keep it unchanged."""
 
+    @_builtins.property
+    def migration(self) -> Global___Service.Migration:
+        """Older managers keep it unchanged."""
+
     def __init__(
         self,
         *,
@@ -648,10 +730,11 @@ class Service(_message.Message):
         amended_version: _builtins.int = ...,
         all_at_once_version: _builtins.int = ...,
         deployed_scale: Global___Service.Scale | None = ...,
+        migration: Global___Service.Migration | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "job_status", b"job_status", "meta", b"meta", "origin", b"origin", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "job_status", b"job_status", "meta", b"meta", "migration", b"migration", "origin", b"origin", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_at_once_version", b"all_at_once_version", "amended_version", b"amended_version", "canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "id", b"id", "job_status", b"job_status", "meta", b"meta", "origin", b"origin", "pending_delete", b"pending_delete", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_at_once_version", b"all_at_once_version", "amended_version", b"amended_version", "canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "id", b"id", "job_status", b"job_status", "meta", b"meta", "migration", b"migration", "origin", b"origin", "pending_delete", b"pending_delete", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

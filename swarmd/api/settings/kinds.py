@@ -58,6 +58,7 @@ SINCE: Final[dict[str, str]] = {
     "setting.alert-format": "0.4.0",
     "grant": "0.4.0",
     "service.lifecycle": "0.5.0",
+    "service.migration": "0.5.0",
     "service.health": "0.5.0",
 }
 """The first release that can read each kind of object, by the kind's name in the store."""

@@ -179,10 +179,10 @@ class ServiceOptions:
         "swarmd.node-loss.lease",
         option_types.LEASE,
         Scope.SERVICE,
-        "Time within which a node without a manager stops an at-most-one task",
+        "Time within which a node without a manager stops an at-most-one task, or for which it"
+        " keeps a migration or scheduled job running",
         default="60s",
         example="2m",
-        requires="node_loss",
     )
     depends_on: Mapping[str, Condition] = _option(
         labels.DEPENDS_ON,
@@ -201,6 +201,15 @@ class ServiceOptions:
         default="false",
         example="true",
         feature=LIFECYCLE_FEATURE,
+    )
+    skip_on_rollback: bool = _option(
+        "swarmd.skip-on-rollback",
+        option_types.BOOLEAN,
+        Scope.SERVICE,
+        "Do not run the job again if a rollback restores a release for which it has completed",
+        default="false",
+        example="true",
+        feature="service.migration",
     )
     min_uptime: float | None = _option(
         "swarmd.min-uptime",

@@ -29,6 +29,9 @@ ERRORS = {
     "artifact: the setup command exited with 1": TaskCondition.SETUP_FAILED,
     "the supervisord that ran task t is gone, and the task with it": TaskCondition.ENGINE_LOST,
     "lease expired: the node lost contact with the managers": TaskCondition.LEASE_EXPIRED,
+    "outcome unknown: the node lost contact with the managers until the job's lease expired": (
+        TaskCondition.OUTCOME_UNKNOWN
+    ),
     "restart requested: memory use is 9 MiB, above 8 MiB": TaskCondition.MEMORY_EXCEEDED,
     "reload failed: first line\nsecond line": TaskCondition.RELOAD_FAILED,
     "Pool overlaps with other one on this address space": TaskCondition.SUBNET_IN_USE,
@@ -109,6 +112,7 @@ LABELS = [
     (TaskLabel.AWAITS_BOOT, "swarmd.awaits-boot", "true", True),
     (TaskLabel.SUPERSEDED, "swarmd.superseded", "true", True),
     (TaskLabel.NODE_LOST, "swarmd.node-lost", "true", True),
+    (TaskLabel.EXCLUSIVE, "swarmd.exclusive", "85.000", 85.0),
     (TaskLabel.FAILURE_HOOK, "swarmd.aftermath", "true", True),
     (TaskLabel.PREVIOUS_NODE, "swarmd.previous-node", "n1", "n1"),
     (TaskLabel.HOST, "swarmd.host", "n1", "n1"),

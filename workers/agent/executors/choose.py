@@ -11,6 +11,7 @@ from typing import Final, Protocol, runtime_checkable
 from urllib.parse import urlsplit
 
 from swarmd import api
+from swarmd.api.lifecycle import node_loss
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.clock import Clock
 from swarmd.config import NodeConfig
@@ -68,6 +69,8 @@ class Engines:
                 )
             else:
                 description.CopyFrom(updated)
+        if not any(executor.address.startswith("tcp://") for executor in self._executors):
+            description.engine.plugins.append(node_loss.JOB_GUARD)
 
     async def configure(self, node: api.Node) -> None:
         """Pass the node object to each engine."""

@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from random import Random
 
 from swarmd import api
-from swarmd.api import services
+from swarmd.api import services, times
 from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import (
@@ -21,7 +21,13 @@ from workers.manager.access import restores
 from workers.manager.access.permissions import RefusedError
 from workers.manager.control import service_writes
 from workers.manager.control.handlers import MissingError
-from workers.manager.history import record_removal, retention, service_history, stack_history
+from workers.manager.history import (
+    migrations,
+    record_removal,
+    retention,
+    service_history,
+    stack_history,
+)
 from workers.manager.placement import affinity, fit
 
 
@@ -137,7 +143,15 @@ def restore_stack(
             raise
         except SwarmError as error:
             raise FailedPreconditionError(f"cannot restore service {key}: {error}") from error
+    _mark_recreated(tx, () if stack_history.has_failed(revision) else sorted(response.created))
     return response
+
+
+def _mark_recreated(tx: WriteTx, service_ids: Sequence[str]) -> None:
+    for service in map(tx.services.copy, service_ids):
+        if migrations.runs_once(tx, service):
+            migrations.mark_restored(service)
+            tx.services.update(service)
 
 
 def changes_service(
@@ -202,7 +216,10 @@ def _restore(
         service_writes.restore(tx, service.id, spec, version, note)
         return True
     spec = _with_state(service.spec, target)
-    if spec == service.spec:
+    # A job may have failed when it ran again with the same spec.
+    now = times.seconds(note.time)
+    has_failed = services.is_job(service) and service_history.has_failed(tx, service, now)
+    if spec == service.spec and not has_failed:
         return False
     service_writes.set_spec(tx, service, spec, note)
     return True

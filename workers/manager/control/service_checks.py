@@ -90,7 +90,17 @@ def check_host_process(
 
 def check_schedule(spec: api.ServiceSpec, now: float, old: api.ServiceSpec | None = None) -> None:
     """Reject an invalid schedule, unless `old` had the same problem."""
-    if options.of_service(spec).run_at_boot and CRON in spec.annotations.labels:
+    values = options.of_service(spec)
+    if values.skip_on_rollback and (
+        not services.is_job(api.Service(spec=spec))
+        or CRON in spec.annotations.labels
+        or values.run_at_boot
+    ):
+        raise InvalidArgumentError(
+            "swarmd.skip-on-rollback needs a job without a schedule or swarmd.run-at-boot: remove"
+            " the option, or use the mode replicated-job without those settings"
+        )
+    if values.run_at_boot and CRON in spec.annotations.labels:
         raise InvalidArgumentError(
             "swarmd.run-at-boot cannot be combined with a schedule: use a second job for the boot"
         )

@@ -38,7 +38,7 @@ from workers.manager.control.service_checks import (
     check_service_spec,
     check_size,
 )
-from workers.manager.history import record_creation, record_update
+from workers.manager.history import migrations, record_creation, record_update
 from workers.manager.ipam import drivers
 from workers.manager.placement import unfinished_updates
 
@@ -255,6 +255,7 @@ def _finish_update(
     _check_ingress(tx, service.spec)
     if service.spec_version != old.meta.version:
         service.amended_version = old.meta.version.index
+    migrations.record_update(tx, old, service, note)
     record_update(tx, old, service, note)
     return tx.services.update(service)
 

@@ -19,6 +19,7 @@ from workers.manager.control import restore, service_writes
 from workers.manager.control.service_checks import check_service_spec
 from workers.manager.history import record_removal, service_history, stack_history
 from workers.manager.orchestrators import manual_starts, start_order
+from workers.manager.placement import exclusive
 
 Member = Deployment.Member
 # A transaction must stay small and short. It stores each spec up to four times.
@@ -128,9 +129,20 @@ def _stop_or_start(tx: ReadTx, member: Member, service: api.Service) -> api.Serv
     )
     if member.change == Deployment.STOP_SERVICE:
         return switching.to_stop(service, current, is_awaited=is_awaited)
+    if _is_abandoned_migration(tx, service):
+        return None
     spec = switching.to_start(service, current, is_awaited=is_awaited)
     is_down = manual_starts.find_down(tx, service) or switching.is_starting(service, current)
     return spec if is_down or spec != service.spec else None
+
+
+def _is_abandoned_migration(tx: ReadTx, service: api.Service) -> bool:
+    """Return whether the job belongs to a failed deployment, and its dependents can do without."""
+    name, dependents = service.spec.annotations.name, exclusive.awaiting(tx, service)
+    if not dependents or any(start_order.needs_success(tx, item, [name]) for item in dependents):
+        return False
+    history = stack_history.read(tx, stack_history.stack_of(service.spec))
+    return stack_history.has_failed(history.revisions[-1])
 
 
 @contextmanager
@@ -155,6 +167,8 @@ def observe(tx: ReadTx, member: Member, service: api.Service) -> None:
 def needs_retry(tx: ReadTx, service: api.Service, now: float) -> bool:
     """Return whether the service would fail again at once, unless its tasks are replaced."""
     if canaries.is_active(service) or stopping.is_stopped(service.spec):
+        return False
+    if dependencies.is_restored(service):
         return False
     return services.update_paused(service) or service_history.has_failed(tx, service, now)
 
@@ -211,4 +225,4 @@ def running_migrations(tx: ReadTx, stack: str) -> set[str]:
 def _is_started(tx: ReadTx, task: api.Task) -> bool:
     """Return whether the task runs, or may start before its node learns of a change."""
     is_wanted = task.desired_state >= api.TaskState.RUNNING and tasks.is_wanted_job(task)
-    return is_wanted and start_order.may_be_running(tx, task)
+    return is_wanted and start_order.holds_slot(tx, task)

@@ -11,7 +11,7 @@ from swarmd.api.releases import canaries, deployments
 from swarmd.store import WriteTx
 from workers.manager.control import restore
 from workers.manager.deployments import changes, statuses, tracking
-from workers.manager.history import recording, service_history, stack_history
+from workers.manager.history import migrations, recording, service_history, stack_history
 from workers.manager.placement import unfinished_updates
 
 _MAX_WARNINGS: Final = 20
@@ -42,6 +42,8 @@ def _has_confirmed(tx: WriteTx, deployment: Deployment, stack: str, now: float) 
     """Return whether a success shows that the current revision works, with all its services."""
     current = stack_history.list_services(tx, stack)
     if any(service_history.has_failed(tx, service, now) for service in current):
+        return False
+    if any(migrations.is_outstanding(tx, item) for item in current):
         return False
     changed = (member for member in deployments.current_members(deployment) if member.change)
     if any(

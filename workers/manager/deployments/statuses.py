@@ -128,7 +128,16 @@ def _evaluate(
             task.id for task in current if tasks.is_serving(task) and tasks.since(task) <= since
         },
     )
-    if not stored.HasField("update_status") and _awaits_update(tx, stored, current):
+    if progress.verdict is Verdict.FAILED and dependencies.is_restored(stored):
+        warning = (
+            f"{service.spec.annotations.name} failed when the rollback ran it again, which does"
+            " not block the restored release; if it is a migration, set skip_on_rollback"
+        )
+        progress = dataclasses.replace(progress, verdict=Verdict.CONVERGED, reasons=())
+    elif ignores_pause and start_order.working_version(tx, stored) is not None:
+        unmet = dependencies.describe_unmet(start_order.unmet_dependencies(tx, stored))
+        warning = f"{service.spec.annotations.name} runs its previous release: the new one {unmet}"
+    elif not stored.HasField("update_status") and _awaits_update(tx, stored, current):
         progress = dataclasses.replace(progress, verdict=Verdict.WAITING, is_final=False)
     elif services.is_per_node(service) and not progress.desired and not progress.is_final:
         warning = f"{service.spec.annotations.name} has no tasks yet: no available node is suitable"

@@ -219,8 +219,8 @@ class Tracker:
 def _starts_despite(tx: ReadTx, pending: Sequence[Member], failed: Collection[str]) -> bool:
     """Return whether a stack has more services to start, and none of them needs a failed one."""
     starts = (member for member in pending if member.change == Deployment.START_SERVICE)
-    specs = [item.spec for member in starts if (item := tx.services.get(member.service_id))]
-    return bool(specs) and not any(dependencies.needs_success(spec, failed) for spec in specs)
+    rest = [item for member in starts if (item := tx.services.get(member.service_id))]
+    return bool(rest) and not any(start_order.needs_success(tx, item, failed) for item in rest)
 
 
 def _has_steps(deployment: Deployment) -> bool:

@@ -16,6 +16,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks, times
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.node_loss_pb2 import Lease, RenewLeasesRequest, RenewLeasesResponse
 from swarmd.clock import Clock
@@ -56,7 +57,7 @@ class Leases:
         """Release, acquire and extend the leases of one node's tasks."""
         released = filter(None, map(self._held.get, set(request.released_task_ids)))
         await self._store.batch(
-            [partial(_delete, lease=lease) for lease in released if lease.node_id == node_id]
+            [partial(_release, lease=lease) for lease in released if lease.node_id == node_id]
         )
         response = RenewLeasesResponse()
         for task_id in dict.fromkeys(request.task_ids):
@@ -131,7 +132,8 @@ def build_lease(tx: ReadTx, node_id: str, task_id: str) -> Lease:
             return holder
         name = _describe(tx, holder.task_id, holder.node_id)
         raise FailedPreconditionError(f"waiting for {name} to stop or its lease to expire")
-    for other in slots.of(tx, service, task):
+    # For a default lease, the orchestrators wait for the tasks that have none.
+    for other in () if TaskLabel.EXCLUSIVE.read(task) else slots.of(tx, service, task):
         if other.id != task_id and node_loss.runs_without_lease(other, tx.nodes.get(other.node_id)):
             name = _describe(tx, other.id, other.node_id)
             raise FailedPreconditionError(
@@ -164,6 +166,13 @@ def _acquire(tx: WriteTx, node_id: str, task_id: str) -> Lease:
     return lease if _is_stored(tx, lease) else tx.leases.create(lease)
 
 
+def _release(tx: WriteTx, lease: Lease) -> None:
+    """Delete a lease, but keep a job's until its result is stored, so that it is not repeated."""
+    task = tx.tasks.get(lease.task_id)
+    if task is None or tasks.is_terminal(task) or not TaskLabel.EXCLUSIVE.is_set(task):
+        _delete(tx, lease)
+
+
 def _delete(tx: WriteTx, lease: Lease) -> None:
     if _is_stored(tx, lease):
         tx.leases.delete(lease.id)
@@ -175,6 +184,7 @@ def _revoke(tx: WriteTx, lease: Lease, now: float) -> None:
     if _is_stored(tx, lease) and task is not None and not tasks.is_terminal(task):
         task = tx.tasks.copy(task.id)
         tasks.mark_lease_expired(task.status)
+        node_loss.mark_unknown_outcome(task, task.status)
         task.status.timestamp.CopyFrom(times.timestamp(now))
         task.status.applied_at.CopyFrom(task.status.timestamp)
         tx.tasks.update(task)

@@ -60,6 +60,8 @@ def prepare_task(task: api.Task, *, restarts_locally: bool = False) -> api.Task:
     copy.CopyFrom(task)
     conditions.strip_labels(copy)
     TaskLabel.AWAITS_BOOT.copy(task, copy)
+    if TaskLabel.EXCLUSIVE.read(task):
+        TaskLabel.EXCLUSIVE.copy(task, copy)
     if tasks.is_host_process(task):
         TaskLabel.REPLACES.copy(task, copy)
     if restarts_locally:

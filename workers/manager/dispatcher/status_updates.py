@@ -9,7 +9,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import tasks, times
 from swarmd.api.conditions import TaskCondition, TaskLabel
-from swarmd.api.lifecycle import restarts
+from swarmd.api.lifecycle import node_loss, restarts
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError, TooLargeError
@@ -18,11 +18,12 @@ from swarmd.store import Store, WriteTx
 from workers.manager.dispatcher import renames
 from workers.manager.dispatcher.report_content import clean_description, clean_status
 from workers.manager.guard import Guard, SkippedError
-from workers.manager.placement import affinity
+from workers.manager.placement import affinity, exclusive
 
 _MAX_PAUSE_SECONDS: Final = 0.1
 _MIN_RETRY_SECONDS: Final = 0.1
 _MAX_RETRY_SECONDS: Final = 5.0
+_COMPLETE: Final = api.TaskState.COMPLETE
 _STATES: Final = frozenset(api.TaskState.values())
 _VolumeState = api.VolumePublishStatus.State
 
@@ -172,7 +173,9 @@ def apply_status(task: api.Task, status: api.TaskStatus, manager_id: str, now: f
         after.state, after.err = api.TaskState.SHUTDOWN, ""
     # A node that boots without a manager runs such a task again, and reports the new result.
     is_boot_result = TaskLabel.AWAITS_BOOT.read(task) and after.state > api.TaskState.RUNNING
-    if before.state > after.state and not is_boot_result:
+    node_loss.mark_unknown_outcome(task, after)
+    is_late_success = after.state == _COMPLETE and node_loss.is_unresolved_migration(task)
+    if before.state > after.state and not (is_boot_result or is_late_success):
         return False  # the report is outdated, since states only advance
     after.applied_by = before.applied_by
     after.applied_at.CopyFrom(before.applied_at)
@@ -213,6 +216,9 @@ def _task_change(
             if tasks.is_wanted_job(task) and affinity.can_skip_node(tx, task):
                 TaskLabel.SKIPPED.write(task, True)
             tx.tasks.update(task)
+            has_ended = tasks.is_terminal(task) and TaskLabel.EXCLUSIVE.is_set(task)
+            if has_ended and (lease_id := exclusive.held_lease(tx, task)):
+                tx.leases.delete(lease_id)
 
     return change
 

@@ -16,7 +16,7 @@ from workers.manager.placement import affinity
 _MAX_STACK_BYTES: Final = 256 << 10
 _MAX_SERVICE_BYTES: Final = MAX_BYTES - 2 * _MAX_STACK_BYTES
 _MAX_SUMMARY_CHARS: Final = 200
-_ROLLBACKS: Final = frozenset(
+ROLLBACKS: Final = frozenset(
     {RevisionNote.ROLLBACK, RevisionNote.AUTOMATIC_ROLLBACK, RevisionNote.STACK_ROLLBACK}
 )
 
@@ -49,7 +49,7 @@ def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: Revisio
     stacks = [stack_history.read(tx, name) for name in sorted(names)]
     history = _store_current(tx, old, note)
     revision = service_history.following(history[-1], new, note)
-    if note.cause in _ROLLBACKS and not (note.cause == RevisionNote.ROLLBACK and note.restored):
+    if note.cause in ROLLBACKS and not (note.cause == RevisionNote.ROLLBACK and note.restored):
         same = (item.number for item in reversed(history) if revisions.is_same(item.spec, new.spec))
         revision.note.restored = next(same, 0)
     tx.revisions.create(revision)

@@ -4,6 +4,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services
+from swarmd.api.lifecycle import dependencies
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote
 from swarmd.api.releases import canaries, revisions, verdicts
 from swarmd.store import ReadTx, by
@@ -38,6 +39,8 @@ def find(tx: ReadTx, service_id: str, number: int) -> Revision | None:
 
 def has_failed(tx: ReadTx, service: api.Service, now: float) -> bool:
     """Return whether the update to the current spec is paused by a failure, or its job failed."""
+    if dependencies.is_restored(service):
+        return False
     if services.is_job(service):
         progress = verdicts.evaluate(
             service,

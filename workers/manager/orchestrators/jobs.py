@@ -11,7 +11,7 @@ from random import Random
 from typing import Any
 
 from swarmd import api, ids
-from swarmd.api import labels, services, tasks
+from swarmd.api import services, tasks
 from swarmd.api.jobs import runs
 from swarmd.store import (
     AnyChange,
@@ -27,7 +27,7 @@ from workers.manager.orchestrators.batch_loop import BatchLoop
 from workers.manager.orchestrators.job_plan import JobPlan
 from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.removals import remove
-from workers.manager.placement import affinity
+from workers.manager.placement import affinity, exclusive
 
 
 class Jobs(BatchLoop):
@@ -78,7 +78,8 @@ def plan_changes(tx: ReadTx, service: api.Service, now: float, rng: Random) -> I
     yield from (partial(decide, task_id=task_id) for task_id in kept)
     plan = job_plan.plan(tx, service, job_tasks, kept)
     template = new_task.template(service, get_cluster(tx), now)
-    yield from _plan_new_tasks(plan, template, job_tasks, rng)
+    is_serial = runs.has_schedule(service) or exclusive.is_exclusive(tx, service)
+    yield from _plan_new_tasks(plan, template, job_tasks, rng, is_serial=is_serial)
     yield from map(_shut_down, plan.shut_down)
     yield from (partial(decide, task_id=task.id) for task in plan.restart)
     yield from (partial(remove, task_id=task.id) for task in plan.remove)
@@ -98,18 +99,22 @@ def _shut_down(task: api.Task) -> Change:
 
 
 def _plan_new_tasks(
-    plan: JobPlan, template: api.Task, job_tasks: Sequence[api.Task], rng: Random
+    plan: JobPlan,
+    template: api.Task,
+    job_tasks: Sequence[api.Task],
+    rng: Random,
+    *,
+    is_serial: bool,
 ) -> Iterator[Change]:
     """Yield changes that create tasks, each to start after its slot's earlier tasks stop.
 
-    Tasks of an earlier iteration block new ones only if the job is scheduled.
+    Tasks of an earlier iteration block new ones only if the job `is_serial`.
     """
-    scheduled = labels.CRON in template.service_annotations.labels
     numbered, on_node = slots.by_number(job_tasks), slots.by_node(job_tasks)
 
     def plan_task(history: slots.Slot, **location: Any) -> Change:
         blocking = [
-            task for task in history if scheduled or task.job_iteration == template.job_iteration
+            task for task in history if is_serial or task.job_iteration == template.job_iteration
         ]
         return partial(
             new_task.create,

@@ -10,15 +10,16 @@ from typing import Final
 from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.api.conditions import TaskLabel
-from swarmd.api.lifecycle import breakers
+from swarmd.api.lifecycle import breakers, dependencies
 from swarmd.api.releases import canaries
 from swarmd.store import ReadTx, WriteTx, get_cluster
 from workers.manager import slots
 from workers.manager.orchestrators import start_order
-from workers.manager.placement import affinity, unfinished_updates
+from workers.manager.placement import affinity, fit, unfinished_updates
 from workers.manager.task_order import MAX_SKEW_SECONDS
 
 CREATED: Final = "created"
+SKIPPED_MESSAGE: Final = "skipped by a rollback"
 PENDING_MESSAGE: Final = "pending task scheduling"  # the same message that the allocator sets
 
 
@@ -40,6 +41,8 @@ def template(service: api.Service, cluster: api.Cluster | None, now: float) -> a
         task.spec_version.CopyFrom(service.spec_version)
     if services.is_job(service):
         task.job_iteration.index = services.job_iteration(service)
+        if dependencies.is_skipped(service):  # every client reads a job's progress from its tasks
+            task.status.state, task.status.message = api.TaskState.COMPLETE, SKIPPED_MESSAGE
     return task
 
 
@@ -74,12 +77,14 @@ def create(
     if service is None:
         return None
     task = from_template(template, task_id, slot=slot, node_id=node_id)
+    if tasks.is_terminal(task):
+        return tx.tasks.create(task)
     if services.update_paused(service):
         task = _with_held_version(tx, task, service)
     if history:
         inherit(tx, task, _predecessor(tx, service, history), service)
     # Read them again, because the scheduler may have assigned one since the caller saw it.
-    waits = any(start_order.may_be_running(tx, tx.tasks.get(old.id)) for old in after)
+    waits = any(start_order.holds_slot(tx, tx.tasks.get(old.id)) for old in after)
     waits = waits or bool(start_order.removed_namesakes(tx, service, task))
     if waits or breakers.suspends(tx.breakers.get(service.id), service):
         task.desired_state = api.TaskState.READY
@@ -130,7 +135,9 @@ def put(tx: WriteTx, task: api.Task, service: api.Service) -> api.Task:
     dependencies gets desired state READY.
     """
     if start_order.blocking_dependencies(tx, service, task):
-        task.desired_state = api.TaskState.READY
+        _use_working_version(tx, task, service)
+        if start_order.blocking_dependencies(tx, service, task):
+            task.desired_state = api.TaskState.READY
     affinity.recall(tx, task)
     stored = tx.tasks.create(task)
     # A task that keeps an older version may have ports or networks that the service has dropped.
@@ -140,6 +147,15 @@ def put(tx: WriteTx, task: api.Task, service: api.Service) -> api.Task:
     pending.status.state = api.TaskState.PENDING
     pending.status.message = pending.status.message.replace(CREATED, PENDING_MESSAGE, 1)
     return tx.tasks.update(pending)
+
+
+def _use_working_version(tx: ReadTx, task: api.Task, service: api.Service) -> None:
+    """Give a task the release that has worked, if its own would wait for a migration."""
+    if TaskLabel.START_REASON.is_set(task) or TaskLabel.UPDATE.is_set(task):
+        return
+    version, node = start_order.working_version(tx, service), tx.nodes.get(task.node_id)
+    if version is not None and (node is None or fit.satisfies(version.spec.task, node)):
+        copy_version(task, template(version, get_cluster(tx), 0.0))
 
 
 def target_state(service: api.Service) -> api.TaskState.ValueType:

@@ -8,6 +8,7 @@ from swarmd import api
 from swarmd.store import AnyChange, Deleted, Select, WriteTx, by
 from workers.manager.orchestrators import recovery
 from workers.manager.orchestrators.loop import Loop
+from workers.manager.placement import exclusive
 
 
 class Removals(Loop):
@@ -34,5 +35,6 @@ def remove(tx: WriteTx, task_id: str) -> api.Task | None:
     if task is None or task.desired_state >= api.TaskState.REMOVE:
         return None
     updated = tx.tasks.copy(task_id)
+    exclusive.release_if_waiting(updated)
     updated.desired_state = api.TaskState.REMOVE
     return tx.tasks.update(updated)

@@ -10,7 +10,7 @@ from random import Random
 from swarmd import api
 from swarmd.api import conditions, nodes, services, tasks, times
 from swarmd.api.conditions import TaskLabel
-from swarmd.api.lifecycle import restarts
+from swarmd.api.lifecycle import node_loss, restarts
 from swarmd.api.settings import options
 from workers.manager import slots
 
@@ -51,6 +51,8 @@ def should_restart(task: api.Task, slot: Sequence[api.Task]) -> bool:
     A task that is lost with its node needs no attempt. If its condition is `none`, it is replaced
     only once it is known not to have exited by itself.
     """
+    if node_loss.is_unresolved_migration(task):
+        return False
     if tasks.has_outcome(task):
         return restarts.should_restart(task, _attempts(task, slot))
     is_gone = task.status.state == api.TaskState.ORPHANED or (

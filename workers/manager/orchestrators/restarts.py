@@ -33,7 +33,7 @@ from swarmd.store import (
 from workers.manager import slots
 from workers.manager.orchestrators import new_task, recovery, restart_policy, start_order
 from workers.manager.orchestrators.loop import Change, TimedLoop
-from workers.manager.placement import affinity, hosts
+from workers.manager.placement import affinity, exclusive, hosts
 from workers.manager.placement.dirty import is_dirty
 
 STOP_TIMEOUT_SECONDS: Final = 60.0  # how long to wait for an old task after its grace period
@@ -49,6 +49,7 @@ def shut_down(tx: WriteTx, task_id: str, successor_id: str = "") -> api.Task | N
     if task is None or not tasks.is_wanted_job(task):
         return None
     updated = tx.tasks.copy(task_id)
+    exclusive.release_if_waiting(updated)
     updated.desired_state = api.TaskState.SHUTDOWN
     return tx.tasks.update(updated, reason=successor_id)
 
@@ -69,7 +70,7 @@ def replace(tx: WriteTx, task: api.Task, service: api.Service, now: float, rng: 
     if (
         details.delay_seconds
         or hold_reason
-        or start_order.may_be_running(tx, task)
+        or start_order.holds_slot(tx, task)
         or stopping_tasks(tx, service, replacement)
     ):
         replacement.desired_state = _READY
@@ -106,6 +107,7 @@ def retire(
 ) -> None:
     """Shut down a task that no longer waits for its node, and describe its restart, if any."""
     old = tx.tasks.copy(task.id)
+    exclusive.release_if_waiting(old)
     old.desired_state = api.TaskState.SHUTDOWN
     if conditions.waits_for_node(old.status):
         old.status.err = ""
@@ -241,12 +243,13 @@ class DelayedStarts(TimedLoop):
                 self._prepared.append(task.id)
             return False
         stopping = stopping_tasks(tx, service, task)
-        if not stopping or self._stop_timed_out(task, stopping, now):
+        is_exclusive = any(exclusive.may_be_running(tx, other) for other in stopping)
+        if not stopping or (not is_exclusive and self._stop_timed_out(task, stopping, now)):
             self._blocked_until.pop(task.id, None)
             return True
         for other in stopping:
             self._successors[other.id].add(task.id)
-        self.deadlines.set(task.id, self._blocked_until[task.id])
+        self.deadlines.set(task.id, None if is_exclusive else self._blocked_until[task.id])
         return False
 
     def _stop_timed_out(self, task: api.Task, stopping: Iterable[api.Task], now: float) -> bool:
@@ -269,15 +272,21 @@ def slot_is_free(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
 def stopping_tasks(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Task]:
     """Return the earlier tasks in this task's slot that have not stopped yet.
 
-    Tasks that should still run are excluded, because a start-first update stops them later.
+    Tasks that should still run are excluded, because a start-first update stops them later. A job
+    waits for its earlier runs only if it is scheduled or exclusive.
     """
     return start_order.removed_namesakes(tx, service, task) + [
         other
         for other in slots.of(tx, service, task)
         if other.id != task.id
-        and not tasks.is_wanted_job(other)
-        and (other.job_iteration == task.job_iteration or runs.has_schedule(service))
-        and start_order.may_be_running(tx, other)
+        and (
+            exclusive.may_be_running(tx, other)
+            or (
+                not tasks.is_wanted_job(other)
+                and (other.job_iteration == task.job_iteration or runs.has_schedule(service))
+                and start_order.may_be_running(tx, other)
+            )
+        )
     ]
 
 

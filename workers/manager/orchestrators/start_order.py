@@ -1,27 +1,105 @@
 """Start and update ordering: after dependencies, and after the earlier tasks of a slot."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import StartReason, TaskCondition, TaskLabel
-from swarmd.api.lifecycle import dependencies
+from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.lifecycle.dependencies import Condition
-from swarmd.api.releases import canaries
+from swarmd.api.releases import canaries, revisions
 from swarmd.store import ReadTx, by
 from swarmd.store.tables import task_name
+from workers.manager.history import migrations
 from workers.manager.orchestrators import last_runs
-from workers.manager.placement import causes, dirty
+from workers.manager.placement import causes, dirty, exclusive, unfinished_updates
 
 
 def unmet_dependencies(tx: ReadTx, service: api.Service) -> dict[str, Condition]:
-    """Return the dependencies whose conditions are not met, by service name."""
+    """Return the dependencies that the service's current spec waits for, by service name."""
+    unmet = _unmet(tx, service)
+    if not unmet:
+        return {}
+    task = api.Task(spec=service.spec.task, service_annotations=service.spec.annotations)
     return {
         name: condition
+        for name, (other, condition) in unmet.items()
+        if not _is_migrated(tx, service, task, other)
+    }
+
+
+def _unmet(tx: ReadTx, service: api.Service) -> dict[str, tuple[api.Service, Condition]]:
+    return {
+        name: (dependency, condition)
         for name, condition in dependencies.read(service.spec).items()
         if (dependency := _find_service(tx, name)) is not None
         and not dependencies.is_met(condition, dependency, tx.tasks.find(by.service(dependency.id)))
     }
+
+
+def _is_migration_of(tx: ReadTx, service: api.Service, other: api.Service) -> bool:
+    """Return whether only new releases wait for `other`. Steps such as seeding always do."""
+    return (
+        other.spec.annotations.name in dependencies.awaited([service])
+        and not last_runs.runs_at_boot(other)
+        and (last_runs.runs_at_boot(service) or not migrations.runs_once(tx, service))
+    )
+
+
+def _is_migrated(tx: ReadTx, service: api.Service, task: api.Task, other: api.Service) -> bool:
+    """Return whether the task's release does not need the current run of a dependency."""
+    if not _is_migration_of(tx, service, other):
+        return False
+    revision = migrations.working_revision(tx, service, other)
+    return dependencies.is_restored(other) or (
+        revision is not None and causes.has_release(task, revision.spec)
+    )
+
+
+def working_version(tx: ReadTx, service: api.Service) -> api.Service | None:
+    """Return the service with the spec that has worked, if its own waits for a migration."""
+    others = filter(None, (_find_service(tx, name) for name in unmet_dependencies(tx, service)))
+    working = [
+        migrations.working_revision(tx, service, other)
+        for other in others
+        if _is_migration_of(tx, service, other)
+    ]
+    if not working or None in working:
+        return None
+    revision = min(filter(None, working), key=lambda item: item.number)
+    spec = stopping.started(revisions.restored_spec(revision.spec, service))
+    if not unfinished_updates.has_references(tx, spec.task):
+        return None
+    return api.Service(id=service.id, spec=spec, spec_version=revision.spec_version)
+
+
+def needs_success(tx: ReadTx, service: api.Service, names: Collection[str]) -> bool:
+    """Return whether no release of the service can start if the named services fail."""
+    needed = [
+        name
+        for name in names
+        if (other := _find_service(tx, name)) is None
+        or not _is_migration_of(tx, service, other)
+        or migrations.working_revision(tx, service, other) is None
+    ]
+    return dependencies.needs_success(service.spec, needed)
+
+
+def _unmet_for(tx: ReadTx, service: api.Service, task: api.Task) -> list[str]:
+    """Return the unmet dependencies of the task's release."""
+    if not (unmet := _unmet(tx, service)):
+        return []
+    working = working_version(tx, service)
+    if working is not None and causes.has_release(task, working.spec):
+        own = dependencies.read(working.spec)
+        return [
+            name
+            for name, (other, _) in unmet.items()
+            if name in own and not _is_migration_of(tx, service, other)
+        ]
+    return [
+        name for name, (other, _) in unmet.items() if not _is_migrated(tx, service, task, other)
+    ]
 
 
 def blocking_dependencies(tx: ReadTx, service: api.Service, task: api.Task) -> list[str]:
@@ -34,7 +112,7 @@ def blocking_dependencies(tx: ReadTx, service: api.Service, task: api.Task) -> l
     if reason is StartReason.RESTART:
         return []
     if reason is not StartReason.RESUME:
-        return list(unmet_dependencies(tx, service))
+        return _unmet_for(tx, service, task)
     if task.status.state < api.TaskState.READY:
         # Until the node is back, the stored state of its other tasks may be out of date.
         return list(dependencies.read(service.spec))
@@ -42,6 +120,7 @@ def blocking_dependencies(tx: ReadTx, service: api.Service, task: api.Task) -> l
         name
         for name, condition in dependencies.read(service.spec).items()
         if (dependency := _find_service(tx, name)) is not None
+        and not _is_migration_of(tx, service, dependency)
         and _delays_resume(tx, dependency, condition, task.node_id)
     ]
 
@@ -163,9 +242,7 @@ def _is_blocked(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
     """Return whether a new version waits for dependencies of its own, which may never end."""
     is_new = not TaskLabel.START_REASON.is_set(task)
     return (
-        is_new
-        and task.desired_state == api.TaskState.READY
-        and bool(unmet_dependencies(tx, service))
+        is_new and task.desired_state == api.TaskState.READY and bool(_unmet_for(tx, service, task))
     )
 
 
@@ -193,6 +270,11 @@ def may_be_running(tx: ReadTx, task: api.Task | None) -> bool:
     return node is not None and not nodes.is_down(node)
 
 
+def holds_slot(tx: ReadTx, task: api.Task | None) -> bool:
+    """Return whether the next task of the slot has to wait for this one to stop."""
+    return task is not None and (may_be_running(tx, task) or exclusive.may_be_running(tx, task))
+
+
 def removed_namesakes(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Task]:
     """Return the tasks that still run in this slot of a removed service with the same name."""
     if not tx.tasks.has(by.desired_state(api.TaskState.REMOVE)):
@@ -207,5 +289,5 @@ def removed_namesakes(tx: ReadTx, service: api.Service, task: api.Task) -> list[
         if other.service_id != task.service_id
         and other.service_annotations.name == name
         and tasks.belongs_to_service(other)
-        and may_be_running(tx, other)
+        and holds_slot(tx, other)
     ]

@@ -351,6 +351,8 @@ def starts_first(service: api.Service, occupants: Sequence[api.Task]) -> bool:
         return False
     if local_data.may_fill_node(service.spec):
         return False  # the new task would wait forever for the old one's place
+    if any(map(TaskLabel.EXCLUSIVE.is_set, occupants)):
+        return False
     versions = (options.of_service(service.spec), *map(options.of_task, occupants))
     return not any(map(data_locks.is_exclusive, versions))
 

@@ -20,7 +20,7 @@ from swarmd.api.scheduling import node_problems, pairs
 from swarmd.api.scheduling.engines import engine_of
 from swarmd.api.settings import options
 from swarmd.store import ReadTx
-from workers.manager.placement import fit, hosts, local_data, loss_policy
+from workers.manager.placement import exclusive, fit, hosts, local_data, loss_policy
 
 MAX_SKIPPED_NODES: Final = 16
 """The number of nodes that are skipped in a row before the restart policy applies."""
@@ -149,7 +149,9 @@ def wait_message(tx: ReadTx, task: api.Task, *, delay_passed: bool = False) -> s
     Such a task may still be running, and it continues when the node returns.
     """
     node, service = tx.nodes.get(task.node_id), tx.services.get(task.service_id)
-    if node is None or service is None or not nodes.is_down(node) or nodes.is_drained(node):
+    if node is None or service is None or not nodes.is_down(node):
+        return ""
+    if nodes.is_drained(node) and not exclusive.may_be_running(tx, task):
         return ""
     if not (tasks.is_wanted_job(task) and tasks.is_assigned(task)):
         return ""

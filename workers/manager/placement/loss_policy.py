@@ -10,6 +10,7 @@ from swarmd.api.lifecycle import node_loss
 from swarmd.api.settings import options
 from swarmd.api.settings.option_types import NodeLoss
 from swarmd.store import ReadTx, get_cluster
+from workers.manager.placement import exclusive
 
 _MAX_DEFAULT_PERIODS: Final = 3  # a shorter heartbeat period asks for faster replacement
 _RECONNECT_SECONDS: Final = 5.0
@@ -41,6 +42,9 @@ def reason_to_keep(
     is_standby = replaced is not None and tasks.is_wanted(replaced)
     if task.desired_state <= api.TaskState.READY or is_standby:
         return ""  # it was never allowed to start
+    if exclusive.may_be_running(tx, task):
+        end = "its lease expires" if node_loss.lease_seconds(task) else "is removed"
+        return f": outcome unknown until the node returns or {end}"
     if node_loss.lease_seconds(task):
         lease = tx.leases.get(node_loss.lease_id(service, task))
         if lease is not None and lease.task_id == task.id:

@@ -9,6 +9,7 @@ from swarmd.api import nodes, times
 from swarmd.errors import SwarmError
 from swarmd.store import WriteTx
 from workers.manager.ipam.address_pool import AddressPool
+from workers.manager.placement import exclusive
 from workers.manager.scheduler.node_info import NodeInfo, is_desired
 from workers.manager.scheduler.placement import Assignment
 
@@ -58,6 +59,7 @@ def assign(assignment: Assignment, exclusions: str, now: float, pool: AddressPoo
         current.node_id = node.id
         current.assigned_generic_resources.extend(generic)
         current.volumes.extend(volumes)
+        exclusive.mark(tx, current)
         if current.networks:
             pool.attach(tx, node.id, [attachment.network for attachment in current.networks])
         tx.tasks.update(current, reason=f"other nodes excluded: {exclusions}" if exclusions else "")

@@ -72,7 +72,7 @@ async def test_describe_skips_an_unreachable_engine(host) -> None:
     broken.describe_fails = UnavailableError("no answer")
     description = api.NodeDescription(hostname="h")
     await Engines([broken, host]).describe(description)
-    assert 1 == len(description.engine.plugins)
+    assert ["supervisor", "node.job-guard"] == [item.name for item in description.engine.plugins]
 
 
 def choose(*addresses: str, root: Path) -> Engines:

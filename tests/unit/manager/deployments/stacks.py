@@ -30,6 +30,13 @@ def migration(version):
     return result
 
 
+def report(version):
+    result = migration(version)
+    result.annotations.name = "report"
+    result.annotations.labels.update({labels.CRON: "@every 60s", **AFTER_MIGRATION})
+    return result
+
+
 def release(version, replicas=2):
     return migration(version), member("web", version, AFTER_MIGRATION, replicas=replicas)
 
@@ -56,7 +63,9 @@ class Stacks(Releases):
         self.started.add(key)
         if key in self.broken:
             return State.FAILED
-        is_done = task.desired_state == State.COMPLETE and key not in self.slow
+        is_done = (
+            task.desired_state == State.COMPLETE or key[0] == "migrate"
+        ) and key not in self.slow
         return State.COMPLETE if is_done else State.RUNNING
 
     async def start_leader(self):

@@ -51,7 +51,9 @@ async def test_failed_migration_ends_a_first_deployment(plane, rollback_on_failu
 async def test_deployment_is_rolled_back_if_its_migration_loses_its_node(plane):
     await plane.run(*release(1))
     plane.slow.add(("migrate", 2))
-    deployment = await plane.begin(*release(2), rollback_on_failure=True)
+    job, web = release(2)
+    job.annotations.labels["swarmd.node-loss"] = "replace"
+    deployment = await plane.begin(job, web, rollback_on_failure=True)
     await plane.wait(5)
     await plane.connect("b")
     await plane.disconnect("a")

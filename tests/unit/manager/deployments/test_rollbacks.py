@@ -33,7 +33,7 @@ async def test_plain_rollback_never_restores_a_failed_release(plane, name, autom
 async def test_failed_rollback_can_be_tried_again(plane):
     await plane.run(*release(1))
     await plane.run(*release(2))
-    plane.broken.add(("migrate", 1))
+    plane.broken.add(("web", 1))
     assert Deployment.FAILED == (await plane.run(**ROLLBACK)).state
     assert Deployment.FAILED == (await plane.run(**ROLLBACK, revision=1)).state
     plane.broken.clear()

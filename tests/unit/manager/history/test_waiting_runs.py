@@ -40,13 +40,18 @@ async def test_waiting_run_of_a_failed_release_never_starts(plane, mode, success
 
     plane.behaviour = behaviour
     await deploy(plane, 1, mode)
-    await deploy(plane, 2, mode)
+    # Only a run that waits for something other than a migration cannot use the previous release.
+    context, report = client(token=str(2), deploys_stack=True), job("report", 2, mode)
+    report.annotations.labels[labels.DEPENDS_ON] = "migrate=healthy"
+    await plane.apply(job("migrate", 2), context)
+    await plane.apply(report, context)
     await plane.wait(65)
     assert [State.READY] == [task.desired_state for task in plane.tasks(plane.service("report"))]
     if successor == 1:
         await plane.restore_stack()
     else:
-        await plane.apply(job("report", 3, mode))
+        report.task.container.dir = "/v3"
+        await plane.apply(report)
         await plane.apply(job("migrate", 3))
     assert [successor] == started
     assert 1 == services.job_iteration(plane.service("report"))
