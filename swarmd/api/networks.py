@@ -11,6 +11,8 @@ NODES: Final = "swarmd"
 """The name of swarmd's overlay driver, and of the plugin that advertises it."""
 OVERLAY_DRIVERS: Final = frozenset({OVERLAY, NODES})
 """The drivers of networks that span nodes."""
+SOCKET_ADVICE: Final = "through swarmd's socket on its host (see `swarmctl context`)"
+"""How to run a standalone container on a network of swarmd's driver."""
 PROVIDER_NAMES: Final = {NODES: "swarmd nodes", OVERLAY: "Docker Engines"}
 CARRIER: Final = "swarmd.carrier"
 """The driver option that selects swarmd's or Docker Engine's overlay implementation."""

@@ -14,6 +14,7 @@ from typing import Final
 import click
 
 from swarmd import api
+from swarmd.api.conditions import TaskLabel
 from swarmd.api.protos.import_plan_pb2 import ImportPlan, ImportPlanRequest
 from swarmd.cli.failures import report_failures
 from swarmd.cli.options import CONFIG_OPTION, Directory, Socket
@@ -21,7 +22,7 @@ from swarmd.cli.unlock import prompt_for_key
 from swarmd.config import DEFAULT_STATE_DIR
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.launcher import python_command
-from swarmd.migration import placement
+from swarmd.migration import docker_volumes, placement
 from swarmd.migration.adaptation import adapt
 from swarmd.migration.live_manager import read_live_manager
 from swarmd.migration.new_state import create_state_dir, require_empty
@@ -104,16 +105,25 @@ def import_swarm(
             cluster = asyncio.run(
                 read_live_manager(from_socket, secrets, time.time(), SystemRandom())
             )
-        _import(cluster, into, dry_run=dry_run, confirmed=yes)
+        _import(cluster, source, into, dry_run=dry_run, confirmed=yes)
 
 
-def _import(cluster: SourceCluster, into: StateDir, *, dry_run: bool, confirmed: bool) -> None:
+def _import(
+    cluster: SourceCluster, source: Path | None, into: StateDir, *, dry_run: bool, confirmed: bool
+) -> None:
     node_id = cluster.certificates.identity.node_id
     adapted = adapt(cluster.store, node_id, cluster.location, time.time())
     plan = _plan(
         ImportPlanRequest(store=adapted.store, node_id=node_id, has_engines=cluster.has_engines)
     )
     problems = list(placement.find_problems(plan))
+    at_risk = []
+    if source is not None:
+        root = source.absolute().parent
+        stopped = {task.id for task in adapted.store.tasks if TaskLabel.HOST.is_set(task)}
+        replaced = [task for task in cluster.store.tasks if task.id in stopped]
+        problems += docker_volumes.find_losses(root, replaced)
+        at_risk = docker_volumes.find_losses(root, adapted.store.tasks)
     if dry_run:
         try:
             require_empty(into)
@@ -128,6 +138,7 @@ def _import(cluster: SourceCluster, into: StateDir, *, dry_run: bool, confirmed:
     )
     _show("changed by the import:", [*cluster.notes, *adapted.notes, *plan.notes])
     _show("services:", list(placement.describe(plan, node_id)))
+    _show("when the workers are migrated:", at_risk)
     _show("problems:", problems)
     if dry_run:
         return

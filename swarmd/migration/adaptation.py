@@ -176,7 +176,8 @@ def _attachment_notes(store: api.StoreSnapshot, node_id: str) -> Iterator[Import
         if task.node_id == node_id and task.spec.HasField("attachment"):
             yield ImportNote(
                 f"container {task.spec.attachment.container_id[:12]}",
-                "has no service and loses its overlay network: create it again afterwards",
+                "has no service and loses its overlay network: create it again after the"
+                f" migration, {networks.SOCKET_ADVICE}",
             )
 
 

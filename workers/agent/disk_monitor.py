@@ -2,7 +2,7 @@
 
 import asyncio
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
@@ -31,12 +31,19 @@ def is_low(free: int, total: int, limit: int, *, was_low: bool) -> bool:
 
 
 class DiskMonitor:
-    """A periodic check of the file systems of the state directory and the apps directory."""
+    """A periodic check of the file systems of the state, apps and Docker directories."""
 
-    def __init__(self, state_dir: StateDir, problems: Problems, clock: Clock) -> None:
+    def __init__(
+        self,
+        state_dir: StateDir,
+        problems: Problems,
+        clock: Clock,
+        docker_directories: Callable[[], list[Path]] = list,
+    ) -> None:
         # Each of these may be a mount point.
         self._state = (state_dir.root, state_dir.tasks, state_dir.store.parent, state_dir.etcd)
         self._apps = ArtifactDirs(state_dir).root
+        self._docker_directories = docker_directories
         self._problems = problems
         self._clock = clock
         self._low: list[tuple[Path, str]] = []
@@ -61,11 +68,11 @@ class DiskMonitor:
     def _check(self) -> str:
         """Update the list of shortages, and return an error if the state cannot be written."""
         low, suspects = [], []
-        for path, usage in _file_systems((*self._state, self._apps)):
+        for path, usage in _file_systems((*self._state, self._apps, *self._docker_directories())):
             shortages = self._shortages(path, usage)
             low += shortages
             # Only a write shows whether root can still use reserved blocks.
-            if path != self._apps and (shortages or usage.f_flag & os.ST_RDONLY):
+            if path in self._state and (shortages or usage.f_flag & os.ST_RDONLY):
                 suspects.append(path)
         self._low = low
         return write_error(suspects)

@@ -74,8 +74,8 @@ class NodeHost:
     def encryption(self, node_id: str) -> Encryption:
         return Encryption(node_id, self.state_dir.wireguard_key)
 
-    def disk_monitor(self, problems: Problems, clock: Clock) -> DiskMonitor:
-        return DiskMonitor(self.state_dir, problems, clock)
+    def disk_monitor(self, problems: Problems, clock: Clock, engines: Engines) -> DiskMonitor:
+        return DiskMonitor(self.state_dir, problems, clock, engines.image_directories)
 
 
 class Runtime:
@@ -106,9 +106,8 @@ class Runtime:
         self._shares_store = os.path.exists(state_dir.quorum)  # noqa: PTH110 - never raises
         self._stop_requested = asyncio.Event()
         self._volumes = VolumeSet(Drivers(config.csi_plugin), state_dir.volumes, clock, rng)
-        self._artifacts = ArtifactCache(
-            ArtifactDirs(state_dir), Managers(dial, remotes, clock), clock
-        )
+        self._managers = Managers(dial, remotes, clock)
+        self._artifacts = ArtifactCache(ArtifactDirs(state_dir), self._managers, clock)
         self.discovery = Discovery(clock, rng, remotes.address_of)
         self.routing = Routing(node_id, self.discovery, state_dir, host.network, clock)
         self._networks = OverlayDriver(
@@ -122,7 +121,7 @@ class Runtime:
             data_path=config.data_path_addr,
         )
         self._mesh = RoutingMesh(self.routing, host.network, clock)
-        self._disk_monitor = host.disk_monitor(problems, clock)
+        self._disk_monitor = host.disk_monitor(problems, clock, engines)
         self.log_archive = LogArchive(state_dir.retained_logs, config.max_retained_log_bytes, clock)
         self.reporter = Reporter(clock, rng)
         self.tasks = TaskSet(
@@ -205,6 +204,7 @@ class Runtime:
                 group.create_task(self._mesh.run())
                 group.create_task(self.log_archive.run(tasks.assigned))
                 group.create_task(self._artifacts.run(tasks.live, links))
+                group.create_task(self._engines.clean_images(self._managers.unused_images))
                 group.create_task(links.run(tasks.changes()))
                 group.create_task(self._stop_tasks_on_request(agent))
                 group.create_task(status.run(clock))

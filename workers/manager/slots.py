@@ -12,7 +12,7 @@ from itertools import count, islice
 from swarmd import api
 from swarmd.api import conditions, services, tasks
 from swarmd.api.scheduling import pairs
-from swarmd.store import ReadTx, by
+from swarmd.store import ReadTx, WriteTx, by
 from workers.manager import task_order
 
 Slot = list[api.Task]
@@ -37,6 +37,20 @@ def on_host(tx: ReadTx, node_id: str) -> list[api.Task]:
     partner_id = pairs.partner_id(tx.nodes.get(node_id))
     found = tx.tasks.find(by.node(node_id))
     return found + tx.tasks.find(by.node(partner_id)) if partner_id else found
+
+
+def pass_to_partner(tx: WriteTx, node: api.Node) -> None:
+    """Give a node's partner the finished tasks that keep global services from running again."""
+    if tx.nodes.get(partner_id := pairs.partner_id(node)) is None:
+        return
+    for service in filter(services.is_global, tx.services.find()):
+        if not (slot := find(tx, service.id, node.id)):
+            continue
+        last = tx.tasks.copy(newest(slot).id)
+        has_exited = tasks.is_terminal(last) and last.status.state != api.TaskState.ORPHANED
+        if has_exited and last.node_id == node.id:
+            last.node_id = partner_id
+            tx.tasks.update(last)
 
 
 def of(tx: ReadTx, service: api.Service, task: api.Task) -> Slot:

@@ -407,6 +407,7 @@ class ListRetainedRequest(_message.Message):
 
     NAMES_FIELD_NUMBER: _builtins.int
     LINKS_FIELD_NUMBER: _builtins.int
+    IMAGES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Digests and release names."""
@@ -415,15 +416,20 @@ class ListRetainedRequest(_message.Message):
     def links(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """The release that the node links to, by the name of a service that is not running there."""
 
+    @_builtins.property
+    def images(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The digests, IDs and qualified tags of container images."""
+
     def __init__(
         self,
         *,
         names: _abc.Iterable[_builtins.str] | None = ...,
         links: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        images: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["links", b"links", "names", b"names"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["images", b"images", "links", b"links", "names", b"names"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -435,21 +441,27 @@ class ListRetainedResponse(_message.Message):
 
     NAMES_FIELD_NUMBER: _builtins.int
     OBSOLETE_LINKS_FIELD_NUMBER: _builtins.int
+    UNUSED_IMAGES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def obsolete_links(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The services in `links` that were removed, or that now run another release elsewhere."""
 
+    @_builtins.property
+    def unused_images(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Those of `images` that the node may remove. Managers before 0.5.0 return none."""
+
     def __init__(
         self,
         *,
         names: _abc.Iterable[_builtins.str] | None = ...,
         obsolete_links: _abc.Iterable[_builtins.str] | None = ...,
+        unused_images: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "obsolete_links", b"obsolete_links"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "obsolete_links", b"obsolete_links", "unused_images", b"unused_images"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

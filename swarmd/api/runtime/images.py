@@ -67,6 +67,13 @@ def pinned(text: str, digest: str) -> str:
     return f"{name}{'' if has_tag else ':latest'}@{digest}"
 
 
+def identifier(text: str) -> str:
+    """Return the same text for all spellings of a reference: its digest, ID or qualified tag."""
+    selector = text.rpartition("@")[2].removeprefix("sha256:")
+    name = None if is_pinned(text) else image_name(selector)
+    return f"{name.domain}/{name.path}:{name.tag}" if name else selector
+
+
 def _parse(text: str) -> re.Match[str] | None:
     if len(text) > _MAX_REFERENCE_LENGTH or _ID.fullmatch(text):
         return None

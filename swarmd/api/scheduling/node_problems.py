@@ -13,6 +13,8 @@ from swarmd.api import nodes
 from swarmd.api.scheduling.engines import EngineKind
 
 PLUGIN: Final = "Problem"
+PENDING_RESTART: Final = "PendingRestart"
+"""The entry with the version of supervisord's plugin, if it is not the agent's. It is only shown."""
 MAX_MESSAGE_LENGTH: Final = 300
 
 
@@ -85,8 +87,13 @@ def of(node: api.Node) -> dict[ProblemKind, str]:
 
 
 def summaries(node: api.Node) -> list[str]:
-    """Return a line for each of the node's problems."""
-    return [f"{kind}: {message}" for kind, message in of(node).items()]
+    """Return a line for each of the node's problems, and for a pending restart of supervisord."""
+    lines = [f"{kind}: {message}" for kind, message in of(node).items()]
+    return lines + [
+        f"restart pending: supervisord runs the plugin of swarmd {clean(plugin.name)}"
+        for plugin in node.description.engine.plugins
+        if plugin.type == PENDING_RESTART and not nodes.is_down(node)
+    ]
 
 
 def is_degraded(node: api.Node) -> bool:

@@ -141,6 +141,12 @@ class ClusterSettings:
         default="enabled",
         if_invalid=False,
     )
+    image_cleanup: bool = _setting(  # needs no feature: with an older leader, nothing is removed
+        OptionType("enabled|disabled", _parse_enabled),
+        "Whether nodes remove the images that they pulled once no container or revision uses them",
+        default="enabled",
+        if_invalid=False,
+    )
     mass_failure_threshold: int = _setting(
         OptionType("PERCENT", _parse_percent),
         "Pause rescheduling if more than this share of the nodes fails at once; 100 never pauses",

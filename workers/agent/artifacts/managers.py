@@ -1,4 +1,4 @@
-"""The calls that the artifact cache makes to managers."""
+"""The calls that the artifact cache and the image cleanup make to managers."""
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping
@@ -8,7 +8,11 @@ from typing import Any, Final
 
 from grpc import aio
 
-from swarmd.api.protos.artifacts_pb2 import DownloadRequest, ListRetainedRequest
+from swarmd.api.protos.artifacts_pb2 import (
+    DownloadRequest,
+    ListRetainedRequest,
+    ListRetainedResponse,
+)
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactRetentionStub, ArtifactsStub
 from swarmd.artifacts import limits
 from swarmd.artifacts.incoming import IncomingFile
@@ -41,12 +45,22 @@ class Managers:
         self, names: Collection[str], links: Mapping[str, str]
     ) -> tuple[set[str], set[str]]:
         """Return the entries that revisions need and the obsolete links, or raise SwarmError."""
-        request = ListRetainedRequest(names=names, links=links)
+        response = await self._list_retained(ListRetainedRequest(names=names, links=links))
+        return set(response.names), set(response.obsolete_links)
+
+    async def unused_images(self, identifiers: set[str]) -> set[str]:
+        """Return the images that may be removed, or raise SwarmError."""
+        response = await self._list_retained(ListRetainedRequest(images=identifiers))
+        return set(response.unused_images)
+
+    async def _list_retained(self, request: ListRetainedRequest) -> ListRetainedResponse:
         try:
             async with self._dial(self._remotes.select().addr) as channel:
                 stub: Any = ArtifactRetentionStub(channel)
-                response = await stub.ListRetained(request, timeout=_CALL_SECONDS)
-                return set(response.names), set(response.obsolete_links)
+                response: ListRetainedResponse = await stub.ListRetained(
+                    request, timeout=_CALL_SECONDS
+                )
+                return response
         except aio.AioRpcError as error:
             raise from_rpc_error(error) from error
 

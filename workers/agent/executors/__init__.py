@@ -190,3 +190,18 @@ class SweepsOrphans(Protocol):
 
     def adopt(self, task_ids: Iterable[str]) -> None:
         """Declare all existing tasks, and remove any other task of this node from the engine."""
+
+
+FindUnusedImages = Callable[[set[str]], Awaitable[set[str]]]
+"""Selects the image identifiers that the cluster does not need, or raises SwarmError."""
+
+
+@runtime_checkable
+class StoresImages(Protocol):
+    """An executor whose engine keeps images on a disk."""
+
+    def image_directories(self) -> list[Path]:
+        """Return the directories of this host in which the engine stores images and volumes."""
+
+    async def clean_images(self, find_unused: FindUnusedImages) -> None:
+        """Remove the unused images that this node has pulled, until cancelled."""

@@ -18,7 +18,14 @@ from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import StateDir
-from workers.agent.executors import Controller, Dependencies, Executor, SweepsOrphans
+from workers.agent.executors import (
+    Controller,
+    Dependencies,
+    Executor,
+    FindUnusedImages,
+    StoresImages,
+    SweepsOrphans,
+)
 from workers.agent.executors.docker import ownership
 from workers.agent.executors.errors import RejectedError
 from workers.agent.problems import Problems
@@ -43,6 +50,7 @@ class Engines:
 
     def __init__(self, executors: Sequence[Executor]) -> None:
         self._executors = executors
+        self._image_stores = [item for item in executors if isinstance(item, StoresImages)]
 
     @property
     def names(self) -> list[str]:
@@ -88,6 +96,16 @@ class Engines:
         for executor in self._executors:
             if isinstance(executor, SweepsOrphans):
                 executor.adopt(task_ids)
+
+    def image_directories(self) -> list[Path]:
+        """Return the directories in which the engines store images and volumes."""
+        return [path for store in self._image_stores for path in store.image_directories()]
+
+    async def clean_images(self, find_unused: FindUnusedImages) -> None:
+        """Remove unused images from the engines that have any, until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            for store in self._image_stores:
+                group.create_task(store.clean_images(find_unused))
 
     def url_of(self, task: api.Task) -> str:
         """Return the URL of the socket of the task's engine, or "" if it is not known."""

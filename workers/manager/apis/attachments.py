@@ -96,7 +96,8 @@ def _check_driver(network: api.Network, node: api.Node) -> None:
             raise PermissionDeniedError(f"network {name} is available only on Docker Engine nodes")
     elif not is_swarmd_node:
         raise PermissionDeniedError(
-            f"network {name} uses swarmd's overlay driver, which this node does not support"
+            f"network {name} uses swarmd's overlay driver, which this node does not support:"
+            f" run the container {networks.SOCKET_ADVICE}"
         )
     elif not networks.can_attach(node, network):
         raise PermissionDeniedError(f"network {name} is encrypted, but this node has no WireGuard")

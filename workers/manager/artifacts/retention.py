@@ -1,6 +1,6 @@
-"""Determine which artifacts are still needed."""
+"""Determine which artifacts and container images are still needed."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from swarmd import api
@@ -8,9 +8,11 @@ from swarmd.api import tasks
 from swarmd.api.protos.artifacts_pb2 import ListRetainedRequest, ListRetainedResponse, UploadStatus
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactRetentionServicer
 from swarmd.api.releases import artifacts
+from swarmd.api.runtime import images
 from swarmd.concurrency import iter_cooperatively
 from swarmd.errors import NotLeaderError
 from swarmd.store import ReadTx, Store, by
+from workers.manager import cluster_settings
 from workers.manager.history import retained_specs
 
 
@@ -26,13 +28,27 @@ class RetentionApi(ArtifactRetentionServicer):
         if not self._store.lease.held:
             raise NotLeaderError
         tx = self._store.view()
-        retained = await retained_names(tx)
+        retained = await retained_names(tx) if request.names else set()
         return ListRetainedResponse(
             names=[name for name in request.names if name in retained],
             obsolete_links=[
                 name for name, to in request.links.items() if _is_obsolete(tx, name, to)
             ],
+            unused_images=await _unused_images(tx, request.images),
         )
+
+
+async def _unused_images(tx: ReadTx, identifiers: Sequence[str]) -> list[str]:
+    """Return the images that no retained revision or unfinished task uses."""
+    if not identifiers or not cluster_settings.read(tx).image_cleanup:
+        return []
+    specs, all_tasks = list(retained_specs(tx)), tx.tasks.find()
+    names = {spec.task.container.image async for spec in iter_cooperatively(specs)}
+    async for task in iter_cooperatively(all_tasks):
+        if not tasks.is_terminal(task):
+            names.add(task.spec.container.image)
+    used = {images.identifier(name) async for name in iter_cooperatively(names)}
+    return [identifier for identifier in identifiers if identifier not in used]
 
 
 def _is_obsolete(tx: ReadTx, service_name: str, release_name: str) -> bool:

@@ -12,6 +12,7 @@ from swarmd.api.settings import option_support
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.rpc.forward import FORCE
 from swarmd.store import ReadTx, WriteTx, by, get_cluster
+from workers.manager import slots
 from workers.manager.control import filters
 from workers.manager.control.clusters import prune_blacklist
 from workers.manager.control.handlers import (
@@ -90,6 +91,7 @@ class Nodes(Handlers):
             _revoke_certificate(tx, node, self._clock.now())
             for task in _unfinished_tasks(tx, node.id):
                 orphan(tx, task.id)
+            slots.pass_to_partner(tx, node)
             tx.nodes.delete(node.id)
 
         def orphan(tx: WriteTx, task_id: str) -> None:

@@ -36,7 +36,7 @@ def move(tx: WriteTx, network_ids: Sequence[str], driver: str) -> list[str]:
     for service in affected:
         if all(map(networks.is_ingress, _deciding_networks(tx, service).values())):
             _switch_ingress(tx, service.id, driver)
-    risks = list(_standalone_containers(tx, moving.values()))
+    risks = list(_standalone_containers(tx, moving.values(), driver))
     if any(networks.has_ingress_port(service.spec) for service in affected):
         risks += _closed_hosts(tx, driver)
     return risks
@@ -92,14 +92,17 @@ def _switch_ingress(tx: WriteTx, service_id: str, driver: str) -> None:
     tx.services.update(service)
 
 
-def _standalone_containers(tx: ReadTx, moving: Collection[api.Network]) -> Iterator[str]:
+def _standalone_containers(
+    tx: ReadTx, moving: Collection[api.Network], driver: str
+) -> Iterator[str]:
+    socket = networks.SOCKET_ADVICE if driver == networks.NODES else "through Docker's own socket"
     for network in moving:
         for task in tx.tasks.find(by.referenced_network(network.id)):
             if task.spec.HasField("attachment") and not tasks.is_terminal(task):
                 yield (
                     f"container {task.spec.attachment.container_id[:12]} would be cut off from"
                     f" network {network.spec.annotations.name}: remove it, and create it again"
-                    " after the move"
+                    f" after the move, {socket}"
                 )
 
 

@@ -6,6 +6,7 @@ from random import Random
 from swarmd import api
 from swarmd.api import nodes, services, tasks, volumes
 from swarmd.api.protos.maintenance_pb2 import TaskChange, TransferResponse
+from swarmd.api.runtime import anonymous_volumes
 from swarmd.api.scheduling import pairs
 from swarmd.clock import Clock
 from swarmd.store import ReadTx, Store, WriteTx
@@ -61,6 +62,10 @@ def _find_risks(tx: ReadTx, old: api.Task, new: api.Task) -> Iterator[str]:
             yield f"service {name} would leave {data[0]} on {hostname}: check its constraints"
         elif any(".Node.ID" in source for source in data):
             yield f"service {name} would get an empty volume: replace .Node.ID in the volume's name"
+    reporter = tx.nodes.get(pairs.partner_id(node)) if nodes.is_foreign(node) else node
+    reported = anonymous_volumes.reported(reporter, service.id)
+    if loss := anonymous_volumes.describe_loss(old.spec, reported):
+        yield f"service {name} {loss}"
     if not nodes.is_ready(node):
         yield f"the tasks of {hostname} could run twice: wait until node {node.id} is ready"
     if services.is_job(service):

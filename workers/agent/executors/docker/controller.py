@@ -21,7 +21,6 @@ from workers.agent.executors import Dependencies
 from workers.agent.executors.docker import (
     container,
     exec_process,
-    images,
     mounts,
     outages,
     output,
@@ -38,6 +37,7 @@ from workers.agent.executors.docker.files import TaskFiles
 from workers.agent.executors.docker.networks import BridgeNetworks
 from workers.agent.executors.docker.outages import Progress
 from workers.agent.executors.docker.processes import ContainerProcesses
+from workers.agent.executors.docker.pulled_images import PulledImages
 from workers.agent.executors.docker.requirements import EngineFeatures
 from workers.agent.executors.docker.run_markers import RunMarker, run_id
 from workers.agent.executors.docker.state import ContainerState
@@ -73,6 +73,7 @@ class ControllerContext:
     dirs: TaskDirs
     processes: ContainerProcesses
     path_calls: PathCalls
+    images: PulledImages
     owner: str
     clock: Clock
     node: Callable[[], api.Node]
@@ -290,11 +291,11 @@ class DockerController:
         if paths := mounts.host_paths(spec, self._dependencies.volumes):
             await self._calls.run(probe, paths)  # A container that waits for one cannot be removed.
         if not (await self._exists() and await self._reuse_container(spec)):
-            await images.ensure(self._engine, spec)
-            with self._context.networks.reserve(self._dependencies.networks):
-                for network in self._dependencies.networks:
-                    await self._context.networks.ensure(network)
-                await self._create(spec)
+            async with self._context.images.provide(spec):
+                with self._context.networks.reserve(self._dependencies.networks):
+                    for network in self._dependencies.networks:
+                        await self._context.networks.ensure(network)
+                    await self._create(spec)
         if self._dependencies.networks:
             await self._context.networks.connect(self._name, self._dependencies.networks)
         await self._dns.prepare(spec)

@@ -10,6 +10,7 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from swarmd import api
+from swarmd.api.runtime import anonymous_volumes
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock
@@ -20,7 +21,7 @@ from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
-from workers.agent.executors import Dependencies
+from workers.agent.executors import Dependencies, FindUnusedImages
 from workers.agent.executors.docker import container, description, ownership, requirements
 from workers.agent.executors.docker.attachment import AttachmentController
 from workers.agent.executors.docker.cluster_socket import ClusterSockets, find_engine_api
@@ -31,6 +32,7 @@ from workers.agent.executors.docker.errors import PARSE_ERRORS, describe_invalid
 from workers.agent.executors.docker.files import TaskFiles
 from workers.agent.executors.docker.networks import BridgeNetworks
 from workers.agent.executors.docker.processes import ContainerProcesses
+from workers.agent.executors.docker.pulled_images import PulledImages
 from workers.agent.executors.docker.requirements import EngineFeatures
 from workers.agent.executors.docker.restart_guard import RestartGuard
 from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
@@ -41,6 +43,7 @@ from workers.common.reconcile import ReconcileLoop
 log = get_logger(__name__)
 
 _DESCRIBE_SECONDS: Final = 2.0  # A slow engine must not delay the node's registration.
+_CONTAINERD_ROOT: Final = Path("/var/lib/containerd")  # The engine does not report it.
 
 
 class DockerExecutor:
@@ -79,6 +82,7 @@ class DockerExecutor:
         abandoned = state_dir.container_owner.with_name("containers-abandoned")
         self._restart_guard = RestartGuard(self._engine, abandoned, clock)
         self._networks = BridgeNetworks(self._engine, self._owner)
+        self.images = PulledImages(self._engine, state_dir, self._problems, clock)
         engine_api = find_engine_api(config) if config and self._is_local else None
         self._context = ControllerContext(
             engine=self._engine,
@@ -89,6 +93,7 @@ class DockerExecutor:
             dirs=TaskDirs(state_dir),
             processes=ContainerProcesses(state_dir, address),
             path_calls=PathCalls(clock),
+            images=self.images,
             owner=self._owner,
             clock=clock,
             node=lambda: self._node,
@@ -112,6 +117,10 @@ class DockerExecutor:
             async with time_limit(None if cached is None else _DESCRIBE_SECONDS):
                 info = await self._engine.call(lambda client: client.info())
                 addition = description.from_info(info, await self._managed_plugins())
+                if (info.get("Swarm") or {}).get("NodeID"):
+                    labeled = await self._containers(anonymous_volumes.SERVICE_LABEL)
+                    running = (item for item in labeled if item["State"] == "running")
+                    anonymous_volumes.describe(addition, running)
         except (ExecutorError, TimeoutError):
             if cached is None:
                 raise
@@ -145,6 +154,17 @@ class DockerExecutor:
         self._known.update(task_ids)
         self._may_sweep.set()
 
+    def image_directories(self) -> list[Path]:
+        info = self._engine.info
+        if not self._is_local or not info.get("DockerRootDir"):
+            return []
+        root = Path(info["DockerRootDir"])
+        uses_containerd = "io.containerd.snapshotter" in str(info.get("DriverStatus"))
+        return [root, root / "volumes", *([_CONTAINERD_ROOT] if uses_containerd else [])]
+
+    async def clean_images(self, find_unused: FindUnusedImages) -> None:
+        await self.images.run(find_unused)
+
     def _expect_engine(self) -> None:
         self._is_expected = True
         self._report_outage()
@@ -155,6 +175,7 @@ class DockerExecutor:
 
     def _on_remove(self, task_id: str) -> None:
         self._known.discard(task_id)
+        self.images.wake()
         self._on_reset(task_id)
 
     def _on_reset(self, task_id: str) -> None:
@@ -186,10 +207,7 @@ class DockerExecutor:
         They are listed before the known tasks are checked, so a task that is created concurrently
         is either known or not listed.
         """
-        label = f"{container.OWNER_LABEL}={self._owner}"
-        containers = await self._engine.call(
-            lambda client: client.containers(all=True, filters={"label": [label]})
-        )
+        containers = await self._containers(f"{container.OWNER_LABEL}={self._owner}")
         tasks_with_files = await asyncio.to_thread(self._files.task_ids)
         errors = []
         for summary in containers:
@@ -203,6 +221,11 @@ class DockerExecutor:
         await self._networks.prune()
         if errors:
             raise errors[0]
+
+    async def _containers(self, label: str) -> list[dict[str, Any]]:
+        return await self._engine.call(
+            lambda client: client.containers(all=True, filters={"label": [label]})
+        )
 
     async def _remove_orphan(self, container_id: str, name: str) -> None:
         if not self._sweeps.error:

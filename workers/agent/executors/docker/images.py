@@ -13,10 +13,10 @@ from typing import Any, Final
 
 from docker.utils import parse_repository_tag
 
-from swarmd import api, registry_login
+from swarmd import registry_login
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
-from workers.agent.executors.docker.container import full_name, is_image_id
+from workers.agent.executors.docker.container import is_image_id
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.stream import json_lines
 from workers.agent.executors.errors import (
@@ -31,15 +31,17 @@ log = get_logger(__name__)
 _OFFLINE: Final = "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE"  # The same variable as in Docker Engine.
 
 
-async def ensure(engine: Engine, spec: api.ContainerSpec) -> None:
-    """Pull the spec's image if necessary. Raise RejectedError if it is unavailable."""
-    image = full_name(spec.image)
+async def needs_pull(engine: Engine, image: str) -> bool:
+    """Return False if pulls are disabled, or if a pull could not change the image."""
     if is_image_id(image) or os.environ.get(_OFFLINE) == "1":
-        return
-    if "@" in image and await _exists_locally(engine, image):
-        return
+        return False
+    return not ("@" in image and await _exists_locally(engine, image))
+
+
+async def pull(engine: Engine, image: str, registry_auth: str) -> bool:
+    """Pull an image, and return False if a local copy is used. Raise RejectedError without one."""
     try:
-        await _pull(engine, image, spec.pull_options.registry_auth)
+        await _pull(engine, image, registry_auth)
     except TemporaryError:
         raise
     except ExecutorError as error:
@@ -48,6 +50,8 @@ async def ensure(engine: Engine, spec: api.ContainerSpec) -> None:
         log.warning(
             "cannot pull the image: using the local copy", extra=fields(image=image, reason=error)
         )
+        return False
+    return True
 
 
 async def _exists_locally(engine: Engine, image: str) -> bool:

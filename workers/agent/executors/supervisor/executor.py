@@ -9,8 +9,9 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
+import swarmd
 from swarmd import api
-from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.api.scheduling.node_problems import PENDING_RESTART, ProblemKind
 from swarmd.clock import Clock
 from swarmd.concurrency import time_limit
 from swarmd.config import NodeConfig
@@ -131,6 +132,8 @@ class SupervisorExecutor:
             return
         description.engine.plugins.add(type="Engine", name="supervisor")
         self._sandbox_host.describe(description)
+        if (version := self._link.plugin.version) != swarmd.__version__:
+            description.engine.plugins.add(type=PENDING_RESTART, name=version)
         if self._link.info and not description.engine.engine_version:
             description.engine.engine_version = self._link.info.version
 
