@@ -15,6 +15,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import tarfile
 import tempfile
 import time
@@ -222,6 +223,21 @@ def docker_daemon(*options: str, live_restore: bool = True) -> Iterator[Dockerd]
     finally:
         daemon.close()
         shutil.rmtree(root, ignore_errors=True)
+
+
+@contextlib.contextmanager
+def registry(daemon: Dockerd, port: int, *args: str) -> Iterator[str]:
+    """Run a registry and yield the reference of its image."""
+    script = str(Path(__file__).with_name("docker_registry.py"))
+    process = daemon.start_in_network(sys.executable, script, str(port), *args)
+    assert process.stdout is not None
+    try:
+        assert "listening\n" == process.stdout.readline()
+        yield f"127.0.0.1:{port}/app:v1"
+    finally:
+        process.kill()
+        process.wait()
+        process.stdout.close()
 
 
 def busybox_tar() -> bytes:

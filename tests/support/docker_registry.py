@@ -4,6 +4,7 @@ Run it in a Docker Engine's network namespace:
 
 python docker_registry.py <port> [<user>:<password>]       prints a line once it is listening
 python docker_registry.py <port> hangs                     accepts connections but never responds
+python docker_registry.py <port> unique                    serves an image that no other port has
 """
 
 import base64
@@ -113,7 +114,9 @@ class Registry(http.server.BaseHTTPRequestHandler):
 def main() -> None:
     port, *args = sys.argv[1:]
     Registry.hangs = args == ["hangs"]
-    if args and not Registry.hangs:
+    if args == ["unique"]:
+        Registry.manifest, Registry.blobs = build_image(port)
+    elif args and not Registry.hangs:
         Registry.authorization = f"Basic {base64.b64encode(args[0].encode()).decode()}"
     server = http.server.ThreadingHTTPServer(("127.0.0.1", int(port)), Registry)
     sys.stdout.write("listening\n")

@@ -14,7 +14,7 @@ from swarmd.api.scheduling.engines import EngineKind
 
 PLUGIN: Final = "Problem"
 PENDING_RESTART: Final = "PendingRestart"
-"""The entry with the version of supervisord's plugin, if it is not the agent's. It is only shown."""
+"""The entry with the version of supervisord's plugin, if it is not the agent's. Not a fault."""
 MAX_MESSAGE_LENGTH: Final = 300
 
 

@@ -10,6 +10,19 @@ from tests.support.sandbox import SECONDS, ctl
 
 pytestmark = pytest.mark.timeout(240)
 
+STACK = """
+services:
+  db:
+    image: %s
+    command: sleep 1000
+    stop_signal: KILL
+    networks: [host]
+    volumes: ["rows:/data"]
+    deploy: {placement: {constraints: [node.hostname==%s]}}
+networks: {host: {external: true}}
+volumes: {rows: {}}
+"""
+
 
 @pytest.fixture
 def cluster(dockerd):
@@ -25,7 +38,7 @@ def cluster(dockerd):
             yield manager, worker, docker
 
 
-def test_replica_returns_to_its_volume(cluster):
+def test_replica_returns_to_its_volume(cluster, tmp_path):
     manager, worker, docker = cluster
 
     def files():
@@ -52,9 +65,26 @@ def test_replica_returns_to_its_volume(cluster):
     worker.start()
     assert [b"row"] == files()
 
+    ctl(manager, "node", "pause", "two")  # so that the scheduler would choose the other node
+    ctl(manager, "service", "scale", "--detach", "db=0")
+    wait(lambda: not manager.tasks(), "the history to be deleted", SECONDS)
+    ctl(manager, "service", "scale", "--detach", "db=1")
+    wait(is_waiting, "the replica to wait for its paused node", SECONDS)
+    ctl(manager, "node", "activate", "two")
+    assert [b"row"] == files()
+
     notice = "its data (rows) stays behind on two"
     assert notice not in ctl(manager, "explain", "db")
     assert notice in ctl(manager, "plan", "--drain", "two")
     ctl(manager, "node", "drain", "--wait", "two")
     wait(lambda: notice in ctl(manager, "explain", "db"), "the journal entry")
+    manager.remove_service(manager.tasks()[0].service_id)
+
+    def deploy(hostname, *flags):
+        (file := tmp_path / "stack.yml").write_text(STACK % (IMAGE, hostname))
+        return ctl(manager, "stack", "deploy", "-c", str(file), *flags, "shop")
+
+    deploy("one", "--detach")
+    wait(manager.running, "the stack", SECONDS)
+    assert "shop_db.1: its data (shop_rows) stays behind on one" in deploy("two", "--dry-run")
     manager.remove_service(manager.tasks()[0].service_id)

@@ -1,36 +1,19 @@
 """Tests for image pulls: authentication, errors and registry outages."""
 
 import asyncio
-import contextlib
 import json
-import sys
 from base64 import b64encode
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.support import docker_registry
-from tests.support.docker_engine import Dockerd, DockerEngine, registry_auth
+from tests.support.docker_engine import Dockerd, DockerEngine, registry, registry_auth
 from workers.agent.executors.errors import RejectedError
 
 pytestmark = pytest.mark.timeout(60)
 
 IMAGE_OUTPUT = "from the registry\n"
-
-
-@contextlib.contextmanager
-def registry(daemon: Dockerd, port: int, *args: str) -> Iterator[str]:
-    """Run a registry and yield the reference of its image."""
-    process = daemon.start_in_network(sys.executable, docker_registry.__file__, str(port), *args)
-    assert process.stdout is not None
-    try:
-        assert "listening\n" == process.stdout.readline()
-        yield f"127.0.0.1:{port}/app:v1"
-    finally:
-        process.kill()
-        process.wait()
-        process.stdout.close()
 
 
 async def test_image_is_pulled(engine: DockerEngine, dockerd: Dockerd) -> None:

@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
+from swarmd.api.scheduling import node_problems
+from swarmd.ctl.output.rows import node_fields
 from swarmd.errors import CannotBootError
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
@@ -172,6 +174,11 @@ async def test_tasks_run_with_the_first_plugin_version(
     monkeypatch.setattr(private_supervisord, "_CONFIG", older)
     async with host_engine(state_dir) as engine:
         assert FIRST_PLUGIN == engine.executor._link.plugin
+        node = api.Node()
+        await engine.executor.describe(node.description)
+        pending = "restart pending: supervisord runs the plugin of swarmd 0.1.0"
+        assert pending == node_fields(node, "", b"")["Problems"]
+        assert not node_problems.of(node)  # which scheduling, alerts and metrics use
         labels = {"swarmd.stopasgroup": "true"}
         assert "hello\n" == await engine.run_task("echo", "hello", labels=labels)
 

@@ -74,28 +74,33 @@ class Guide:
         self.manager, self.workers = manager, workers
         self._sections = DocPage("migration/from-docker-swarm.md").text.split("\n## ")
 
-    def run(self, on: Server, step: int, block: int, host: Server | None = None) -> str:
-        """Run a code block of a step. The commands of its way back count as further blocks."""
+    def run(
+        self, on: Server, step: int, block: int, host: Server | None = None, **values: str
+    ) -> str:
+        return "".join(map(on.sh, self.lines(step, block, host or on, **values)))
+
+    def lines(self, step: int, block: int, host: Server, **values: str) -> list[str]:
+        """Return a code block of a step. The commands of its way back count as further blocks."""
         text = self._sections[step]
         blocks = re.findall(r"```sh\n(.*?)```", text, re.DOTALL)
         blocks += re.findall(r"`([^`\n]+)`", text.partition("**Way back:**")[2])
         script = blocks[block].replace("ADDRESS", self.manager.address)
-        script = script.replace("HOST", (host or on).name)
+        for placeholder, value in {"HOST": host.name, **values}.items():
+            script = script.replace(placeholder, value)
         if "TOKEN" in script:
             token = self.manager.ctl("cluster", "join-token", "-q", "worker").stdout.strip()
             script = script.replace("TOKEN", token)
-        return "".join(map(on.sh, script.splitlines()))
+        return script.splitlines()
 
     def preview(self) -> str:
         return self.run(self.manager, 1, 1)
 
     def replace_manager(self) -> None:
-        self.run(self.manager, 2, 0)
-        if self.workers:
-            self.run(self.manager, 2, 1)
+        for line in self.lines(2, 0, self.manager)[: None if self.workers else -2]:
+            self.manager.sh(line)
 
     def restore_manager(self) -> None:
-        self.run(self.manager, 2, 2)
+        self.run(self.manager, 2, 1)
 
     def pair_workers(self) -> None:
         for worker in self.workers:
@@ -117,3 +122,15 @@ class Guide:
         for host in (*self.workers, self.manager):
             self.run(self.manager, 5, 0, host)
             self.run(host, 5, 1)
+
+    def pair_engines_again(self) -> None:
+        for host in (*self.workers, self.manager):
+            self.run(host, 5, 2)
+            self.run(self.manager, 5, 5, host)
+
+    def rejoin_docker(self, worker: Server, old_id: str, service: str) -> None:
+        self.run(worker, 5, 3, TOKEN=self.manager.engine.token())
+        self.run(self.manager, 5, 4, OLD_ID=old_id, NEW_ID=worker.engine.node_id, SERVICE=service)
+
+    def run_container(self, host: Server, network: str, image: str) -> str:
+        return host.sh("\n".join(self.lines(7, 0, host, NETWORK=network, IMAGE=image))).split()[-1]

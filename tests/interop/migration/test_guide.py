@@ -1,6 +1,7 @@
 """Migrate real Docker swarms with the commands of the guide, including its ways back."""
 
 import contextlib
+from pathlib import Path
 
 import docker
 import pytest
@@ -86,3 +87,74 @@ def test_three_hosts():
         guide.convert_hosts()
         assert_migrated(site)
         assert sorted(original.values()) == sorted(site.containers().values())
+
+
+def add_special_services(site: Site, runs: Path) -> None:
+    """Add services with a local image, a single run per host, and anonymous volumes."""
+    manager = site.manager
+    runs.touch()
+
+    def create(name, options, image=IMAGE, command="sleep 1d"):
+        common = "-d --no-resolve-image --stop-signal KILL"
+        manager.sh(f"docker service create {common} --name {name} {options} {image} {command}")
+
+    def wait_running(name):
+        command = f"docker service ps --format '{{{{.CurrentState}}}}' {name}"
+        wait(lambda: "Running" in manager.sh(command), name)
+
+    manager.sh("docker network create -d overlay --attachable public")
+    manager.sh(f"docker tag {IMAGE} {IMAGE}:built")
+    create("built", "--network public --constraint node.role==manager", f"{IMAGE}:built")
+    wait_running("built")
+    manager.sh("docker service update -d --constraint-rm node.role==manager built")
+    once = f"--mode global --restart-condition none --mount type=bind,src={runs},dst=/runs"
+    create("once", once, command="sh -c 'echo run >>/runs'")
+    for host in site.hosts:
+        host.sh(f"docker build -t {IMAGE}:db -", stdin=f"FROM {IMAGE}\nVOLUME /data")
+        options = f"--network public --constraint node.hostname=={host.name}"
+        create(f"db-{host.name}", options, f"{IMAGE}:db")
+        wait_running(f"db-{host.name}")
+    wait(lambda: manager.sh("docker service ps once").count("Complete") == 2, "the runs")
+
+
+def test_special_cases_and_the_complete_way_back(tmp_path):
+    with docker_site(2) as site:
+        guide, (manager, worker) = site.guide, site.hosts
+        old_id, runs = worker.engine.node_id, tmp_path / "runs"
+        add_special_services(site, runs)
+        loss = "would lose its anonymous volume at /data"
+        notices, problems = guide.preview().split("problems:")
+        assert f"db-host2 {loss}" in notices
+        assert f"db-host1 {loss}" in problems
+        assert "built: 1 to start on host1 once" in notices
+        manager.sh("docker service rm db-host1")
+        wait(lambda: "problems" not in guide.preview(), "the removal")
+        for line in guide.lines(2, 0, manager):
+            if line.startswith("docker swarm join"):
+                wait(lambda: "node pair" in manager.sh("swarmctl service ps built"), "the advice")
+            manager.sh(line)
+        wait(lambda: manager.engine.containers("built"), "the manager's task", 60)
+
+        guide.pair_workers()
+        assert f"db-host2 {loss}" in manager.sh("swarmctl network move --all --dry-run", status=1)
+        manager.sh("swarmctl service rm db-host2 built")
+        guide.move_networks()
+        assert "swarmd's socket" in worker.sh(
+            f"docker run --network public {IMAGE} true", status=125
+        )
+        guide.convert_hosts()
+        assert_migrated(site)
+        for host in site.hosts:
+            container = guide.run_container(host, "public", f"{IMAGE} sleep 1d")
+            assert host.engine.api.inspect_container(container)["State"]["Running"]
+            host.sh(f'eval "$(swarmctl context)"; docker rm -f {container}')
+        manager.sh("swarmctl service logs once")
+
+        guide.pair_engines_again()
+        guide.move_networks_back()
+        guide.unpair_workers()
+        assert ["run", "run"] == runs.read_text().split()
+        guide.restore_manager()
+        manager.sh("docker service rm db-host2 built once")
+        guide.rejoin_docker(worker, old_id, "worker")
+        site.wait_serving()

@@ -6,12 +6,14 @@ from swarmd import api
 from swarmd.api.protos.artifacts_pb2 import ListRetainedRequest
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.releases import artifacts
+from swarmd.api.runtime.images import identifier
 from swarmd.api.settings import options
 from swarmd.errors import NotLeaderError
 from swarmd.store import MemoryBackend, Store
 from swarmd.store.backend import AlwaysHeld
 from tests.fakes.clock import FakeClock
 from tests.support import builders, store_helpers
+from workers.manager import cluster_settings
 from workers.manager.artifacts.retention import RetentionApi
 
 
@@ -68,3 +70,19 @@ async def test_manager_without_the_lease_does_not_respond_from_a_stale_store(sto
     monkeypatch.setattr(AlwaysHeld, "held", False)
     with pytest.raises(NotLeaderError):
         await retained(store, names_of("a"))
+
+
+async def test_images_are_unused_without_a_spec_or_task_unless_cleanup_is_disabled(store):
+    def service(image):
+        return builders.service(task_spec=api.TaskSpec(container={"image": image}))
+
+    digest, image_id = f"sha256:{'a' * 64}", f"sha256:{'b' * 64}"
+    web = service("docker.io/library/app")
+    web.previous_spec.CopyFrom(service(f"app:1@{digest}").spec)
+    revision = Revision(id="old", service_id=web.id, number=1, spec=service(image_id).spec)
+    await store_helpers.add(store, web, revision, builders.task(service=service("app:2")))
+    names = ["app:latest", f"app@{digest}", image_id, "app:2", "app:3"]
+    request, server = ListRetainedRequest(images=map(identifier, names)), RetentionApi(store)
+    assert [identifier("app:3")] == (await server.ListRetained(request, None)).unused_images
+    await store.update(lambda tx: cluster_settings.write(tx, {"image_cleanup": "disabled"}))
+    assert not (await server.ListRetained(request, None)).unused_images

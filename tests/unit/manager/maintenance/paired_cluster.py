@@ -9,6 +9,7 @@ from swarmd.api.settings import kinds
 from tests.support import builders
 from tests.unit.manager.maintenance.cluster import MaintenanceCluster
 from tests.unit.manager.scheduler.cluster import node
+from workers.manager import slots
 from workers.manager.allocator.allocator import Allocator
 
 VOLUME = {"type": api.Mount.VOLUME, "source": "data", "target": "/data"}
@@ -69,7 +70,9 @@ class PairedCluster(MaintenanceCluster):
     async def convert(self, host):
         assert not (await self.transfer(vacated_node_id=f"{host}-engine")).risks
         del self.agents[f"{host}-engine"]
-        await self.delete(self.node(f"{host}-engine"))
+        engine = self.node(f"{host}-engine")
+        await self.store.update(lambda tx: slots.pass_to_partner(tx, engine))
+        await self.delete(engine)
 
     async def _act_as_agent(self):
         running = filter(tasks.is_running, self.store.view().tasks.find())

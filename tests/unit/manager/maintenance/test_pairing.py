@@ -4,6 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.protos.maintenance_pb2 import PairNodesRequest
+from swarmd.api.runtime.anonymous_volumes import SERVICE_LABEL, describe
 from swarmd.errors import FailedPreconditionError
 from tests.unit.manager.maintenance.paired_cluster import VOLUME, container
 from tests.unit.manager.orchestrators.cluster import State
@@ -134,3 +135,27 @@ async def test_invalid_pair_is_rejected(swarm, other, error):
     await swarm.pair("a")
     with pytest.raises(FailedPreconditionError, match=error):
         await swarm.api.PairNodes(PairNodesRequest(first_id="b-engine", second_id=other), None)
+
+
+@pytest.mark.parametrize("state", [State.COMPLETE, State.FAILED])
+async def test_finished_global_service_does_not_run_again_on_a_converted_host(swarm, state):
+    once = await swarm.deploy(container("once", replicas=None, restart={"condition": "NONE"}))
+    for task in swarm.tasks(once):
+        await swarm.report(task, state)
+    await swarm.pair("a", "b")
+    await swarm.convert("b")
+    await swarm.wait(60)
+    assert [state, state] == [task.status.state for task in swarm.tasks(once)]
+
+
+@pytest.mark.parametrize(
+    ("mounts", "name", "is_lost"),
+    [([], "f" * 64, True), ([VOLUME], "f" * 64, False), ([VOLUME | {"source": ""}], "", True)],
+)
+async def test_anonymous_volume_is_a_risk(swarm, mounts, name, is_lost):
+    db = await swarm.deploy(container("db", where=["node.hostname==a"], mounts=mounts))
+    await swarm.pair("a", "b")
+    found = {"Labels": {SERVICE_LABEL: db.id}, "Mounts": [{"Name": name, "Destination": "/data"}]}
+    await swarm.change(swarm.node("a-swarmd"), lambda node: describe(node.description, [found]))
+    risks = (await swarm.transfer(vacated_node_id="a-engine")).risks
+    assert is_lost == any("anonymous volume at /data" in risk for risk in risks)
