@@ -75,6 +75,12 @@ class TaskCondition(_Condition):
     NO_NETWORK_SUPPORT = "err", "network support is unavailable: {}"
     MISSING_PREREQUISITE = "err", "{}: {}", f"({'|'.join(_PREREQUISITES)}): (.*)"
     """The node lacks a file, user or group of a host process."""
+    DISK_FULL = (
+        "err",
+        "{}no space left on {}",
+        r"(?i)(.*)(no space left on |disk quota exceeded)(.*)",
+    )
+    """The node has no room for the task's files or image."""
     MISSING_PAYLOAD = "err", "not assigned to this node: {}"
     """The agent has not received a secret or config of the task."""
     SUBNET_IN_USE = "err", "{}Pool overlaps"

@@ -160,10 +160,12 @@ def is_host_process(task: api.Task) -> bool:
 
 
 def lacks_prerequisite(task: api.Task) -> bool:
-    """Return whether the node rejected a host process for a missing file, user or group."""
+    """Return whether the node lacks disk space, or a host process's file, user or group."""
     status = task.status
-    rejected = status.state == _REJECTED and TaskCondition.MISSING_PREREQUISITE.holds(status)
-    return rejected and is_host_process(task)
+    return status.state == _REJECTED and (
+        TaskCondition.DISK_FULL.holds(status)
+        or (TaskCondition.MISSING_PREREQUISITE.holds(status) and is_host_process(task))
+    )
 
 
 def was_skipped(task: api.Task) -> bool:

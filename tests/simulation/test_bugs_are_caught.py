@@ -28,10 +28,10 @@ from workers.agent.tasks.local_restarts import LocalRestarts
 from workers.agent.tasks.task_manager import TaskManager
 from workers.agent.tasks.task_record import TaskRecord
 from workers.manager.control import restore, service_writes, services
-from workers.manager.deployments import changes, plans, tracking
+from workers.manager.deployments import changes, halting, outcomes, plans, statuses, tracking
 from workers.manager.dispatcher import assignments, status_updates
 from workers.manager.gc import reaper
-from workers.manager.history import migrations, stack_history
+from workers.manager.history import migrations, secret_rotation, stack_history
 from workers.manager.ipam import address_pool, subnets
 from workers.manager.maintenance import forecast, rebalance
 from workers.manager.orchestrators import (
@@ -525,6 +525,32 @@ def history_that_keeps_only_the_latest_revisions(patch):
 def runner_that_continues_a_cancelled_deployment(patch):
     ended = (Deployment.SUCCEEDED, Deployment.FAILED, Deployment.ROLLED_BACK)
     patch.setattr(deployments, "is_active", lambda deployment: deployment.state not in ended)
+
+
+@deployment_error("stays-failed", seed=0)
+def failure_that_lets_the_rollout_continue(patch):
+    patch.setattr(halting.Halt, "apply", lambda self: True)
+
+
+@deployment_error("stays-failed", seed=0)
+def recovery_that_rewrites_the_history(patch):
+    patch.setattr(stack_history, "add_recovery", lambda history, note: None)
+
+
+@deployment_error("safe-rollback", seed=0)
+def rejection_that_is_not_recorded(patch):
+    patch.setattr(outcomes, "mark_attempt", lambda tx, stack, failed: None)
+
+
+@deployment_error("rotated", seed=0)
+def rollback_that_silently_restores_a_secret(patch):
+    patch.setattr(secret_rotation, "keep", lambda tx, revision, current: revision)
+    patch.setattr(secret_rotation, "describe", lambda *_: [])
+
+
+@caught_by("hotfix", "deployments", "node-crash", "partition", seed=0, services=1)
+def deployment_that_waits_for_an_unrelated_host(patch):
+    patch.setattr(statuses.Outage, "excuse", lambda self, member, status: status)
 
 
 @deployment_error("converged", seed=2)

@@ -10,6 +10,7 @@ from swarmd.api import labels, times
 from swarmd.api.protos.deployments_pb2 import (
     CancelDeploymentRequest,
     Deployment,
+    RejectDeploymentRequest,
     StartDeploymentRequest,
 )
 from swarmd.api.releases import deployments, payload_versions
@@ -72,7 +73,13 @@ class Deployer:
         elif not _secrets(tx):
             await self._user.create_secret(_SECRET)
         else:
-            request = self._new_request(tx, rng.choice(_ACTIONS) if members else Deployment.DEPLOY)
+            action = rng.choice(_ACTIONS) if members else Deployment.DEPLOY
+            if action == Deployment.ROLLBACK and self._flip(0.4):  # as in `deploy || rollback`
+                await server.RejectDeployment(RejectDeploymentRequest(name=STACK), None)
+                for history in store.view().stack_histories.find():
+                    checker = self._manager.deployment_checker.outcomes
+                    checker.rejected_at = history.revisions[-1].number
+            request = self._new_request(tx, action)
             self._manager.deployment_checker.requests[request.id] = request
             response = await server.StartDeployment(request, None)
             result = response.WhichOneof("result")
@@ -115,7 +122,7 @@ class Deployer:
                 self._specs[name] = self._new_spec(name)
             for reference in self._specs[name].task.container.secrets:
                 reference.secret_id, reference.secret_name = secret.id, secret.spec.annotations.name
-        return [self._specs[name] for name in names]
+        return [*(self._specs[name] for name in names), _unrelated_spec()]
 
     def _new_spec(self, name: str) -> api.ServiceSpec:
         rng, spec = self._rng, api.ServiceSpec()
@@ -152,6 +159,16 @@ class Deployer:
 
     def _flip(self, probability: float) -> bool:
         return self._rng.random() < probability
+
+
+def _unrelated_spec() -> api.ServiceSpec:
+    """Return a pinned service that no release changes or needs."""
+    spec = api.ServiceSpec(replicated=api.ReplicatedService(replicas=1))
+    spec.annotations.name = f"{STACK}_archive"
+    spec.annotations.labels.update({labels.STACK: STACK, "swarmd.pin": "true"})
+    spec.task.container.image, spec.task.container.command[:] = "host", ["archive"]
+    spec.update.monitor.CopyFrom(times.duration(1))
+    return spec
 
 
 def _active(tx: ReadTx) -> list[Deployment]:

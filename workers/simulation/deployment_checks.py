@@ -3,6 +3,7 @@
 The simulation has one stack. A release is the container spec of each of its services.
 """
 
+import copy
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
@@ -14,6 +15,7 @@ from swarmd.api.protos.revisions_pb2 import Revision, StackHistory, StackRevisio
 from swarmd.store import Created, Deleted, ReadTx, by
 from workers.simulation import coverage, model
 from workers.simulation.invariants import Violations, describe_task
+from workers.simulation.outcome_checks import OutcomeChecker
 
 STACK: Final = "shop"
 Services = Mapping[str, api.Service]
@@ -46,6 +48,7 @@ class DeploymentChecker:
 
     def __init__(self) -> None:
         self.requests: dict[str, StartDeploymentRequest] = {}
+        self.outcomes = OutcomeChecker(self.requests)
         self._releases: dict[int, Release] = {}  # by stack revision
         self._before: dict[str, Services] = {}  # by deployment
         self._foreign: dict[str, set[str]] = {}  # the services that other clients changed since
@@ -57,6 +60,7 @@ class DeploymentChecker:
         """Check the events of one change, which `tx` already includes."""
         if not self.requests:
             return
+        yield from self.outcomes.check(tx, events)
         for task in (event.object for event in events if isinstance(event.object, api.Task)):
             if task.status.state in (model.RUNNING, model.COMPLETE):
                 self._has_run.add((task.service_id, str(task.spec.container)))
@@ -71,8 +75,7 @@ class DeploymentChecker:
         before = _undo(events, api.Service, list(current.values()))
         previous = {item.spec.annotations.name: item for item in before if is_in_stack(item)}
         history = next(iter(_undo(events, StackHistory, tx.stack_histories.find())), StackHistory())
-        if history.revisions:
-            self._releases[history.revisions[-1].number] = _release(previous)
+        self._remember(tx, history, _release(previous))
         yield from self._check_retained(tx, history)
         changed = [item for name, item in previous.items() if _spec(current, name) != item.spec]
         writes = [e for e in events if isinstance(e.object, Deployment) and type(e) is not Deleted]
@@ -93,6 +96,14 @@ class DeploymentChecker:
             elif new.state == Deployment.ROLLED_BACK:
                 yield from self._check_rollback(tx, new, current)
 
+    def _remember(self, tx: ReadTx, old: StackHistory, release: Release) -> None:
+        """Record the release of the last revision, and of any that confirms its recovery."""
+        added = [item for new in tx.stack_histories.find() for item in new.revisions]
+        for last in old.revisions[-1:]:
+            for revision in (last, *added):
+                if revision.members == last.members:
+                    self._releases[revision.number] = release
+
     def _check_success(self, tx: ReadTx, deployment: Deployment, current: Services) -> Violations:
         coverage.evaluate("succeeded")
         request, release = self.requests[deployment.id], _release(current)
@@ -104,7 +115,7 @@ class DeploymentChecker:
         problems = [
             f"{name} has another spec"
             for name in expected
-            if name not in exempt and release.get(name) != expected[name]
+            if name not in exempt and not _matches(release.get(name), expected[name], deployment)
         ]
         if request.prune or deployment.action == Deployment.ROLLBACK:
             problems += [f"{name} was not removed" for name in sorted(release.keys() - expected)]
@@ -128,7 +139,10 @@ class DeploymentChecker:
                 problems.append(f"{name} has another replica count than before")
             # The finished job of a stopped stack is stopped too, or it would run again.
             is_held = new.HasField("replicated_job") and stopping.is_stopped(new)
-            if stopping.is_stopped(old) != stopping.is_stopped(new) and not is_held:
+            was_halted = before.get(name, current[name]).deployed_scale.held
+            if (stopping.is_stopped(old) and not was_halted) != stopping.is_stopped(
+                new
+            ) and not is_held:
                 problems.append(f"{name} has another stopped state than before")
         for member in deployment.rollback_members:
             if member.name in current and member.name not in exempt:
@@ -179,7 +193,8 @@ class DeploymentChecker:
             )
             container = None if source is None else source.spec.task.container
             if container is None or (
-                kept.number == working.number and container != self._releases[kept.number].get(name)
+                kept.number == working.number
+                and _normalized(container) != self._releases[kept.number].get(name)
             ):
                 yield "retained", f"revision {kept.number} has lost the spec of {name}"
             elif not all(tx.secrets.get(secret.secret_id) for secret in container.secrets):
@@ -224,6 +239,19 @@ def _check_target(tx: ReadTx, deployment: Deployment, old: StackHistory) -> Viol
         yield "good-target", f"{describe(deployment)} restores failed revision {target.number}"
 
 
+def _matches(
+    actual: api.ContainerSpec | None, expected: api.ContainerSpec, deployment: Deployment
+) -> bool:
+    """Compare two specs. A rollback may keep later versions of secrets, if it reports them."""
+    if actual is None:
+        return False
+    allowed = copy.deepcopy(expected)
+    for old, new in zip(allowed.secrets, actual.secrets, strict=False):
+        if any(f"keeps secret {new.secret_name} " in text for text in deployment.warnings):
+            old.secret_id, old.secret_name = new.secret_id, new.secret_name
+    return actual == allowed
+
+
 def _undo(events: Sequence[Any], kind: type, objects: Sequence[Any]) -> list[Any]:
     """Return the objects of a kind as they were before the events."""
     result = {item.id: item for item in objects}
@@ -246,7 +274,14 @@ def _spec(stack: Services, name: str) -> api.ServiceSpec | None:
 
 
 def _release(stack: Services) -> Release:
-    return {name: service.spec.task.container for name, service in stack.items()}
+    return {name: _normalized(item.spec.task.container) for name, item in stack.items()}
+
+
+def _normalized(container: api.ContainerSpec) -> api.ContainerSpec:
+    """Return the spec without repeated variables, which make no revision."""
+    result = copy.deepcopy(container)
+    result.env[:] = list(dict.fromkeys(container.env))
+    return result
 
 
 def _last_working(history: StackHistory) -> StackRevision | None:

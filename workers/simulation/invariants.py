@@ -73,6 +73,11 @@ DESCRIPTIONS: Final[Mapping[str, str]] = {
     "rolled-back": "an automatic rollback restores the specs, replica counts and stopped state",
     "good-target": "a plain or automatic rollback never restores a revision that failed",
     "retained": "a stack's last working revision is retained with its specs and secrets",
+    "stays-failed": "a failed deployment's spec starts on no further replica,"
+    " and its revision stays failed",
+    "safe-rollback": "a plain rollback after a rejected deployment keeps a working revision",
+    "rotated": "a rollback names each service that it returns to a superseded secret",
+    "hotfix": "an unchanged service on a down node does not fail a deployment",
     "final": "a deployment never changes after its end",
     "withdrawn": "a stopping or unhealthy task gets no new connection",
     "routes": "a service with a healthy, reachable task resolves and routes on every node, also"

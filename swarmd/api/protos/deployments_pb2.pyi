@@ -112,6 +112,7 @@ class Deployment(_message.Message):
         REVISION_FIELD_NUMBER: _builtins.int
         STOPPED_FIELD_NUMBER: _builtins.int
         DECLARED_FIELD_NUMBER: _builtins.int
+        HALTED_FIELD_NUMBER: _builtins.int
         name: _builtins.str
         service_id: _builtins.str
         change: Global___Deployment.Change.ValueType
@@ -123,6 +124,8 @@ class Deployment(_message.Message):
         """The service as the deployment left it, for detecting changes by other clients."""
         revision: _builtins.int
         stopped: _builtins.bool
+        halted: _builtins.bool
+        """Set once an unsuccessful deployment has kept the service's release from spreading."""
         @_builtins.property
         def declared(self) -> _objects_pb2.Service.Scale:
             """What the stack file declares, which a manual stop or start may override."""
@@ -139,10 +142,11 @@ class Deployment(_message.Message):
             revision: _builtins.int = ...,
             stopped: _builtins.bool = ...,
             declared: _objects_pb2.Service.Scale | None = ...,
+            halted: _builtins.bool = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _typing.Literal["declared", b"declared"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "declared", b"declared", "name", b"name", "pending", b"pending", "revision", b"revision", "service_id", b"service_id", "spec_version", b"spec_version", "step", b"step", "stopped", b"stopped"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "declared", b"declared", "halted", b"halted", "name", b"name", "pending", b"pending", "revision", b"revision", "service_id", b"service_id", "spec_version", b"spec_version", "step", b"step", "stopped", b"stopped"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -252,6 +256,7 @@ class Deployment(_message.Message):
     CREATED_NAME_FIELD_NUMBER: _builtins.int
     INTERRUPTED_FIELD_NUMBER: _builtins.int
     DETACHED_FIELD_NUMBER: _builtins.int
+    ENDING_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     sequence: _builtins.int
     """Orders deployments, even if the clock is set back."""
@@ -275,6 +280,8 @@ class Deployment(_message.Message):
     """Set if it failed because another client changed one of its services."""
     detached: _builtins.bool
     """Set if its client does not wait for the outcome."""
+    ending: Global___Deployment.State.ValueType
+    """FAILED or CANCELLED, while its services are halted in several transactions."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property
@@ -325,10 +332,11 @@ class Deployment(_message.Message):
         created_name: _builtins.str = ...,
         interrupted: _builtins.bool = ...,
         detached: _builtins.bool = ...,
+        ending: Global___Deployment.State.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["checkpoint", b"checkpoint", "meta", b"meta", "origin", b"origin", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cause", b"cause", "checkpoint", b"checkpoint", "created_id", b"created_id", "created_name", b"created_name", "detached", b"detached", "failures", b"failures", "id", b"id", "interrupted", b"interrupted", "locks", b"locks", "members", b"members", "meta", b"meta", "origin", b"origin", "restored", b"restored", "revision", b"revision", "rollback_members", b"rollback_members", "rollback_on_failure", b"rollback_on_failure", "sequence", b"sequence", "since", b"since", "state", b"state", "subject", b"subject", "timeout_seconds", b"timeout_seconds", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cause", b"cause", "checkpoint", b"checkpoint", "created_id", b"created_id", "created_name", b"created_name", "detached", b"detached", "ending", b"ending", "failures", b"failures", "id", b"id", "interrupted", b"interrupted", "locks", b"locks", "members", b"members", "meta", b"meta", "origin", b"origin", "restored", b"restored", "revision", b"revision", "rollback_members", b"rollback_members", "rollback_on_failure", b"rollback_on_failure", "sequence", b"sequence", "since", b"since", "state", b"state", "subject", b"subject", "timeout_seconds", b"timeout_seconds", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -421,6 +429,41 @@ class StartDeploymentResponse(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType_result) -> _WhichOneofReturnType_result | None: ...
 
 Global___StartDeploymentResponse: _TypeAlias = StartDeploymentResponse  # noqa: Y015
+
+@_typing.final
+class RejectDeploymentRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """The name of the stack."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RejectDeploymentRequest: _TypeAlias = RejectDeploymentRequest  # noqa: Y015
+
+@_typing.final
+class RejectDeploymentResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RejectDeploymentResponse: _TypeAlias = RejectDeploymentResponse  # noqa: Y015
 
 @_typing.final
 class GetDeploymentRequest(_message.Message):

@@ -39,6 +39,11 @@ class DeploymentsStub:
                 request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.SerializeToString,
                 response_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
                 _registered_method=True)
+        self.RejectDeployment = channel.unary_unary(
+                '/swarmd.v1.Deployments/RejectDeployment',
+                request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.RejectDeploymentRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.RejectDeploymentResponse.FromString,
+                _registered_method=True)
         self.GetDeployment = channel.unary_unary(
                 '/swarmd.v1.Deployments/GetDeployment',
                 request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.GetDeploymentRequest.SerializeToString,
@@ -61,6 +66,13 @@ class DeploymentsServicer:
 
     def StartDeployment(self, request, context):
         """Starts a deployment, unless another one or a running migration is in the way.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RejectDeployment(self, request, context):
+        """Records that a stack's deployment failed before it started, so that a rollback undoes nothing.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -94,6 +106,11 @@ def add_DeploymentsServicer_to_server(servicer, server):
                     servicer.StartDeployment,
                     request_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.FromString,
                     response_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.SerializeToString,
+            ),
+            'RejectDeployment': grpc.unary_unary_rpc_method_handler(
+                    servicer.RejectDeployment,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.RejectDeploymentRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.RejectDeploymentResponse.SerializeToString,
             ),
             'GetDeployment': grpc.unary_unary_rpc_method_handler(
                     servicer.GetDeployment,
@@ -138,6 +155,33 @@ class Deployments:
             '/swarmd.v1.Deployments/StartDeployment',
             swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.SerializeToString,
             swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RejectDeployment(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/swarmd.v1.Deployments/RejectDeployment',
+            swarmd_dot_api_dot_protos_dot_deployments__pb2.RejectDeploymentRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_deployments__pb2.RejectDeploymentResponse.FromString,
             options,
             channel_credentials,
             insecure,

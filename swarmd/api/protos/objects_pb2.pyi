@@ -566,18 +566,22 @@ class Service(_message.Message):
 
         REPLICAS_FIELD_NUMBER: _builtins.int
         STOPPED_FIELD_NUMBER: _builtins.int
+        HELD_FIELD_NUMBER: _builtins.int
         replicas: _builtins.int
         """For a stopped service, the count that a start restores. 0 unless the mode is replicated."""
         stopped: _builtins.bool
+        held: _builtins.bool
+        """Set if a failed deployment stopped the service. A deployment or rollback starts it again."""
         def __init__(
             self,
             *,
             replicas: _builtins.int = ...,
             stopped: _builtins.bool = ...,
+            held: _builtins.bool = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["replicas", b"replicas", "stopped", b"stopped"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["held", b"held", "replicas", b"replicas", "stopped", b"stopped"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -234,8 +234,11 @@ class StackRevision(_message.Message):
     MEMBERS_FIELD_NUMBER: _builtins.int
     CHANGES_FIELD_NUMBER: _builtins.int
     OUTCOME_FIELD_NUMBER: _builtins.int
+    AFTER_FAILURE_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     outcome: Global___StackRevision.Outcome.ValueType
+    after_failure: _builtins.bool
+    """Set if the latest deployment was rejected or failed, and left the stack at this revision."""
     @_builtins.property
     def note(self) -> Global___RevisionNote:
         """The time is that of the last change in this revision."""
@@ -258,10 +261,11 @@ class StackRevision(_message.Message):
         members: _abc.Mapping[_builtins.str, Global___StackRevision.Member] | None = ...,
         changes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         outcome: Global___StackRevision.Outcome.ValueType = ...,
+        after_failure: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["note", b"note"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "members", b"members", "note", b"note", "number", b"number", "outcome", b"outcome"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_failure", b"after_failure", "changes", b"changes", "members", b"members", "note", b"note", "number", b"number", "outcome", b"outcome"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -347,6 +351,7 @@ class StackHistory(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     REVISIONS_FIELD_NUMBER: _builtins.int
     REMOVED_FIELD_NUMBER: _builtins.int
+    RETIRED_SECRETS_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """Derived from the name."""
     name: _builtins.str
@@ -358,6 +363,10 @@ class StackHistory(_message.Message):
     def removed(self) -> _containers.MessageMap[_builtins.str, Global___StackHistory.RemovedService]:
         """By service name."""
 
+    @_builtins.property
+    def retired_secrets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """Hashes of the secret values that an operator has replaced or removed. No call returns them."""
+
     def __init__(
         self,
         *,
@@ -366,10 +375,11 @@ class StackHistory(_message.Message):
         name: _builtins.str = ...,
         revisions: _abc.Iterable[Global___StackRevision] | None = ...,
         removed: _abc.Mapping[_builtins.str, Global___StackHistory.RemovedService] | None = ...,
+        retired_secrets: _abc.Iterable[_builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["meta", b"meta"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "meta", b"meta", "name", b"name", "removed", b"removed", "revisions", b"revisions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "meta", b"meta", "name", b"name", "removed", b"removed", "retired_secrets", b"retired_secrets", "revisions", b"revisions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -539,16 +549,20 @@ class RestoreServiceResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     CHANGED_FIELD_NUMBER: _builtins.int
+    WARNINGS_FIELD_NUMBER: _builtins.int
     changed: _builtins.bool
     """False if the service already matched the revision."""
+    @_builtins.property
+    def warnings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
         changed: _builtins.bool = ...,
+        warnings: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed", b"changed"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed", b"changed", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -799,15 +813,23 @@ class GetSecretMatchResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     MATCHES_FIELD_NUMBER: _builtins.int
+    SUPERSEDED_FIELD_NUMBER: _builtins.int
+    RETIRED_FIELD_NUMBER: _builtins.int
     matches: _builtins.bool
+    superseded: _builtins.bool
+    """Set if an earlier version had this value."""
+    retired: _builtins.bool
+    """Set if an operator has also replaced or removed that version, so a stack file may not restore it."""
     def __init__(
         self,
         *,
         matches: _builtins.bool = ...,
+        superseded: _builtins.bool = ...,
+        retired: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["matches", b"matches"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["matches", b"matches", "retired", b"retired", "superseded", b"superseded"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.revisions_pb2 import StackRevision
 
 KIND: Final = "deployment"
 _ACTIONS: Final = {
@@ -49,3 +50,22 @@ def title(deployment: Deployment) -> str:
 
 def state_name(deployment: Deployment) -> str:
     return Deployment.State.Name(deployment.state).lower().replace("_", " ")
+
+
+def describe_kept(stack: str, history: Sequence[StackRevision]) -> str:
+    """Explain why a rollback changes nothing, and how to return to an earlier release."""
+    current = release = history[-1]
+    for item in reversed(history):
+        if item.number == release.note.restored:
+            release = item
+    failed = (StackRevision.FAILED, StackRevision.INTERRUPTED)
+    earlier = [
+        str(item.number)
+        for item in history
+        if item.number < release.number and item.outcome not in failed
+    ]
+    return (
+        f"the last failed deployment left nothing to undo, so {stack} stays at revision"
+        f" {current.number}; to go further back, see `swarmctl stack history {stack}` and run"
+        f" `swarmctl stack rollback --to {earlier[-1] if earlier else 'REVISION'} {stack}`"
+    )

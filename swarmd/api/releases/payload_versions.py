@@ -6,11 +6,12 @@ resolves a name to the latest version, while other clients use the exact name.
 """
 
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Any, Final
 
 from swarmd import api
 from swarmd.api.labels import VERSION_OF
+from swarmd.api.times import seconds
 
 _NUMBERED: Final = re.compile(r"(.+)\.([1-9][0-9]{0,8})", re.ASCII)
 
@@ -57,3 +58,35 @@ def update_references(spec: api.ServiceSpec, kind: str, older: Iterable[str], to
             setattr(reference, f"{kind}_name", to.spec.annotations.name)
             changed = True
     return changed
+
+
+def successor(name: str, candidates: Iterable[api.Secret]) -> api.Secret | None:
+    """Return the latest candidate that supersedes the named version, which may be removed."""
+
+    def supersedes(secret: api.Secret) -> bool:
+        base, number = base_name(secret), version_number(secret)
+        if is_version_name(name, base):
+            return number > int(name.rpartition(".")[2])
+        return name == base and number > 1
+
+    return max(filter(supersedes, candidates), key=version_number, default=None)
+
+
+def superseded_warnings(service: api.Service, secrets: Collection[api.Secret]) -> list[str]:
+    """Return a warning for each superseded secret of a service that was rolled back."""
+    by_id, warnings = {secret.id: secret for secret in secrets}, []
+    # Docker's way to rotate a secret is to mount one with another name at the same path.
+    replaced = {
+        item.file.name: by_id.get(item.secret_id)
+        for item in service.previous_spec.task.container.secrets
+    }
+    for reference in service.spec.task.container.secrets:
+        used, other = by_id.get(reference.secret_id), replaced.get(reference.file.name)
+        is_older = used and other and seconds(used.meta.created_at) < seconds(other.meta.created_at)
+        if later := successor(reference.secret_name, secrets) or (other if is_older else None):
+            warnings.append(
+                f"{service.spec.annotations.name} uses secret {reference.secret_name}, which is"
+                f" superseded by {later.spec.annotations.name}: if it has leaked, run"
+                f" `swarmctl secret update {base_name(used or later)} FILE`"
+            )
+    return warnings

@@ -64,12 +64,17 @@ def _registry(spec: api.ServiceSpec) -> str:
 
 
 def rollback_warnings(service: api.Service) -> list[str]:
-    """Return a warning if a rollback to the previous spec would only undo a restart."""
+    """Warn if a rollback to the previous spec changes a secret, or only undoes a restart."""
     spec, previous = service.spec, service.previous_spec
+    name = spec.annotations.name
     restarted = spec.task.force_update != previous.task.force_update
     if not (service.HasField("previous_spec") and restarted and is_same(spec, previous)):
-        return []
-    name = spec.annotations.name
+        return [
+            f"this rollback returns {name} from secret {new.secret_name} to {old.secret_name}"
+            for old in previous.task.container.secrets
+            for new in spec.task.container.secrets
+            if old.file.name == new.file.name and old.secret_id != new.secret_id
+        ]
     message = (
         f"this rollback only undoes a restart, so {name} keeps its current settings; to return to"
         f" an earlier release, see `swarmctl service history {name}` and run"

@@ -21,6 +21,7 @@ from swarmd.api.enums import ANY_ACTION
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers
 from swarmd.api.releases import canaries
+from swarmd.api.releases.payload_versions import superseded_warnings
 from swarmd.api.releases.reports import describe_pause, describe_unreachable_port
 from swarmd.api.releases.verdicts import Progress, Verdict, evaluate, without_slots
 from swarmd.api.tasks import is_serving
@@ -100,6 +101,7 @@ async def converge(
         elif warning := describe_unreachable_port(service, progress):
             click.echo(f"Warning: {printable(warning)}", err=True)
     stops.warn()
+    await _warn_of_old_secrets(control, display)
     for warning in filter(None, (waiter.warning for waiter in waiters)):
         click.echo(f"Warning: {warning}", err=True)
     await warn_of_node_problems(control, service_ids)
@@ -108,6 +110,16 @@ async def converge(
         for line in await explain_failure(control, service, progress):
             click.echo(printable(line), err=True)
     return 1 if failed else 0
+
+
+async def _warn_of_old_secrets(control: Control, display: ProgressDisplay) -> None:
+    """Name the superseded secrets to which an automatic rollback has returned."""
+    for service, _ in display.last.values():
+        is_rollback = services.rolling_back(service) or services.rollback_ended(service)
+        is_automatic = is_rollback and not service.HasField("previous_spec")
+        if is_automatic and service.spec.task.container.secrets:
+            for warning in superseded_warnings(service, await list_all(control, "secret")):
+                click.echo(f"Warning: {printable(warning)}", err=True)
 
 
 async def warn_of_node_problems(control: Control, service_ids: Collection[str]) -> None:

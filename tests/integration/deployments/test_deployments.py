@@ -133,3 +133,30 @@ def test_stack_over_the_usual_message_limit_is_a_stored_deployment(node, tmp_pat
     file.write_text(json.dumps({"services": {f"s{number}": service for number in range(340)}}))
     assert "the limit is 32 MiB" in ctl(node, f"stack deploy -c {file} large", 1).stderr
     ctl(node, "stack rm large")
+
+
+def test_rollback_after_a_client_error_changes_nothing(node, tmp_path):
+    ctl(node, f"{write_release(tmp_path, 1)} safe")
+    deploy = write_release(tmp_path, 2)
+    (tmp_path / "bad.yml").write_text("services: [")
+    for flags, status in ((f"-c {tmp_path}/bad.yml", 1), ("-c", 2)):
+        ctl(node, f"{deploy} safe")
+        ctl(node, f"stack deploy {flags} safe", status)
+        assert "`swarmctl stack rollback --to 1 safe`" in ctl(node, "stack rollback safe").stderr
+        assert ["1", "2"] == served(tmp_path)
+    ctl(node, "stack rollback --to 1 safe")
+    wait(lambda: served(tmp_path)[-1] == "1", "the first release")
+
+
+def test_stale_file_does_not_undo_a_rotation(node, tmp_path):
+    for name in ("old", "new"):
+        (tmp_path / name).write_text(name)
+    web = {"image": "host", "command": "true", "secrets": ["key"], "deploy": {"replicas": 0}}
+    file = tmp_path / "stack.json"
+    file.write_text(json.dumps({"services": {"web": web}, "secrets": {"key": {"file": "old"}}}))
+    ctl(node, f"stack deploy -c {file} stale")
+    ctl(node, f"secret update stale_key {tmp_path}/new")
+    for flag in ("--dry-run", ""):
+        result = ctl(node, f"stack deploy {flag} -c {file} stale")
+        assert "has a superseded value, so the stack keeps stale_key.2" in result.stderr
+        assert "Unchanged service stale_web" in result.stdout

@@ -78,12 +78,12 @@ def test_stack_is_previewed_deployed_and_rolled_back(node, tmp_path):
 
     deploy(node, tmp_path, "shop", 2, helper="cache")
     ctl(node, "service restart shop_web")
-    ctl(node, "stack rollback shop")
+    assert "shop_web keeps secret shop_key.2" in ctl(node, "stack rollback shop").stderr
     assert {"shop_migrate", "shop_web", "shop_worker"} == services(node, "shop").keys()
     assert ["TOKEN=private-1"] * 2 == versions(node, services(node, "shop")["shop_web"].id)
     for task_id in node.running(services(node, "shop")["shop_web"].id):
         log = node.state_dir / "tasks" / task_id / "stdout.log"
-        wait(lambda log=log: log.exists() and "private-key-1" in log.read_text(), "the old secret")
+        wait(lambda log=log: log.exists() and "private-key-2" in log.read_text(), "the new secret")
     revisions = history(node, "stack history shop")
     assert ["create", "update", "stack rollback to 1"] == [row["Action"] for row in revisions]
     assert revisions[1]["Changes"].startswith("cache: added; web: env TOKEN")

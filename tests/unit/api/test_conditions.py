@@ -25,6 +25,7 @@ ERRORS = {
     "user: no such user": TaskCondition.MISSING_PREREQUISITE,
     "groups: no such group": TaskCondition.MISSING_PREREQUISITE,
     "env-file: /etc/web does not exist": TaskCondition.MISSING_PREREQUISITE,
+    "artifact: app: no space left on the disk of /apps": TaskCondition.DISK_FULL,
     "not assigned to this node: secret s1": TaskCondition.MISSING_PAYLOAD,
     "artifact: the setup command exited with 1": TaskCondition.SETUP_FAILED,
     "the supervisord that ran task t is gone, and the task with it": TaskCondition.ENGINE_LOST,

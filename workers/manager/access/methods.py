@@ -99,6 +99,7 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
         "CancelDeployment": _change(requests.cancel_deployment),
         "GetDeployment": _FILTERED,
         "ListDeployments": _FILTERED,
+        "RejectDeployment": Rule(requests.named_stack(_OPERATOR)),
         "StartDeployment": _change(requests.start_deployment),
     },
     "Discovery": {"Follow": _ADMIN},

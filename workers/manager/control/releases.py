@@ -1,7 +1,5 @@
 """The Releases gRPC service: revision history, rollbacks, previews and canary updates."""
 
-import hashlib
-import hmac
 from random import Random
 
 from swarmd import api, ids
@@ -18,7 +16,7 @@ from workers.manager.control import canary_rules, preview, restore, service_writ
 from workers.manager.control.handlers import Context, invalid_argument
 from workers.manager.control.service_checks import check_service_spec
 from workers.manager.control.service_writes import get_service
-from workers.manager.history import recording, retention, service_history
+from workers.manager.history import recording, retention, secret_rotation, service_history
 
 
 class ReleasesApi(ReleasesServicer):
@@ -35,7 +33,11 @@ class ReleasesApi(ReleasesServicer):
         tx = self._store.view()
         service = get_service(tx, request.service_id)
         history = retention.select(tx, service_history.read(tx, service))
-        problems = {revision.number: restore.find_problem(tx, revision) for revision in history}
+        secrets = secret_rotation.of_service(tx, service, self._clock.now())
+        problems = {
+            revision.number: restore.find_problem(tx, secret_rotation.keep(tx, revision, secrets))
+            for revision in history
+        }
         response = messages.ListRevisionsResponse(
             revisions=history, problems=_non_empty(problems), warning=_recording_warning(tx)
         )
@@ -46,12 +48,13 @@ class ReleasesApi(ReleasesServicer):
         self, request: messages.ListStackRevisionsRequest, context: Context
     ) -> messages.ListStackRevisionsResponse:
         tx = self._store.view()
-        history = restore.read_stack(tx, request.name, self._clock.now()).revisions
+        stack = restore.read_stack(tx, request.name, self._clock.now())
+        history, secrets = stack.revisions, secret_rotation.of_stack(tx, stack)
         for revision in history:
             deployment = tx.deployments.get(revision.note.origin.client)
             if deployment is not None and deployments.is_active(deployment):
                 revision.outcome = revision.outcome or messages.StackRevision.RUNNING
-        problems = {item.number: restore.find_stack_problem(tx, item) for item in history}
+        problems = {item.number: restore.find_stack_problem(tx, item, secrets) for item in history}
         return messages.ListStackRevisionsResponse(
             revisions=history, problems=_non_empty(problems), warning=_recording_warning(tx)
         )
@@ -61,10 +64,14 @@ class ReleasesApi(ReleasesServicer):
     ) -> messages.RestoreServiceResponse:
         note = self._note(RevisionNote.ROLLBACK, context)
         note.restored = request.number
-        changed = await self._store.update(
-            lambda tx: restore.restore_service(tx, get_service(tx, request.service_id), note)
-        )
-        return messages.RestoreServiceResponse(changed=changed)
+
+        def change(tx: WriteTx) -> messages.RestoreServiceResponse:
+            revision = service_history.find(tx, request.service_id, request.number)
+            changed = restore.restore_service(tx, get_service(tx, request.service_id), note)
+            warnings = secret_rotation.describe(tx, get_service(tx, request.service_id), revision)
+            return messages.RestoreServiceResponse(changed=changed, warnings=warnings)
+
+        return await self._store.update(change)
 
     async def RestoreStack(
         self, request: messages.RestoreStackRequest, context: Context
@@ -93,8 +100,7 @@ class ReleasesApi(ReleasesServicer):
         secret = self._store.view().secrets.get(request.secret_id)
         if secret is None:
             raise NotFoundError("secret", request.secret_id)
-        digest = hashlib.sha256(secret.spec.data).digest()
-        return messages.GetSecretMatchResponse(matches=hmac.compare_digest(digest, request.sha256))
+        return secret_rotation.compare(self._store.view(), secret, request.sha256)
 
     async def StartCanary(
         self, request: messages.StartCanaryRequest, context: Context

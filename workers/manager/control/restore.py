@@ -25,6 +25,7 @@ from workers.manager.history import (
     migrations,
     record_removal,
     retention,
+    secret_rotation,
     service_history,
     stack_history,
 )
@@ -47,19 +48,24 @@ def find_problem(tx: ReadTx, revision: Revision | None) -> str:
     )
 
 
-def find_stack_problem(tx: ReadTx, revision: StackRevision) -> str:
+def find_stack_problem(
+    tx: ReadTx, revision: StackRevision, secrets: secret_rotation.Secrets
+) -> str:
     """Return why a stack revision cannot be restored, or "" if it can."""
     if not revision.members:
         return "it has no services"
-    problems = (find_problem(tx, member) for member in _members(tx, revision).values())
+    problems = (find_problem(tx, member) for member in _members(tx, revision, secrets).values())
     return "; ".join(dict.fromkeys(filter(None, problems)))
 
 
-def _members(tx: ReadTx, revision: StackRevision) -> dict[str, Revision | None]:
-    return {
+def _members(
+    tx: ReadTx, revision: StackRevision, secrets: secret_rotation.Secrets
+) -> dict[str, Revision | None]:
+    found = {
         name: service_history.find(tx, member.service_id, member.revision)
         for name, member in sorted(revision.members.items())
     }
+    return {name: item and secret_rotation.keep(tx, item, secrets) for name, item in found.items()}
 
 
 def restore_service(tx: WriteTx, service: api.Service, note: RevisionNote) -> bool:
@@ -69,6 +75,9 @@ def restore_service(tx: WriteTx, service: api.Service, note: RevisionNote) -> bo
     revision = next((item for item in history if item.number == number), None)
     if revision is None:
         raise _unknown_revision(subject, number, [item.number for item in history])
+    if note.cause != RevisionNote.AUTOMATIC_ROLLBACK:
+        secrets = secret_rotation.of_service(tx, service, times.seconds(note.time))
+        revision = secret_rotation.keep(tx, revision, secrets)
     _check_restorable(subject, number, find_problem(tx, revision))
     return _restore(tx, service, revision, note, Deployment.Checkpoint())
 
@@ -113,9 +122,12 @@ def restore_stack(
     """
     revision = choose_revision(history, target.revision)
     subject, number = f"stack {history.name}", revision.number
-    _check_restorable(subject, number, find_stack_problem(tx, revision))
+    secrets = secret_rotation.of_stack(tx, history)
+    _check_restorable(subject, number, find_stack_problem(tx, revision, secrets))
     note.restored = number
-    members = {key: member for key, member in _members(tx, revision).items() if member is not None}
+    members = {
+        key: member for key, member in _members(tx, revision, secrets).items() if member is not None
+    }
     response, existing = RestoreStackResponse(number=number), {}
     current: dict[str, api.ServiceSpec] = {}
     for service in stack_history.list_services(tx, history.name):
@@ -209,13 +221,15 @@ def _restore(
     target: Deployment.Checkpoint,
 ) -> bool:
     if not revisions.is_same(revision.spec, service.spec):
-        spec = _with_state(revisions.restored_spec(revision.spec, service), target)
+        spec = _with_state(
+            _released(revisions.restored_spec(revision.spec, service), service), target
+        )
         # Tasks are compared by version, and an earlier service of this name had its own versions.
         is_own = revision.service_id == service.id
         version = revision.spec_version if is_own else service.meta.version
         service_writes.restore(tx, service.id, spec, version, note)
         return True
-    spec = _with_state(service.spec, target)
+    spec = _with_state(_released(service.spec, service), target)
     # A job may have failed when it ran again with the same spec.
     now = times.seconds(note.time)
     has_failed = services.is_job(service) and service_history.has_failed(tx, service, now)
@@ -223,6 +237,11 @@ def _restore(
         return False
     service_writes.set_spec(tx, service, spec, note)
     return True
+
+
+def _released(spec: api.ServiceSpec, service: api.Service) -> api.ServiceSpec:
+    """Return the spec without the stop that a failed deployment made."""
+    return stopping.started(spec) if service.deployed_scale.held else spec
 
 
 def _with_state(spec: api.ServiceSpec, target: Deployment.Checkpoint) -> api.ServiceSpec:

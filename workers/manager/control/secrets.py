@@ -1,6 +1,7 @@
 """Secret handlers. Secret data is redacted from every response."""
 
 from swarmd import api, ids
+from swarmd.api.releases import payload_versions
 from swarmd.errors import (
     AlreadyExistsError,
     InvalidArgumentError,
@@ -12,6 +13,7 @@ from swarmd.store import WriteTx, by
 from workers.manager.control import filters, names, payloads
 from workers.manager.control.handlers import Context, Handlers, MissingError, invalid_argument
 from workers.manager.control.references import check_unused, find_users
+from workers.manager.history import secret_rotation
 
 
 class Secrets(Handlers):
@@ -87,6 +89,8 @@ class Secrets(Handlers):
             volumes = [volume for volume in tx.volumes.find() if _uses_secret(volume, secret.id)]
             check_unused("secret", secret.spec.annotations.name, volumes, "volume")
             tx.secrets.delete(secret.id)
+            if payload_versions.successor(secret.spec.annotations.name, tx.secrets.find()):
+                secret_rotation.retire(tx, secret)
 
         await self._store.update(remove)
         return api.RemoveSecretResponse()

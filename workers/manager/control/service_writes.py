@@ -253,6 +253,8 @@ def _finish_update(
         service.job_status.job_iteration.index += 1
         service.job_status.last_execution.CopyFrom(note.time)
     _check_ingress(tx, service.spec)
+    if service.deployed_scale.held and not stopping.is_stopped(service.spec):
+        service.deployed_scale.held = service.deployed_scale.stopped = False
     if service.spec_version != old.meta.version:
         service.amended_version = old.meta.version.index
     migrations.record_update(tx, old, service, note)

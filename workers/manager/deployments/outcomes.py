@@ -1,21 +1,25 @@
 """The transactions that continue, roll back and end a deployment."""
 
+from collections.abc import Iterable
 from random import Random
 from typing import Final
 
-from swarmd import api
-from swarmd.api import services, times
+from swarmd.api import times
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackRevision
-from swarmd.api.releases import canaries, deployments
+from swarmd.api.releases import deployments
 from swarmd.store import WriteTx
 from workers.manager.control import restore
-from workers.manager.deployments import changes, statuses, tracking
-from workers.manager.history import migrations, recording, service_history, stack_history
-from workers.manager.placement import unfinished_updates
+from workers.manager.deployments import changes, halting, statuses, tracking
+from workers.manager.history import (
+    migrations,
+    recording,
+    secret_rotation,
+    service_history,
+    stack_history,
+)
 
 _MAX_WARNINGS: Final = 20
-_Update = api.UpdateStatus.UpdateState
 
 
 def apply(
@@ -23,14 +27,18 @@ def apply(
 ) -> None:
     """Apply a decision to a mutable copy of an active deployment."""
     is_rollback = deployment.state == Deployment.ROLLING_BACK
-    if isinstance(decision, tracking.Fail):
+    if deployment.ending:
+        _end(tx, deployment, deployment.ending, now, rng)
+    elif isinstance(decision, tracking.Fail):
         fail(tx, deployment, decision, now, rng)
     elif isinstance(decision, tracking.Succeed):
         deployment.warnings.extend(decision.warnings[:_MAX_WARNINGS])
         if deployment.members and deployment.action not in (Deployment.STOP, Deployment.START):
             for stack in deployments.stacks(deployment):
                 if _has_confirmed(tx, deployment, stack, now):
-                    record_success(tx, stack)
+                    record_success(
+                        tx, stack, changes.new_note(deployment, RevisionNote.UPDATE, now)
+                    )
         _enter(tx, deployment, Deployment.ROLLED_BACK if is_rollback else Deployment.SUCCEEDED, now)
     elif is_rollback:
         _restore_checkpoint(tx, deployment, now, rng)
@@ -71,14 +79,14 @@ def fail(
     deployment.interrupted = failure.is_interrupted
     if deployment.state == Deployment.ROLLING_BACK:
         deployment.cause += f"; the rollback failed: {failure.cause}"
-        _enter(tx, deployment, Deployment.FAILED, now)
+        _end(tx, deployment, Deployment.FAILED, now, rng)
         return
     deployment.cause = failure.cause
     # A rollback would undo the other client's change.
     if failure.is_interrupted or not (
         deployment.rollback_on_failure and deployment.checkpoint.revision
     ):
-        _enter(tx, deployment, Deployment.FAILED, now)
+        _end(tx, deployment, Deployment.FAILED, now, rng)
         return
     _enter(tx, deployment, Deployment.ROLLING_BACK, now)
     _restore_checkpoint(tx, deployment, now, rng)
@@ -89,6 +97,10 @@ def abandon(
 ) -> None:
     """End a deployment because the changes that a decision needs were refused."""
     _record_failure(tx, deployment, StackRevision.FAILED)
+    if deployment.ending:
+        deployment.warnings.append(f"its updates continue, because they cannot be paused: {error}")
+        _enter(tx, deployment, deployment.ending, now)
+        return
     if isinstance(decision, tracking.Fail):
         deployment.failures.extend(decision.failures)
         deployment.cause = decision.cause
@@ -96,7 +108,7 @@ def abandon(
     deployment.cause = f"{cause}; the rollback failed: {error}" if cause else error
     deployment.checkpoint.revision = 0  # another rollback would be refused too
     deployment.rollback_on_failure = False
-    _enter(tx, deployment, Deployment.FAILED, now)
+    deployment.ending = Deployment.FAILED
 
 
 def _restore_checkpoint(tx: WriteTx, deployment: Deployment, now: float, rng: Random) -> None:
@@ -122,29 +134,53 @@ def _restore_checkpoint(tx: WriteTx, deployment: Deployment, now: float, rng: Ra
     del deployment.rollback_members[:]
     deployment.rollback_members.extend(members.values())
     deployment.restored = deployment.checkpoint.revision
+    report_secrets(tx, deployment, restore.choose_revision(history, deployment.restored))
 
 
-def cancel(tx: WriteTx, deployment: Deployment, author: str, now: float) -> None:
+def cancel(tx: WriteTx, deployment: Deployment, author: str, now: float, rng: Random) -> None:
     """End a deployment, and pause its updates. Tasks that have started keep running."""
-    deployment.cause = "; ".join(filter(None, (deployment.cause, f"cancelled by {author}")))
-    _record_failure(tx, deployment, StackRevision.INTERRUPTED)
-    for member in deployments.current_members(deployment):
-        service = tx.services.get(member.service_id)
-        if (
-            service is not None
-            and member.change
-            and service.spec_version.index == member.spec_version
-            and not (services.update_paused(service) or canaries.is_active(service))
-            and unfinished_updates.is_unfinished(tx, service, now)
-        ):
-            paused = tx.services.copy(service.id)
-            status, is_rollback = paused.update_status, services.rolling_back(service)
-            status.state = _Update.ROLLBACK_PAUSED if is_rollback else _Update.PAUSED
-            status.message = f"{'rollback' if is_rollback else 'update'} cancelled by {author}"
-            if not status.HasField("started_at"):
-                status.started_at.CopyFrom(times.timestamp(now))
-            tx.services.update(paused)
-    _enter(tx, deployment, Deployment.CANCELLED, now)
+    if not deployment.ending:
+        deployment.cause = "; ".join(filter(None, (deployment.cause, f"cancelled by {author}")))
+        _end(tx, deployment, Deployment.CANCELLED, now, rng)
+
+
+def _end(
+    tx: WriteTx, deployment: Deployment, state: Deployment.State.ValueType, now: float, rng: Random
+) -> None:
+    """Halt a deployment's services. It keeps its lock if that takes further transactions."""
+    deployment.ending = state
+    is_interrupted = deployment.interrupted or state == Deployment.CANCELLED
+    outcome = StackRevision.INTERRUPTED if is_interrupted else StackRevision.FAILED
+    _record_failure(tx, deployment, outcome)
+    if halting.Halt(tx, deployment, now, rng).apply():
+        _record_failure(tx, deployment, outcome)  # for the revisions of restored schedules
+        for member in deployment.members:
+            service = tx.services.get(member.service_id)
+            if service and member.change and service.spec_version.index < member.spec_version:
+                _warn(deployment, secret_rotation.describe(tx, service, None))
+        _enter(tx, deployment, state, now)
+
+
+def _warn(deployment: Deployment, warnings: Iterable[str]) -> None:
+    for warning in warnings:
+        if len(deployment.warnings) < 2 * _MAX_WARNINGS and warning not in deployment.warnings:
+            deployment.warnings.append(warning)
+
+
+def report_secrets(tx: WriteTx, deployment: Deployment, restored: StackRevision) -> None:
+    """Add a warning for each secret whose rotation a rollback has kept or undone."""
+    for name, service in sorted(changes.by_name(tx, deployment.subject).items()):
+        if (member := restored.members.get(name)) and service.spec.task.container.secrets:
+            revision = service_history.find(tx, member.service_id, member.revision)
+            _warn(deployment, secret_rotation.describe(tx, service, revision))
+
+
+def mark_attempt(tx: WriteTx, stack: str, *, failed: bool) -> None:
+    """Record whether the last attempt to deploy a stack failed, which a rollback must know."""
+    history = stack_history.read(tx, stack)
+    if history.revisions and history.revisions[-1].after_failure != failed:
+        history.revisions[-1].after_failure = failed
+        recording.store_stack(tx, history)
 
 
 def _enter(
@@ -152,6 +188,8 @@ def _enter(
 ) -> None:
     deployment.state = state
     deployment.since.CopyFrom(times.timestamp(now))
+    if deployment.action == Deployment.DEPLOY and state != Deployment.SUCCEEDED:
+        mark_attempt(tx, deployment.subject, failed=True)
     if deployments.stacks(deployment) == [deployment.subject]:
         history = stack_history.read(tx, deployment.subject).revisions
         deployment.revision = history[-1].number if history else 0
@@ -173,9 +211,12 @@ def _record_failure(
             recording.store_stack(tx, history)
 
 
-def record_success(tx: WriteTx, stack: str) -> None:
-    """Record that the stack's current revision works, even if an earlier attempt failed."""
+def record_success(tx: WriteTx, stack: str, note: RevisionNote) -> None:
+    """Record that the stack works. A failed revision stays failed, and gets a successor."""
     history = stack_history.read(tx, stack)
-    if history.revisions and history.revisions[-1].outcome != StackRevision.SUCCEEDED:
-        history.revisions[-1].outcome = StackRevision.SUCCEEDED
-        recording.store_stack(tx, history)
+    if not history.revisions or history.revisions[-1].outcome == StackRevision.SUCCEEDED:
+        return
+    if stack_history.has_failed(history.revisions[-1]):
+        stack_history.add_recovery(history, note)
+    history.revisions[-1].outcome = StackRevision.SUCCEEDED
+    recording.store_stack(tx, history)

@@ -1,5 +1,6 @@
 """The transaction that begins a deployment."""
 
+import hashlib
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from random import Random
@@ -19,7 +20,7 @@ from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.control import names, payloads, restore
 from workers.manager.deployments import changes, outcomes, statuses
-from workers.manager.history import stack_history
+from workers.manager.history import secret_rotation, stack_history
 from workers.manager.orchestrators import manual_starts
 from workers.manager.placement import unfinished_updates
 
@@ -40,6 +41,24 @@ def history_of(tx: ReadTx, lock: str = "") -> list[Deployment]:
     """Return the deployments that have a lock, or all of them, oldest first."""
     matching = (item for item in tx.deployments.find() if not lock or lock in item.locks)
     return sorted(matching, key=lambda item: item.sequence)
+
+
+def confirm_current(tx: WriteTx, stack: str, now: float) -> StackHistory:
+    """Record that the current revision works if it does, and return the stack's history.
+
+    It may come from another client, or have recovered after its deployment failed.
+    """
+    history = stack_history.read_with_failures(tx, stack, now)
+    if not history.revisions or history.revisions[-1].outcome == StackRevision.SUCCEEDED:
+        return history
+    if not all(
+        statuses.is_working(tx, item, now) for item in stack_history.list_services(tx, stack)
+    ):
+        return history
+    note = RevisionNote(cause=RevisionNote.UPDATE, time=times.timestamp(now))
+    note.origin.author = "swarmd"
+    outcomes.record_success(tx, stack, note)
+    return stack_history.read(tx, stack)
 
 
 @dataclass(slots=True)
@@ -125,6 +144,7 @@ class Plan:
         deployment.warnings.extend(notes)
         if existing:
             self._take_checkpoint(existing)
+            outcomes.mark_attempt(tx, request.subject, failed=False)
         if request.prune:  # this comes first, because it releases ports
             for name in sorted(existing.keys() - self.specs.keys()):
                 self._add(existing[name], Deployment.REMOVE)
@@ -170,21 +190,25 @@ class Plan:
         self._add(service, change)
 
     def _take_checkpoint(self, existing: dict[str, api.Service]) -> None:
-        history = self._confirm_current(self.request.subject)
+        history = confirm_current(self.tx, self.request.subject, self.now)
         checkpoint, target = (
             self.deployment.checkpoint,
             stack_history.last_working(history.revisions),
         )
         if target is None:
             return
-        if problem := restore.find_stack_problem(self.tx, target):
+        if problem := restore.find_stack_problem(self.tx, target, {}):
             if self.request.rollback_on_failure:
                 self.deployment.warnings.append(
                     f"revision {target.number} cannot be restored after a failure: {problem}"
                 )
             return
         checkpoint.revision = target.number
-        stopped = {name for name, item in existing.items() if stopping.is_stopped(item.spec)}
+        stopped = {
+            name
+            for name, item in existing.items()
+            if stopping.is_stopped(item.spec) and not item.deployed_scale.held
+        }
         if stopped and all(services.is_job(existing[name]) for name in existing.keys() - stopped):
             # A finished job that is restored runs again, so it has to wait for `stack start` too.
             stopped.update(self._changed_names(existing))
@@ -196,20 +220,6 @@ class Plan:
     def _changed_names(self, existing: dict[str, api.Service]) -> list[str]:
         return [name for name, item in existing.items() if self.specs.get(name) != item.spec]
 
-    def _confirm_current(self, stack: str) -> StackHistory:
-        """Record that the current revision works if it does, and return the stack's history.
-
-        It may come from another client, or have recovered after its deployment failed.
-        """
-        history = stack_history.read_with_failures(self.tx, stack, self.now)
-        if history.revisions[-1].outcome != StackRevision.SUCCEEDED and all(
-            statuses.is_working(self.tx, service, self.now)
-            for service in stack_history.list_services(self.tx, stack)
-        ):
-            outcomes.record_success(self.tx, stack)
-            history.revisions[-1].outcome = StackRevision.SUCCEEDED
-        return history
-
     def _last_failed(self, history: StackHistory) -> Deployment | None:
         """Return the stack's latest deployment if it failed and the stack has not changed since."""
         earlier = history_of(self.tx, deployments.stack_lock(history.name))
@@ -219,13 +229,34 @@ class Plan:
         is_current = last.revision == history.revisions[-1].number
         return last if last.checkpoint.revision and is_current else None
 
+    def _before_rotations(self, history: StackHistory) -> int:
+        """Return the default target of a rollback, which does not undo a successful rotation."""
+        releases = StackHistory(name=history.name, revisions=history.revisions)
+        for revision in reversed(history.revisions[1:]):
+            author = self.tx.deployments.get(revision.note.origin.client)
+            is_rotation = author is not None and author.action == Deployment.UPDATE_SECRET
+            if not is_rotation or stack_history.has_failed(revision):
+                break
+            del releases.revisions[-1]
+        return restore.choose_revision(releases, 0).number
+
     def _roll_back(self) -> None:
         tx, deployment = self.tx, self.deployment
         history = restore.read_stack(tx, deployment.subject, self.now)
         # A failed deployment may have made no revision, so the one before it would be too old.
         failed = None if self.request.revision else self._last_failed(history)
         number = self.request.revision if failed is None else failed.checkpoint.revision
-        revision = restore.choose_revision(history, number)
+        current = history.revisions[-1]
+        follows_failure = current.after_failure and not self.request.revision
+        if (
+            follows_failure
+            and not stack_history.has_failed(current)
+            and (failed is None or failed.state == Deployment.ROLLED_BACK)
+        ):
+            deployment.restored = current.number
+            deployment.warnings.append(deployments.describe_kept(history.name, history.revisions))
+            return
+        revision = restore.choose_revision(history, number or self._before_rotations(history))
         if stack_history.has_failed(revision):
             outcome = "failed" if revision.outcome == StackRevision.FAILED else "was interrupted"
             deployment.warnings.append(f"the deployment of revision {revision.number} {outcome}")
@@ -236,6 +267,8 @@ class Plan:
         note = changes.new_note(deployment, RevisionNote.STACK_ROLLBACK, self.now)
         deployment.members.extend(changes.restore_stack(tx, history, target, note, self.rng))
         deployment.restored = revision.number
+        outcomes.report_secrets(tx, deployment, revision)
+        outcomes.mark_attempt(tx, deployment.subject, failed=follows_failure)
         for member in (member for member in deployment.members if not member.change):
             service = tx.services.get(member.service_id)
             if service is not None and changes.needs_retry(tx, service, self.now):
@@ -283,12 +316,27 @@ class Plan:
                 users[spec.annotations.name], self.specs[spec.annotations.name] = service, spec
         self._lock([f"{kind} {deployment.subject}", *map(_lock_of, users.values())])
         for stack in deployments.stacks(deployment):
-            self._confirm_current(stack)
+            current = confirm_current(tx, stack, self.now).revisions[-1]
+            if stack_history.has_failed(current) and current.after_failure:
+                deployment.warnings.append(
+                    f"this update also continues revision {current.number} of {stack}, whose"
+                    f" deployment failed: `swarmctl stack rollback {stack}` undoes both"
+                )
         graph = {name: dependencies.read(service.spec) for name, service in users.items()}
         for name in dependencies.in_order(graph):
             self._add(users[name], Deployment.UPDATE)
         self._protect(self._running_migrations())
+        if kind == "secret":
+            self._retire(latest, created)
         table.create(created)
+
+    def _retire(self, latest: api.Secret, created: api.Secret) -> None:
+        digest = hashlib.sha256(created.spec.data).digest()
+        if secret_rotation.compare(self.tx, latest, digest).superseded:
+            self.deployment.warnings.append(
+                f"secret {self.deployment.subject} returns to the value of a superseded version"
+            )
+        secret_rotation.retire(self.tx, latest)
 
     def _delete_old(self) -> None:
         finished = [item for item in history_of(self.tx) if not deployments.is_active(item)]

@@ -92,7 +92,11 @@ class DeploymentRunner(MonotonicLoop):
             timeout = deployment.timeout_seconds
             tracker = tracking.Tracker(monotonic + timeout - age if timeout else None)
             self._trackers[deployment.id] = deployment.state, tracker
-        decision = tracker.decide(self.store.view(), deployment, now, monotonic)
+        decision = (
+            tracking.Continue()
+            if deployment.ending
+            else tracker.decide(self.store.view(), deployment, now, monotonic)
+        )
         interval = min(max(_MIN_INTERVAL_SECONDS, age / _AGE_PER_INTERVAL), _MAX_INTERVAL_SECONDS)
         members = deployments.current_members(deployment)
         earliest = monotonic + interval + (tracker.task_count + len(members)) * _SECONDS_PER_TASK

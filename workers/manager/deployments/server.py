@@ -23,6 +23,7 @@ from workers.manager.control import service_writes
 from workers.manager.control.handlers import Context
 from workers.manager.deployments import changes, outcomes, plans, tracking
 from workers.manager.deployments.statuses import get_status
+from workers.manager.write_retry import is_store_failure
 
 _ID: Final = re.compile(r"[0-9a-z]{25}")
 _WAIT_SECONDS: Final = 0.5
@@ -64,12 +65,31 @@ class DeploymentsApi(DeploymentsServicer):
             deployment, specs = await self._store.update(begin)
         except plans.Blocked as blocked:
             return blocked.response
+        except SwarmError as error:
+            if request.action == Deployment.DEPLOY and not is_store_failure(error):
+                with contextlib.suppress(SwarmError):  # the client needs the first error
+                    await self._store.update(partial(self._reject, request.subject))
+            raise
         while specs and _has_unstored_specs(deployment):
             try:
                 deployment = await self._store.update(partial(self._store_next, request.id, specs))
             except SwarmError as error:
                 deployment = await self._store.update(partial(self._fail, request.id, str(error)))
         return messages.StartDeploymentResponse(deployment=deployment)
+
+    async def RejectDeployment(
+        self, request: messages.RejectDeploymentRequest, context: Context
+    ) -> messages.RejectDeploymentResponse:
+        if not request.name:
+            raise InvalidArgumentError("the stack's name must be provided")
+        await self._store.update(partial(self._reject, request.name))
+        return messages.RejectDeploymentResponse()
+
+    def _reject(self, stack: str, tx: WriteTx) -> None:
+        tx.check_readable(deployments.KIND)
+        if not any(map(deployments.is_active, plans.history_of(tx, deployments.stack_lock(stack)))):
+            plans.confirm_current(tx, stack, self._clock.now())
+        outcomes.mark_attempt(tx, stack, failed=True)
 
     def _store_next(
         self, deployment_id: str, specs: dict[str, api.ServiceSpec], tx: WriteTx
@@ -135,7 +155,7 @@ class DeploymentsApi(DeploymentsServicer):
             if not deployments.is_active(deployment):
                 state = deployments.state_name(deployment)
                 raise FailedPreconditionError(f"deployment {request.id} has already ended: {state}")
-            outcomes.cancel(tx, deployment, author, self._clock.now())
+            outcomes.cancel(tx, deployment, author, self._clock.now(), self._rng)
             return tx.deployments.update(deployment)
 
         def fail_if_blocked(tx: WriteTx) -> Deployment:

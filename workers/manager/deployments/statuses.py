@@ -1,19 +1,26 @@
 """Evaluate the progress of one service of a deployment."""
 
+import copy
 import dataclasses
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
+from functools import cached_property
+from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import breakers, dependencies, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.revisions_pb2 import StackRevision
 from swarmd.api.releases import canaries, reports, verdicts
 from swarmd.api.releases.verdicts import Progress, Verdict
 from swarmd.store import ReadTx, by
+from workers.manager.history import stack_history
 from workers.manager.orchestrators import manual_starts, start_order
-from workers.manager.placement import dirty, fit
+from workers.manager.placement import dirty, fit, outages
+
+_MAX_HOSTS: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +35,42 @@ class Status:
     def has_error(self) -> bool:
         """Whether a task reports an error that can hold up the service."""
         return not all(map(TaskCondition.LOOPBACK_ONLY.is_text, self.progress.reasons))
+
+
+@dataclass(frozen=True)
+class Outage:
+    """Keeps the services that a deployment leaves alone from failing it while a node is unwell."""
+
+    tx: ReadTx
+    deployment: Deployment
+
+    def excuse(self, member: Deployment.Member, status: Status) -> Status:
+        """Return a warning in place of the status of such a service, if it has not converged."""
+        known = StackRevision.Member(service_id=member.service_id, revision=member.revision)
+        if (
+            status.progress.verdict is Verdict.CONVERGED
+            or member.change not in (Deployment.NONE, Deployment.RETRY)
+            or not self._hosts
+            or self._working.members.get(member.name) != known
+            or (member.change and not status.has_error)
+        ):
+            return status
+        reason = "; ".join(status.progress.reasons) or "it is not running"
+        warning = (
+            f"{member.name} is unchanged and was not waited for: {reason}; check {self._hosts}"
+        )
+        return Status(status.service, Progress(Verdict.CONVERGED, 0, 0, is_final=True), warning)
+
+    @cached_property
+    def _hosts(self) -> str:
+        names = sorted(hostname_of(self.tx, node.id) for node in outages.unwell_nodes(self.tx))
+        return ", ".join(names[:_MAX_HOSTS])
+
+    @cached_property
+    def _working(self) -> StackRevision:
+        history = stack_history.read(self.tx, self.deployment.subject).revisions
+        number = self.deployment.checkpoint.revision
+        return next((item for item in history if item.number == number), StackRevision())
 
 
 def is_working(tx: ReadTx, service: api.Service, now: float) -> bool:
@@ -113,6 +156,18 @@ def _evaluate(
         name = service.spec.annotations.name
         warning = (
             f"{name} has exited and is not restarted: `swarmctl service start {name}` starts it"
+        )
+    absent = outages.absent_slots(tx, service)
+    # A new release has to run somewhere to count as working. A restored one has done so before.
+    is_restored = services.rolling_back(service) or services.rollback_ended(service)
+    if absent and (is_restored or len(absent) < service.spec.replicated.replicas):
+        service = copy.deepcopy(service)
+        service.spec.replicated.replicas -= min(len(absent), service.spec.replicated.replicas)
+        current = [task for task in current if task.slot not in absent]
+        warning = "; ".join(
+            f"{service.spec.annotations.name}.{slot} runs this release when"
+            f" {hostname_of(tx, node.id)} is available again"
+            for slot, node in sorted(absent.items())[:_MAX_HOSTS]
         )
     breaker = tx.breakers.get(service.id)
     members = tx.nodes.find() if services.is_per_node(service) else []

@@ -18,6 +18,7 @@ from swarmd.api.releases.verdicts import Verdict
 from swarmd.store import ReadTx
 from workers.manager.deployments import changes
 from workers.manager.deployments.statuses import (
+    Outage,
     Status,
     cannot_progress,
     get_status,
@@ -86,7 +87,7 @@ def find_detached_block(tx: ReadTx, deployment: Deployment, now: float) -> Fail 
     Such a deployment must not hold up the next one, which usually corrects the cause.
     """
     is_recent = abs(now - times.seconds(deployment.since)) < _DETACHED_BLOCKED_SECONDS
-    if not deployment.detached or deployment.rollback_on_failure or is_recent:
+    if not deployment.detached or deployment.rollback_on_failure or is_recent or deployment.ending:
         return None
     waiting = {
         member.name: status
@@ -176,9 +177,11 @@ class Tracker:
     ) -> tuple[dict[str, Status], dict[str, Status], dict[str, Status]]:
         """Return all services, those that have failed, and those that have yet to converge."""
         statuses, failed, waiting = {}, {}, {}
+        outage = Outage(tx, deployment)
         for member in deployments.current_members(deployment):
             if (status := get_status(tx, deployment, member)) is None:
                 continue
+            status = outage.excuse(member, status)
             statuses[member.name] = status
             verdict = self._confirm(tx, member, status, now)
             if verdict is Verdict.CONVERGED:

@@ -107,7 +107,7 @@ def _remember_state(tx: ReadTx, stack: StackHistory, service: api.Service) -> No
     state = StackHistory.RemovedService(
         pins={affinity.slot_of(pin): pin.node_id for pin in tx.pins.find(by.service(service.id))},
         replicas=stopping.started(service.spec).replicated.replicas,
-        stopped=stopping.is_stopped(service.spec),
+        stopped=stopping.is_stopped(service.spec) and not service.deployed_scale.held,
     )
     stack.removed[service.spec.annotations.name].CopyFrom(state)
 

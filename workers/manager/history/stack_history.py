@@ -80,6 +80,18 @@ def add_change(
         last.members[service_name].CopyFrom(member)
     elif service_name in last.members:
         del last.members[service_name]
+    _trim(history)
+
+
+def add_recovery(history: StackHistory, note: RevisionNote) -> None:
+    """Add a revision with the services of the last one, which failed but works now."""
+    last = history.revisions[-1]
+    changes = dict.fromkeys(last.changes, f"as in revision {last.number}")
+    history.revisions.add(number=last.number + 1, members=last.members, note=note, changes=changes)
+    _trim(history)
+
+
+def _trim(history: StackHistory) -> None:
     while len(history.revisions) > revisions.RETAINED and drop_oldest(history):
         pass
 

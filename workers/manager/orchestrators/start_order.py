@@ -202,15 +202,16 @@ def keeps_version(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
 
 
 def outlasts_failed_update(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
-    """Return whether the task is a host process that a paused update has not replaced.
+    """Return whether the task keeps its version, because a paused update has not replaced it.
 
+    As in Docker, a container does not, unless a stored deployment manages its service.
     A version that is rejected, for example because its files were deleted, is not kept.
     """
     return (
         services.update_paused(service)
         and not canaries.is_healthy(service)
         and not services.is_job(service)
-        and tasks.is_host_process(task)
+        and (tasks.is_host_process(task) or service.HasField("deployed_scale"))
         and (task.status.state != api.TaskState.REJECTED or tasks.was_skipped(task))
         and dirty.is_dirty(service, task, tx.nodes.get(task.node_id))
     )

@@ -116,6 +116,7 @@ class Rollout:
         self._dirty: dict[Key, Slot] = {}
         self._surplus: dict[Key, Slot] = {}
         self._in_progress: set[Key] = set()
+        self._absent: set[Key] = set()
         self._unhealthy: dict[Key, str] = {}  # the names of the new tasks that hold the update
         self._urgent: dict[Key, Slot] = {}  # the dirty slots whose tasks are unhealthy
         self._get_node: NodeLookup = lambda _: None
@@ -129,8 +130,13 @@ class Rollout:
         self._failing: dict[str, float] = {}  # the start times of tasks stopped as unhealthy
         self._failed: dict[str, None] = {}  # in the order in which they failed
 
-    def observe(self, key: Key, slot: Sequence[api.Task], get_node: NodeLookup) -> None:
-        """Record the current tasks of a slot. Pass an empty list if the slot was removed."""
+    def observe(
+        self, key: Key, slot: Sequence[api.Task], get_node: NodeLookup, *, is_absent: bool = False
+    ) -> None:
+        """Record the current tasks of a slot. Pass an empty list if the slot was removed.
+
+        A slot that `is_absent` waits for its node. It is updated last, and delays no other slot.
+        """
         self._clear(key)
         self._get_node = get_node
         new_tasks = [task for task in slot if belongs_to_update(task, self.service)]
@@ -152,6 +158,9 @@ class Rollout:
             self._observe_surplus(key, occupants, clean)
         elif len(occupants) > 1 and services.update_paused(self.service):
             self._observe_interrupted(key, occupants)
+        if is_absent and (needs_update or key in self._in_progress):
+            self._in_progress.discard(key)
+            self._absent.add(key)
 
     def step(self, now: float) -> Step:
         """Return the actions to take now."""
@@ -177,7 +186,7 @@ class Rollout:
     @property
     def is_finished(self) -> bool:
         """Whether nothing is left to do until the service or its slots change."""
-        if self._surplus or self._in_progress:
+        if self._surplus or self._in_progress or self._absent:
             return False
         if services.update_paused(self.service):
             return True
@@ -189,6 +198,7 @@ class Rollout:
         self._unhealthy.pop(key, None)
         self._surplus.pop(key, None)
         self._in_progress.discard(key)
+        self._absent.discard(key)
         self._settled.pop(key, None)
 
     def _is_dirty(self, task: api.Task, get_node: NodeLookup) -> bool:
@@ -299,7 +309,8 @@ class Rollout:
             step.verdict = step.verdict or self._progress_verdict(_MESSAGES[UpdateState.UPDATING])
         allowed = self._parallelism or len(self._dirty) + len(self._settled)
         capacity = allowed - len(self._in_progress) - len(delayed)
-        step.replace = list((self._urgent | self._dirty).values())[: max(0, capacity)]
+        keys = sorted(self._urgent | self._dirty, key=self._absent.__contains__)
+        step.replace = [self._dirty[key] for key in keys[: max(0, capacity)]]
         if delayed and len(step.replace) < len(self._dirty):
             step.wake_at = delayed[0]
 
@@ -328,6 +339,8 @@ class Rollout:
     def _complete(self, step: Step, now: float) -> None:
         if not services.update_in_progress(self.service):
             return
+        if self._absent and not self._settled and not services.rolling_back(self.service):
+            return  # no replica has shown that the new spec works
         last = max(self._settled.values(), default=None)
         done_at = 0.0 if last is None else max(last, self._observing_since) + self._monitor
         if done_at > now:

@@ -28,7 +28,7 @@ from workers.manager.orchestrators import new_task, reloads, start_order, update
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.restarts import build_replacement, shut_down
 from workers.manager.orchestrators.update_plan import Rollout, Step, UpdateState, Verdict
-from workers.manager.placement import affinity, hosts, unfinished_updates
+from workers.manager.placement import affinity, hosts, outages, unfinished_updates
 from workers.manager.slots import Key, Slot
 
 log = get_logger(__name__)
@@ -217,6 +217,8 @@ def replace(
     current = tx.services.get(service.id)
     if current is None or current.spec_version != service.spec_version:
         return None
+    if services.update_paused(canaries.as_update(current)):
+        return None  # its deployment ended meanwhile
     desired = {task.id for task in slots.desired(slot)}
     if desired != {task.id for task in slots.desired(slots.of(tx, service, slot[0]))}:
         return None  # it was restarted, scaled away or updated meanwhile
@@ -294,7 +296,7 @@ def _observe_slot(tx: ReadTx, rollout: Rollout, key: Key, slot: Slot, now: float
         slot = []
     if services.rolling_back(rollout.service):
         slot = [task for task in slot if not _predates_clock_correction(task, rollout.service, now)]
-    rollout.observe(key, slot, tx.nodes.get)
+    rollout.observe(key, slot, tx.nodes.get, is_absent=outages.awaited_node(tx, slot) is not None)
 
 
 def _predates_clock_correction(task: api.Task, service: api.Service, now: float) -> bool:

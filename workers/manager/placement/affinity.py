@@ -111,7 +111,7 @@ def inherit(task: api.Task, previous: api.Task) -> None:
     if not has_arrived and TaskLabel.HOST.is_set(previous) and volumes.local_data(task.spec):
         TaskLabel.HOST.copy(previous, task)
     keeps_data = set(local_data.names(task)).intersection(local_data.names(previous))
-    stays = keeps_data or tasks.exited_before_boot(previous)
+    stays = keeps_data or tasks.was_skipped(previous) or tasks.exited_before_boot(previous)
     if task.node_id or not (stays or tasks.is_host_process(task) or options.of_task(task).pin):
         return
     if node_id := last_node(previous):
@@ -138,6 +138,8 @@ def can_skip_node(tx: ReadTx, task: api.Task) -> bool:
         return False
     if local_data.node_id(tx, task):
         return False
+    if not tasks.is_host_process(task) and local_data.names(task):
+        return False  # its volumes would stay behind
     if task.node_id in affinity.skipped or len(affinity.skipped) >= MAX_SKIPPED_NODES:
         return False
     return _has_other_node(tx, task.spec, affinity.skipped | {task.node_id})

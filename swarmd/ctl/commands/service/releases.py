@@ -72,6 +72,8 @@ async def restore_revision(control: Control, service: api.Service, number: int) 
     """Roll a service back to a revision, and return whether that changed it."""
     request = messages.RestoreServiceRequest(service_id=service.id, number=number)
     response = await call_releases(control, "RestoreService", request)
+    for warning in response.warnings:
+        click.echo(printable(f"Warning: {warning}"), err=True)
     if not response.changed:
         name = service.spec.annotations.name
         click.echo(f"{name} already matches revision {number}: nothing changed", err=True)

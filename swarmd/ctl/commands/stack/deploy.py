@@ -5,15 +5,18 @@ Nothing here affects a service, so an interrupted preparation does no harm.
 """
 
 import contextlib
+import hashlib
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
+import click
 from grpc import aio
 
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.labels import VERSION_OF
 from swarmd.api.lifecycle import manual_changes
+from swarmd.api.protos.revisions_pb2 import GetSecretMatchRequest
 from swarmd.api.releases import canaries
 from swarmd.api.releases.equivalence import keep_stored_form
 from swarmd.api.releases.payload_versions import base_name
@@ -23,15 +26,18 @@ from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.artifacts import pin_artifacts
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.image_digests import keep_digest, pin_images
+from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import list_named, list_stack_objects
 from swarmd.ctl.compose.objects import IMAGE_LABEL, LOCAL_NETWORKS
 from swarmd.ctl.compose.stack import Stack
+from swarmd.ctl.output.table import printable
 from swarmd.errors import (
     InvalidArgumentError,
     NotFoundError,
     OutOfSequenceError,
     Status,
     SwarmError,
+    UnimplementedError,
 )
 from swarmd.rpc.errors import from_rpc_error
 
@@ -185,11 +191,34 @@ async def _update_payload(
             fields = {f"{kind}_id": current.id, f"{kind}_version": current.meta.version}
             await _call(control, "Update", kind, spec=desired, **fields)
     except InvalidArgumentError:
+        if kind == "secret" and await keeps_secret(control, current, spec.data):
+            return current
         with wrap_rpc_error("create", kind, spec.annotations.name):
             created = await secret_versions.create_next(control, kind, spec, current)
         report(f"Creating {kind} {created.spec.annotations.name}: its data has changed")
         return created
     return current
+
+
+async def keeps_secret(control: Control, current: api.Secret, data: bytes) -> bool:
+    """Return whether a file's changed data is stale. Warn if an earlier version had that data."""
+    if VERSION_OF not in current.spec.annotations.labels:
+        return False
+    request = GetSecretMatchRequest(secret_id=current.id, sha256=hashlib.sha256(data).digest())
+    try:
+        match = await call_releases(control, "GetSecretMatch", request)
+    except UnimplementedError:
+        return False
+    name, effect = base_name(current), "the stack returns to that value"
+    if match.retired:
+        effect = (
+            f"the stack keeps {current.spec.annotations.name}: update the file, or return to its"
+            f" value with `swarmctl secret update {name} FILE`"
+        )
+    if match.superseded:
+        text = f"warning: the file of secret {name} has a superseded value, so {effect}"
+        click.echo(printable(text), err=True)
+    return bool(match.retired)
 
 
 async def fetch_references(control: Control, stack: Stack) -> dict[str, dict[str, Any]]:

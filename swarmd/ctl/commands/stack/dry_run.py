@@ -18,6 +18,7 @@ from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import display_name, list_all, list_stack_objects, list_tasks
 from swarmd.ctl.client.secret_versions import latest_versions
 from swarmd.ctl.commands.stack import deploy
+from swarmd.ctl.commands.stack.deploy import keeps_secret
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.history import format_differences
 from swarmd.ctl.output.rows import natural_sort_key
@@ -116,7 +117,9 @@ async def _has_data(control: Control, current: api.Secret | api.Config, data: by
         return current.spec.data == data
     digest = hashlib.sha256(data).digest()
     request = messages.GetSecretMatchRequest(secret_id=current.id, sha256=digest)
-    return bool((await call_releases(control, "GetSecretMatch", request)).matches)
+    return bool(
+        (await call_releases(control, "GetSecretMatch", request)).matches
+    ) or await keeps_secret(control, current, data)
 
 
 def _blank(spec: api.ServiceSpec) -> api.ServiceSpec:

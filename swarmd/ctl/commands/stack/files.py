@@ -22,6 +22,7 @@ from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.image_digests import RESOLVE_IMAGE_ENV
 from swarmd.ctl.client.references import find_registry_auth
 from swarmd.ctl.client.resolve import list_all, list_stack_objects
+from swarmd.ctl.commands.stack import attempts
 from swarmd.ctl.commands.stack.deploy import (
     DeploySettings,
     network_warnings,
@@ -68,7 +69,7 @@ _COMPOSE_KEYS: Final = {
 
 @click.command(
     "deploy",
-    cls=SwarmCommand,
+    cls=attempts.DeployCommand,
     examples="""
     swarmctl stack deploy -c compose.yml shop
     swarmctl stack deploy -c compose.yml -c compose.production.yml --prune shop
@@ -106,6 +107,7 @@ _COMPOSE_KEYS: Final = {
 )
 @deployment_options
 @with_control
+@attempts.reported
 async def deploy_command(
     control: Control,
     name: str,

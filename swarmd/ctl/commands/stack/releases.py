@@ -1,17 +1,18 @@
 """The `swarmctl stack history` and `rollback` commands."""
 
-from functools import partial
-
 import click
 
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
+from swarmd.api.releases import deployments
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.client.deployments import UnsupportedError, list_deployments
 from swarmd.ctl.client.releases import call_releases
-from swarmd.ctl.commands.stack import older_managers
+from swarmd.ctl.commands.stack import attempts, older_managers
 from swarmd.ctl.output.formats import list_format_option
 from swarmd.ctl.output.history import show_history
+from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.following import Options, deployment_options, run_deployment
 
 
@@ -58,9 +59,45 @@ async def rollback(control: Control, name: str, *, revision: int | None, options
     """Roll back all services of a stack
 
     Services that were added since the revision are removed, and removed ones are created again.
-    Replica counts do not change.
+    Replica counts do not change, and rotated secrets are kept. After a deployment that was
+    rejected or has already been rolled back, nothing changes unless you pass --to.
     """
     revision = revision or 0
     request = StartDeploymentRequest(action=Deployment.ROLLBACK, subject=name, revision=revision)
-    fallback = partial(older_managers.roll_back, control, name, revision, options)
-    return await run_deployment(control, request, options, fallback)
+    follows_failure = not revision and await _follows_failure(control, name)
+
+    async def choose(request: StartDeploymentRequest) -> None:
+        if follows_failure:
+            request.revision = await _revision_to_keep(control, name)
+
+    async def from_client() -> int:
+        await choose(request)
+        return await older_managers.roll_back(control, name, request.revision, options)
+
+    if revision:
+        attempts.forget(control.settings, name)
+    return await run_deployment(control, request, options, from_client, choose)
+
+
+async def _follows_failure(control: Control, name: str) -> bool:
+    """Return whether a deployment has failed that will not be the last one that the leader saw."""
+    if attempts.is_unreported(control.settings, name):
+        return True
+    try:
+        recent = (await list_deployments(control, name))[-2:]
+    except UnsupportedError:
+        return False
+    # A deployment that waited for the failed one has taken the lock first.
+    has_failed = any(item.cause and not deployments.is_active(item) for item in recent)
+    return has_failed and deployments.is_active(recent[-1])
+
+
+async def _revision_to_keep(control: Control, name: str) -> int:
+    """Return the number of the current revision, or 0 if the leader knows of a failure."""
+    request = messages.ListStackRevisionsRequest(name=name)
+    known = (await call_releases(control, "ListStackRevisions", request)).revisions
+    outcomes = messages.StackRevision
+    if known[-1].after_failure or known[-1].outcome in (outcomes.FAILED, outcomes.INTERRUPTED):
+        return 0
+    click.echo(printable(f"Warning: {deployments.describe_kept(name, known)}"), err=True)
+    return int(known[-1].number)

@@ -70,8 +70,10 @@ async def test_same_specs_retry_a_failed_release(plane, name):
     plane.broken.clear()
     deployment = await plane.run(*release(2))
     assert (Deployment.SUCCEEDED, [2, 2]) == (deployment.state, plane.versions())
-    assert [name] == [item.name for item in deployment.members if item.change == Deployment.RETRY]
-    assert {1: "succeeded", 2: "succeeded"} == await plane.outcomes()
+    assert {name, "web"} == {
+        item.name for item in deployment.members if item.change == Deployment.RETRY
+    }
+    assert {1: "succeeded", 2: "failed", 3: "succeeded"} == await plane.outcomes()
 
 
 async def test_failure_waits_for_the_services_that_can_finish(plane):
@@ -208,10 +210,14 @@ async def test_change_by_another_client_ends_the_deployment_without_a_rollback(p
 
 async def test_rejected_spec_changes_nothing(plane):
     await plane.run(*release(1))
-    version, invalid = plane.store.version, member("web", 2, {labels.DEPENDS_ON: "web"})
+    before, invalid = (
+        plane.store.view().services.find(),
+        member("web", 2, {labels.DEPENDS_ON: "web"}),
+    )
     with pytest.raises(InvalidArgumentError, match="failed to update service web"):
         await plane.begin(migration(2), invalid)
-    assert version == plane.store.version
+    assert before == plane.store.view().services.find()
+    assert {1: "succeeded"} == await plane.outcomes()
 
 
 async def test_large_deployment_is_rolled_back_if_a_late_spec_is_rejected(plane):

@@ -38,7 +38,7 @@ async def test_failed_rollback_can_be_tried_again(plane):
     assert Deployment.FAILED == (await plane.run(**ROLLBACK, revision=1)).state
     plane.broken.clear()
     assert Deployment.SUCCEEDED == (await plane.run(**ROLLBACK, revision=1)).state
-    assert "succeeded" == (await plane.outcomes())[3]
+    assert ["failed", "succeeded"] == list((await plane.outcomes()).values())[2:]
 
 
 async def test_rollback_succeeds_if_the_migration_that_it_waited_for_fails(plane):
@@ -94,12 +94,11 @@ async def test_revision_that_replaces_a_failed_service_last_has_not_failed(plane
 
 async def test_release_that_recovers_becomes_the_target_again(plane):
     await plane.run(*release(1))
-    plane.slow.add(("migrate", 2))
-    assert Deployment.FAILED == (await plane.run(*release(2), timeout_seconds=5)).state
-    plane.slow.clear()
+    assert Deployment.FAILED == (await plane.run(*release(2, 1), timeout_seconds=1)).state
     await plane.wait(30)
     plane.broken.add(("web", 3))
-    assert 2 == (await plane.run(*release(3), rollback_on_failure=True)).restored
+    assert 3 == (await plane.run(*release(3), rollback_on_failure=True)).restored
+    assert ([2], "failed") == (plane.versions(), (await plane.outcomes())[2])
 
 
 async def test_last_working_release_outlasts_any_number_of_failures(plane):

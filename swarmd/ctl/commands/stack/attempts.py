@@ -1,0 +1,89 @@
+"""Remember that `stack deploy` failed before it started, so that a rollback undoes nothing.
+
+The manager records it if it can be reached. A local file covers the other cases: an invalid command
+line, a lost connection, an older manager and a client that is killed.
+"""
+
+import contextlib
+import functools
+import hashlib
+import time
+from collections.abc import Callable, Coroutine
+from pathlib import Path
+from typing import Any, Final
+
+import click
+from grpc import aio
+
+from swarmd.api.protos.deployments_pb2 import RejectDeploymentRequest
+from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.ctl.client.connection import Control
+from swarmd.ctl.remote.ssh import runtime_directory
+from swarmd.ctl.settings import Settings
+from swarmd.errors import SwarmError
+
+Command = Callable[..., Coroutine[Any, Any, int]]
+_MAX_AGE_SECONDS: Final = 3600.0
+_REPORT_SECONDS: Final = 5.0
+
+
+class DeployCommand(SwarmCommand):
+    """A command that leaves the local file behind, unless the manager learns of its outcome."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except click.UsageError:
+            # Any word may be the stack's name, as in `-c $UNSET shop`.
+            for word in () if "--dry-run" in args else args:
+                _remember(ctx, word)
+            raise
+
+    def invoke(self, ctx: click.Context) -> Any:
+        if not ctx.params["dry_run"]:
+            _remember(ctx, ctx.params["name"])
+        return super().invoke(ctx)
+
+
+def reported(command: Command) -> Command:
+    """Report the command's errors to the manager, so that they affect every client's rollback."""
+
+    @functools.wraps(command)
+    async def run(control: Control, name: str, **flags: Any) -> int:
+        if flags["dry_run"]:
+            return await command(control, name, **flags)
+        try:
+            status = await command(control, name, **flags)
+        except Exception:
+            with contextlib.suppress(aio.AioRpcError, ValueError):  # the name may be invalid
+                request = RejectDeploymentRequest(name=name)
+                await control.deployments.RejectDeployment(request, timeout=_REPORT_SECONDS)
+                forget(control.settings, name)
+            raise
+        forget(control.settings, name)
+        return status
+
+    return run
+
+
+def is_unreported(settings: Settings, stack: str) -> bool:
+    """Return whether a recent deployment by this user has ended without a known outcome."""
+    try:
+        return time.time() - _path(settings, stack).stat().st_mtime < _MAX_AGE_SECONDS
+    except (OSError, SwarmError):
+        return False
+
+
+def forget(settings: Settings, stack: str) -> None:
+    with contextlib.suppress(OSError, SwarmError):
+        _path(settings, stack).unlink()
+
+
+def _remember(ctx: click.Context, stack: str) -> None:
+    with contextlib.suppress(OSError, SwarmError):  # a read-only client can still deploy
+        _path(ctx.find_object(Settings) or Settings(), stack).touch()
+
+
+def _path(settings: Settings, stack: str) -> Path:
+    key = ascii((settings.hosts or settings.socket, stack)).encode()
+    return runtime_directory() / f"deploy-{hashlib.sha256(key).hexdigest()[:32]}"

@@ -1,0 +1,93 @@
+"""Rollbacks keep rotated secrets, or name the superseded ones that they restore."""
+
+import hashlib
+
+import pytest
+
+from swarmd import api
+from swarmd.api import labels
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.revisions_pb2 import GetSecretMatchRequest
+from swarmd.api.releases import revisions
+from tests.unit.manager.control_plane import State
+from tests.unit.manager.deployments.stacks import member, with_secret
+from tests.unit.manager.history.releases import client
+
+
+async def create(plane, name, data, extra=None):
+    annotations = {"name": name, "labels": {labels.STACK: "shop"} | (extra or {})}
+    request = api.CreateSecretRequest(spec={"annotations": annotations, "data": data})
+    return (await plane.control.CreateSecret(request, client())).secret
+
+
+@pytest.fixture
+async def key(plane):
+    secret = await create(plane, "key", b"one")
+    for version in (1, 2):
+        await plane.run(with_secret(member("web", version), secret))
+    return secret
+
+
+async def rotate(plane, data=b"two"):
+    return await plane.run(action=Deployment.UPDATE_SECRET, subject="key", data=data)
+
+
+def live(plane):
+    (task,) = plane.running(plane.service())
+    return *plane.versions(), task.spec.container.secrets[0].secret_name
+
+
+async def compare(plane, rotation, data):
+    digest = hashlib.sha256(data).digest()
+    request = GetSecretMatchRequest(secret_id=rotation.created_id, sha256=digest)
+    response = await plane.api.GetSecretMatch(request, client())
+    return response.superseded, response.retired
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+@pytest.mark.parametrize("command", ["stack", "stack --to", "service --to"])
+async def test_rollback_restores_the_release_with_the_current_secret(
+    plane, key, command, is_removed
+):
+    rotation = await rotate(plane)
+    if is_removed:
+        await plane.control.RemoveSecret(api.RemoveSecretRequest(secret_id=key.id), client())
+    if command == "service --to":
+        await plane.restore(1)
+    else:
+        rollback = await plane.run(action=Deployment.ROLLBACK, revision=int("--to" in command))
+        assert "web keeps secret key.2" in rollback.warnings[0]
+    assert (1, "key.2") == live(plane)
+    assert (True, True) == await compare(plane, rotation, b"one")
+    assert (False, False) == await compare(plane, rotation, b"three")
+
+
+async def test_rollback_of_a_failed_rotation_names_the_old_secret(plane, key):
+    plane.behaviour = lambda task: (
+        State.RUNNING if task.spec.container.secrets[0].secret_id == key.id else State.FAILED
+    )
+    rotation = await rotate(plane)
+    rollback = await plane.run(action=Deployment.ROLLBACK)
+    assert (2, "key") == live(plane)
+    assert "web uses secret key, which is superseded by key.2" in rollback.warnings[0]
+    assert (True, False) == await compare(plane, rotation, b"one")
+
+
+@pytest.mark.parametrize(
+    ("name", "scope"), [("key.2", "stack"), ("key.2", "service"), ("b", "stack")]
+)
+async def test_automatic_rollback_names_the_old_secret(plane, key, name, scope):
+    later = await create(plane, name, b"two", {labels.VERSION_OF: "key"} if name != "b" else {})
+    action = "ROLLBACK" if scope == "service" else "PAUSE"
+    spec = with_secret(member("web", 3, update={"failure_action": action}), later)
+    spec.task.container.secrets[0].secret_name = name
+    plane.broken.add(("web", 3))
+    deployment = await plane.run(spec, rollback_on_failure=scope == "stack")
+    assert (2, "key") == live(plane)
+    assert f"superseded by {name}" in deployment.warnings[0]
+
+
+async def test_deliberate_returns_are_named(plane, key):
+    await rotate(plane)
+    assert "from secret key.2 to key" in revisions.rollback_warnings(plane.service())[0]
+    assert "value of a superseded version" in (await rotate(plane, b"one")).warnings[0]
