@@ -1,6 +1,7 @@
 """`swarmd restore`: restore a cluster from a backup."""
 
 import asyncio
+import socket
 import sys
 import time
 from codecs import BOM_UTF8
@@ -19,6 +20,7 @@ from swarmd.api.display.words import counted
 from swarmd.api.releases import upload_copies
 from swarmd.cli.failures import report_failures
 from swarmd.cli.lifecycle import count_tasks
+from swarmd.cli.membership import membership
 from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.clock import SystemClock
 from swarmd.errors import PermissionDeniedError
@@ -31,6 +33,7 @@ from swarmd.state.state_dir import StateDir, make_private
 from swarmd.store import recovery
 from swarmd.store.consistency import find_inconsistencies
 from swarmd.store.recovery import RestorePlan
+from swarmd.store.takeover import Host
 from swarmd.text import first_line
 
 _PROMPTS: Final = {SecretKind.PASSPHRASE: "Passphrase", SecretKind.RECOVERY_KEY: "Recovery key"}
@@ -69,7 +72,7 @@ def restore(  # noqa: PLR0917
     with report_failures(file.name):
         if not dry_run:
             _check_unused(directory, force=force)
-        plan = _read_backup(file, passphrase_file)
+        plan = _read_backup(file, passphrase_file, _identify_host(directory))
         _print_summary(plan)
         _warn_about_running_managers(plan)
         if dry_run:
@@ -93,18 +96,28 @@ def _check_unused(state_dir: StateDir, *, force: bool) -> None:
         )
 
 
-def _read_backup(file: BinaryIO, passphrase_file: Any) -> RestorePlan:
+def _identify_host(state_dir: StateDir) -> Host:
+    try:
+        identity = membership(state_dir)
+    except OSError:
+        identity = None  # A dry run needs no access to the state directory.
+    return Host(identity.node_id if identity else "", socket.gethostname())
+
+
+def _read_backup(file: BinaryIO, passphrase_file: Any, host: Host) -> RestorePlan:
     if file is sys.stdin.buffer and passphrase_file is None:
         raise click.UsageError("--passphrase-file is required if the backup is on standard input.")
     header = BackupHeader.read(file, file.name)
     secret = _read_secret(header.kind, passphrase_file)
     try:
-        return recovery.read_backup(file, header, secret, time.time(), SystemRandom())
+        return recovery.read_backup(file, header, secret, time.time(), SystemRandom(), host=host)
     except PermissionDeniedError:
         if header.kind is not SecretKind.PASSPHRASE:
             raise
     # Version 0.1.0 treated a byte order mark in the passphrase file as part of the passphrase.
-    return recovery.read_backup(file, header, BOM_UTF8 + secret, time.time(), SystemRandom())
+    return recovery.read_backup(
+        file, header, BOM_UTF8 + secret, time.time(), SystemRandom(), host=host
+    )
 
 
 def _read_secret(kind: SecretKind, file: Any) -> bytes:
@@ -177,6 +190,13 @@ def _print_next_steps(plan: RestorePlan) -> None:
         click.echo(
             "  if one of them recovers, run `swarmd leave --force` on it before a worker connects"
             " to it, then `swarmd join`"
+        )
+    for replica, hostname in sorted(takeover.waiting.items()):
+        click.echo(f"  {replica} waits for its data, which was on {hostname}")
+    if takeover.waiting:
+        click.echo(
+            "  a replica starts when a host joins or starts with its data directory in place;"
+            " otherwise, see `swarmctl data move --help`"
         )
     if takeover.demoted:
         click.echo(f"  kept as workers (promotion incomplete): {_format_nodes(takeover.demoted)}")

@@ -46,6 +46,7 @@ _COMMANDS: Final = {
     "config": LazyCommand(f"{_PACKAGE}.secret", "Manage configs", _RESOURCES),
     "network": LazyCommand(f"{_PACKAGE}.network", "Manage networks", _RESOURCES),
     "volume": LazyCommand(f"{_PACKAGE}.volume", "Manage cluster volumes", _RESOURCES),
+    "data": LazyCommand(f"{_PACKAGE}.data", "List, move and delete data directories", _RESOURCES),
     "upload": LazyCommand(
         f"{_PACKAGE}.upload", "List uploaded artifacts and their copies", _RESOURCES
     ),

@@ -45,6 +45,7 @@ _SERVED_PROTOS: Final = (
     "ca",
     "condition",
     "control",
+    "data",
     "deployments",
     "discovery",
     "dispatcher",

@@ -117,6 +117,11 @@ def referenced_network(network_id: str) -> Equals:
     return Equals("network", network_id)
 
 
+def moved() -> Query:
+    """Match the data records that have a move or a superseded copy."""
+    return Equals("moved", "")
+
+
 def owner(object_id: str) -> Query:
     """Match the journal pages of a service or node."""
     return Equals("owner", object_id)

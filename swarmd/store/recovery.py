@@ -31,7 +31,7 @@ from swarmd.store.backend import Snapshot
 from swarmd.store.backup import unpack
 from swarmd.store.backup_uploads import write_uploads
 from swarmd.store.sqlite import SqliteBackend
-from swarmd.store.takeover import Takeover, take_over
+from swarmd.store.takeover import Host, Takeover, take_over
 from swarmd.system.trees import remove_tree
 
 
@@ -48,7 +48,7 @@ class RestorePlan(NamedTuple):
 
 
 def read_backup(
-    file: BinaryIO, header: BackupHeader, secret: bytes, now: float, rng: Random
+    file: BinaryIO, header: BackupHeader, secret: bytes, now: float, rng: Random, *, host: Host
 ) -> RestorePlan:
     """Read and verify the objects that follow the header.
 
@@ -57,7 +57,7 @@ def read_backup(
     """
     contents = unpack(read_parts(file, header, secret), header.location)
     original = Snapshot(contents.info.version, contents.rows)
-    takeover = take_over(original, new_id(rng), now, header.location)
+    takeover = take_over(original, new_id(rng), now, header.location, host)
     certificates = _issue_certificates(takeover, header.location, now)
     return RestorePlan(contents.info, original, takeover, certificates, contents.uploads)
 

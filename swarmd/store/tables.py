@@ -19,6 +19,7 @@ from swarmd.api.networking import network_addresses
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.condition_pb2 import LastBackup
+from swarmd.api.protos.data_pb2 import ReplicaData
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.exec_pb2 import LastCommand
 from swarmd.api.protos.governor_pb2 import Breaker
@@ -178,6 +179,10 @@ _JOURNAL_INDEXES: Final[Mapping[str, Callable[[JournalPage], Keys]]] = {
     "owner": lambda page: (page.owner_id,),
     "node": _page_node_keys,
 }
+_DATA_INDEXES: Final[Mapping[str, Callable[[ReplicaData], Keys]]] = {
+    "node": lambda record: tuple(copy.node_id for copy in record.copies),
+    "moved": lambda record: ("",) if record.move.state or record.superseded else (),
+}
 
 KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("cluster", "clusters", api.Cluster, _BY_SPEC),
@@ -208,6 +213,7 @@ SWARMD_KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("pin", "pins", Pin, {"service": lambda pin: (pin.service_id,)}, unique=None),
     Kind("deployment", "deployments", Deployment, {}, unique=None),
     Kind("grant", "grants", Grant, {}, unique=None),
+    Kind("data", "data", ReplicaData, _DATA_INDEXES, unique=None),
 )
 ALL_KINDS: Final = (*KINDS, *SWARMD_KINDS)
 KIND_BY_NAME: Final[Mapping[str, Kind[Any]]] = {kind.name: kind for kind in ALL_KINDS}

@@ -2,7 +2,8 @@
 
 - Former managers are removed. Their certificates are revoked and their tasks are orphaned, so the
   orchestrators replace them.
-- This host becomes a new node with the labels and availability of the former leader.
+- This host becomes a new node with the labels and availability of the manager that it was, or else
+  of the former leader. If it still has that manager's state directory, it also keeps its pins.
 - Nodes that were being promoted remain workers.
 - All other nodes keep their certificates and tasks.
 
@@ -16,6 +17,9 @@ from typing import Any, Final, NamedTuple
 from swarmd import api
 from swarmd.api import defaults, times
 from swarmd.api.nodes import manager_node
+from swarmd.api.protos.data_pb2 import ReplicaData
+from swarmd.api.protos.pins_pb2 import Pin
+from swarmd.api.settings import options
 from swarmd.errors import CorruptStateError
 from swarmd.store.backend import Row, Snapshot
 from swarmd.store.rows import decode_row, is_known
@@ -24,6 +28,16 @@ VERSION_GAP: Final = 1_000_000_000
 ORPHANED_MESSAGE: Final = (
     "Task belonged to a manager that was lost; the cluster was restored from a backup"
 )
+
+
+class Host(NamedTuple):
+    """What identifies this host as one of the former managers."""
+
+    node_id: str = ""
+    hostname: str = ""
+
+
+NEW_HOST: Final = Host()
 
 
 class Takeover(NamedTuple):
@@ -36,9 +50,13 @@ class Takeover(NamedTuple):
     removed: list[api.Node]
     demoted: list[api.Node]
     """Nodes whose promotion was cancelled."""
+    waiting: dict[str, str]
+    """The replicas that are pinned to a removed manager, with its hostname."""
 
 
-def take_over(snapshot: Snapshot, node_id: str, now: float, location: str) -> Takeover:
+def take_over(
+    snapshot: Snapshot, node_id: str, now: float, location: str, host: Host = NEW_HOST
+) -> Takeover:
     """Make `node_id` the only manager. Raises CorruptStateError, naming `location`."""
     known = filter(is_known, snapshot.rows)
     objects = {(row.kind, row.id): decode_row(row, location) for row in known}
@@ -47,7 +65,9 @@ def take_over(snapshot: Snapshot, node_id: str, now: float, location: str) -> Ta
     removed = [node for node in nodes if _is_manager(node)]
     version = max([snapshot.version, *(row.version for row in snapshot.rows)]) + VERSION_GAP
     tx = _Transaction(objects, version, now)
-    local_node = tx.put("node", _make_local_node(removed, node_id))
+    local_node = tx.put("node", _make_local_node(removed, node_id, host))
+    if any(node.id == host.node_id for node in removed):
+        _keep_pins(tx, host.node_id, node_id)
     demoted = [
         tx.put("node", _cancel_promotion(node)) for node in nodes if _is_being_promoted(node)
     ]
@@ -55,7 +75,8 @@ def take_over(snapshot: Snapshot, node_id: str, now: float, location: str) -> Ta
     rows = [row for row in snapshot.rows if (row.kind, row.id) not in tx.rows]
     rows += [row for row in tx.rows.values() if row.data is not None]
     cluster = objects["cluster", cluster.id]
-    return Takeover(Snapshot(version, rows), cluster, local_node, removed, demoted)
+    waiting = _find_waiting(objects, removed)
+    return Takeover(Snapshot(version, rows), cluster, local_node, removed, demoted, waiting)
 
 
 class _Transaction:
@@ -108,6 +129,30 @@ def _remove_nodes(tx: _Transaction, cluster: api.Cluster, nodes: list[api.Node])
             tx.orphan(task)
 
 
+def _keep_pins(tx: _Transaction, old_id: str, new_id: str) -> None:
+    for obj in list(tx.objects.values()):
+        if isinstance(obj, Pin) and obj.node_id == old_id:
+            obj.node_id = new_id
+            tx.put("pin", obj)
+        elif isinstance(obj, ReplicaData) and obj.home.node_id == old_id:
+            obj.home.node_id = new_id  # The replica waits until the node reports the data.
+            tx.put("data", obj)
+
+
+def _find_waiting(
+    objects: Mapping[tuple[str, str], Any], removed: list[api.Node]
+) -> dict[str, str]:
+    hostnames = {node.id: node.description.hostname or node.id for node in removed}
+    waiting = {}
+    for pin in objects.values():
+        if isinstance(pin, Pin) and pin.node_id in hostnames:
+            service = objects.get(("service", pin.service_id))
+            if service is not None and options.of_service(service.spec).pin:
+                slot = pin.id.rpartition("-")[2]
+                waiting[f"{service.spec.annotations.name}.{slot}"] = hostnames[pin.node_id]
+    return waiting
+
+
 def _find_cluster(objects: Mapping[tuple[str, str], Any], location: str) -> api.Cluster:
     for obj in objects.values():
         if isinstance(obj, api.Cluster) and obj.spec.annotations.name == defaults.CLUSTER_NAME:
@@ -123,13 +168,15 @@ def _is_being_promoted(node: api.Node) -> bool:
     return not _is_manager(node) and node.spec.desired_role == api.NodeRole.MANAGER
 
 
-def _make_local_node(managers: list[api.Node], node_id: str) -> api.Node:
+def _make_local_node(managers: list[api.Node], node_id: str, host: Host) -> api.Node:
+    def likeness(manager: api.Node) -> tuple[bool, ...]:
+        has_name = bool(host.hostname) and manager.description.hostname == host.hostname
+        return manager.id == host.node_id, has_name, manager.manager_status.leader
+
     node = manager_node(node_id)
-    leader = next((manager for manager in managers if manager.manager_status.leader), None)
-    leader = leader or next(iter(managers), None)
-    if leader is not None:
-        node.spec.annotations.CopyFrom(leader.spec.annotations)
-        node.spec.availability = leader.spec.availability
+    if (former := max(managers, key=likeness, default=None)) is not None:
+        node.spec.annotations.CopyFrom(former.spec.annotations)
+        node.spec.availability = former.spec.availability
     return node
 
 

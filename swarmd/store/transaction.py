@@ -14,6 +14,7 @@ from swarmd.api import defaults
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.condition_pb2 import LastBackup
+from swarmd.api.protos.data_pb2 import ReplicaData
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.exec_pb2 import LastCommand
 from swarmd.api.protos.governor_pb2 import Breaker
@@ -252,6 +253,7 @@ class ReadTx:
     backups: ReadTable[LastBackup]
     commands: ReadTable[LastCommand]
     grants: ReadTable[Grant]
+    data: ReadTable[ReplicaData]
     leases: ReadTable[Lease]
     pauses: ReadTable[Pause]
     settings: ReadTable[Setting]
@@ -297,6 +299,7 @@ class WriteTx(ReadTx):
     backups: WriteTable[LastBackup]
     commands: WriteTable[LastCommand]
     grants: WriteTable[Grant]
+    data: WriteTable[ReplicaData]
     leases: WriteTable[Lease]
     pauses: WriteTable[Pause]
     settings: WriteTable[Setting]

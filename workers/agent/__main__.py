@@ -14,7 +14,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.lifecycle import reloads
-from swarmd.api.runtime import exec_requests
+from swarmd.api.runtime import exec_requests, replica_data
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock, SystemClock
 from swarmd.config import NodeConfig
@@ -38,6 +38,7 @@ from swarmd.state.peers_file import Remote
 from swarmd.state.state_dir import StateDir, remove_file
 from swarmd.system.etcd_program import etcd_unavailable_reason
 from workers.agent.agent import Agent
+from workers.agent.calls.data import DataHandler
 from workers.agent.calls.exec import ExecHandler
 from workers.agent.calls.server import CallServer
 from workers.agent.calls.signals import reload_tasks, signal_tasks
@@ -175,8 +176,10 @@ async def run_agent(
             rng=rng,
         )
         tasks = runtime.tasks
+        data_calls = DataHandler(tasks, runtime.data, config.hostname)
         calls = CallServer(
             {
+                replica_data.OPERATION: data_calls,
                 "signal": partial(signal_tasks, tasks),
                 reloads.OPERATION: partial(reload_tasks, tasks),
                 exec_requests.OPERATION: ExecHandler(
@@ -206,11 +209,13 @@ async def run_agent(
                 runtime.discovery.follow,
                 partial(witness.follow, clock=clock),
                 calls.follow,
+                runtime.data.follow,
                 publisher.follow,
             ),
         )
         async with runtime.running(agent) as (group, status):
             group.create_task(calls.run())
+            group.create_task(data_calls.discard_partial_copies())
             group.create_task(renewal.run())
             group.create_task(
                 serve_metrics(config.listen_metrics, tasks, lambda: dialer.role, clock)

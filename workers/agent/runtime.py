@@ -34,6 +34,7 @@ from workers.agent.artifacts.cache import ArtifactCache
 from workers.agent.artifacts.links import CurrentLinks
 from workers.agent.artifacts.managers import Managers
 from workers.agent.csi.volume_set import VolumeSet
+from workers.agent.data.reporter import DataReporter
 from workers.agent.disk_monitor import DiskMonitor
 from workers.agent.executors.choose import Engines
 from workers.agent.leases.guard_client import GuardClient
@@ -108,6 +109,7 @@ class Runtime:
         self._volumes = VolumeSet(Drivers(config.csi_plugin), state_dir.volumes, clock, rng)
         self._managers = Managers(dial, remotes, clock)
         self._artifacts = ArtifactCache(ArtifactDirs(state_dir), self._managers, clock)
+        self.data = DataReporter(self._artifacts.dirs, clock)
         self.discovery = Discovery(clock, rng, remotes.address_of)
         self.routing = Routing(node_id, self.discovery, state_dir, host.network, clock)
         self._networks = OverlayDriver(

@@ -24,6 +24,8 @@ from workers.manager.condition.server import ConditionApi
 from workers.manager.control.pages import PagesServicer
 from workers.manager.control.releases import ReleasesApi
 from workers.manager.control.server import ControlServicer
+from workers.manager.data.node_client import NodeClient
+from workers.manager.data.server import DataApi
 from workers.manager.deployments.runner import DeploymentRunner
 from workers.manager.deployments.server import DeploymentsApi
 from workers.manager.discovery.server import DiscoveryApi
@@ -88,6 +90,9 @@ class Servicers:
         log_broker = LogBroker(store, clock, rng)
         peers = Peers(store, node_id, load_certificates)
         self.artifacts = artifacts = ArtifactsApi(uploads, peers, store, clock, rng)
+        guards = {exec_requests.OPERATION: partial(access.admit, store)}
+        relay = NodeCallRelay(store, clock, rng, guards)
+        data = DataApi(store, NodeClient(relay), clock, rng)
         self.all: Sequence[object] = (
             control,
             PagesServicer(control),
@@ -100,9 +105,8 @@ class Servicers:
             self.discovery,
             UnlockedServicer(),
             log_broker,
-            NodeCallRelay(
-                store, clock, rng, {exec_requests.OPERATION: partial(access.admit, store)}
-            ),
+            relay,
+            data,
             one_off_tasks,
             Attachments(store, clock, rng),
             artifacts,
@@ -131,5 +135,6 @@ class Servicers:
             artifacts.survey,
             one_off_tasks,
             alerts,
+            data.mover,
             DeploymentRunner(store, clock, rng, log_broker.SubscribeLogs),
         )

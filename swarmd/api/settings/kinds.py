@@ -57,6 +57,7 @@ SINCE: Final[dict[str, str]] = {
     "node.pair": "0.4.0",
     "setting.alert-format": "0.4.0",
     "grant": "0.4.0",
+    "data": "0.5.0",
     "service.lifecycle": "0.5.0",
     "service.migration": "0.5.0",
     "service.health": "0.5.0",

@@ -232,6 +232,15 @@ def _dependencies(text: str) -> Mapping[str, Condition]:
     return conditions
 
 
+def _replica(text: str) -> str:
+    name = text if "." in text else f"{text}.1"
+    if not REPLICA_NAME.fullmatch(name):
+        raise ValueError("expected SERVICE or SERVICE.SLOT")
+    return name
+
+
+REPLICA_NAME: Final = re.compile(r"([A-Za-z0-9][A-Za-z0-9_-]{0,62})\.(0|[1-9][0-9]{0,8})")
+REPLICA: Final = OptionType("SERVICE[.SLOT]", _replica)
 BOOLEAN: Final = OptionType("true|false", _boolean, switch=("false", "true"))
 ON_OFF: Final = OptionType("on|off", _boolean, switch=("off", "on"))
 AUTO: Final = OptionType("auto", _auto, switch=("", "auto"))

@@ -136,6 +136,16 @@ class ServiceOptions:
         if_invalid=True,
         feature=_SINCE_0_3,
     )
+    data_from: str = _option(
+        "swarmd.data-from",
+        option_types.REPLICA,
+        Scope.SERVICE,
+        "Run a job on the node of another service's replica, with that replica's $DATA_DIRECTORY",
+        unset="",
+        example="db",
+        rejects_task=True,
+        feature="data",
+    )
     auto_rebalance: bool = _option(
         "swarmd.auto-rebalance",
         option_types.BOOLEAN,
@@ -927,7 +937,9 @@ def node_requirements(task: api.Task) -> list[Option]:
     required += [option for option in values.used if option.name in _MONITORING]
     container = task.spec.container
     used = with_features(values, container) if images.is_host(container.image) else []
-    return required + [option for option in used if option.scope is Scope.PROCESS]
+    return required + [
+        option for option in used if option.scope is Scope.PROCESS or option.name == "data_from"
+    ]
 
 
 def is_supported(option: Option, node: api.Node) -> bool:

@@ -65,6 +65,11 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
     for key, service in sorted(project.section("services").items()):
         spec, port_warnings = service_spec(name, key, service, project, context)
         services[spec.annotations.name] = spec
+        if replica := options.of_service(spec).data_from:
+            if replica.partition(".")[0] not in project.section("services"):
+                message = f"data_from: {replica.partition('.')[0]} is not a service of this file"
+                raise ComposeError(message, ("services", key))
+            options.set_option(spec, options.OPTIONS["data_from"], f"{name}_{replica}")
         warnings += (ComposeError(text, ("services", key, "ports")) for text in port_warnings)
         warnings += (
             ComposeError(text, ("services", key)) for text in service_warnings.of_spec(spec)

@@ -186,7 +186,7 @@ OPTIONS: Final[Mapping[str, Rule]] = {
     "isolate": rules.check_isolate,
     "nice": rules.check_nice,
     # Root reads, exposes or changes the owner of the paths in these.
-    **_admin_only("node_env_file writable_path read_only_path docker_socket"),
+    **_admin_only("node_env_file writable_path read_only_path docker_socket data_from"),
     **_admin_only("runtime_directory runtime_directory_mode state_directory state_directory_mode"),
     **_admin_only("logs_directory logs_directory_mode cache_directory cache_directory_mode"),
 }

@@ -95,6 +95,13 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
         "UpdateService": _change(requests.update_service),
         "UpdateVolume": _ADMIN_CHANGE,
     },
+    "Data": {
+        "GetDataMove": _ADMIN,
+        "ListData": Rule(cluster_wide(_VIEWER)),
+        "MoveData": _ADMIN_CHANGE,
+        "RemoveData": _ADMIN_CHANGE,
+        "ReportData": _ADMIN,
+    },
     "Deployments": {
         "CancelDeployment": _change(requests.cancel_deployment),
         "GetDeployment": _FILTERED,

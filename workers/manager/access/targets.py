@@ -8,6 +8,7 @@ from google.protobuf.descriptor import MethodDescriptor
 
 from swarmd import api
 from swarmd.api.lifecycle import one_off, reloads
+from swarmd.api.protos.data_pb2 import MoveDataRequest, RemoveDataRequest
 from swarmd.api.protos.deployments_pb2 import (
     Deployment,
     StartDeploymentRequest,
@@ -86,6 +87,10 @@ def describe(tx: ReadTx, method: MethodDescriptor, request: Any) -> str:
     elif isinstance(request, api.UpdateServiceRequest) and request.rollback:
         verb = "roll back service"
     names = list(dict.fromkeys(annotations(obj).name for obj in find(tx, request)))
+    if isinstance(request, MoveDataRequest):
+        verb = f"move the data of {request.replica[:_MAX_NAME_LENGTH]} to"
+    elif isinstance(request, RemoveDataRequest):
+        verb, names = f"delete the data of {request.replica[:_MAX_NAME_LENGTH]} on", [request.node]
     if node := tx.nodes.get(getattr(request, "node_id", "")):
         names.append(node.description.hostname or node.id)
     if not names and hasattr(request, "spec"):

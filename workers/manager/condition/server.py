@@ -53,7 +53,6 @@ class ConditionApi(ConditionServicer):
         names = _display_names(all_nodes)
         validities = {node.id: _node_validity(node, vitals.get(node.id)) for node in all_nodes}
         state = ClusterState(
-            managers=sum(map(nodes.is_manager, all_nodes)),
             created=times.seconds(cluster.meta.created_at),
             last_backup=times.seconds(backup.taken_at) if backup is not None else None,
             root=root,

@@ -38,7 +38,6 @@ class Validity:
 class ClusterState:
     """The input for the warnings. Nodes are identified by hostname."""
 
-    managers: int
     created: float
     """The creation time of the cluster."""
     last_backup: float | None
@@ -86,7 +85,7 @@ def _iter_warnings(state: ClusterState, now: float) -> Iterator[tuple[str, str]]
             "swarmctl ca rotate",
         )
     since = state.created if state.last_backup is None else state.last_backup
-    if state.managers > 1 and now - since > BACKUP_SECONDS:
+    if now - since > BACKUP_SECONDS:
         days = int((now - since) // 86400)
         never = "there is no backup of this cluster"
         last = f"the last backup is {days} days old"

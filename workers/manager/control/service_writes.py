@@ -11,7 +11,7 @@ from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import health_checks, moves, stopping
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StartCanaryRequest
 from swarmd.api.releases import canaries, revisions
-from swarmd.api.runtime import confinement, images
+from swarmd.api.runtime import confinement, images, replica_data
 from swarmd.api.settings import option_support, options
 from swarmd.errors import (
     AlreadyExistsError,
@@ -79,6 +79,7 @@ def check_new_spec(spec: api.ServiceSpec, now: float) -> None:
     check_size(spec)
     options.check_spec(spec)
     health_checks.check_spec(spec)
+    replica_data.check_spec(spec)
     check_schedule(spec, now)
 
 
@@ -315,6 +316,7 @@ def _check_change(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> No
     check_size(spec, old)
     options.check_spec(spec, old)
     health_checks.check_spec(spec)
+    replica_data.check_spec(spec)
     check_host_process(spec, old, networked=_has_networks(tx, spec))
     check_dependencies(tx, spec, old)
     if spec.HasField("endpoint") and spec.endpoint != old.endpoint:

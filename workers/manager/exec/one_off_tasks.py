@@ -123,7 +123,14 @@ def _exclude_unsupported_nodes(tx: WriteTx, task: api.Task) -> None:
 
 def _pinned_node(tx: WriteTx, service: api.Service) -> str:
     """Return the node that has the files of the service's first replica, if it is pinned."""
-    return affinity.resolve(tx, api.Task(service_id=service.id, slot=1)).node_id
+    spec = service.spec
+    task = api.Task(
+        service_id=service.id, slot=1, spec=spec.task, service_annotations=spec.annotations
+    )
+    required = affinity.resolve(tx, task)
+    if required.obstacle:
+        raise FailedPreconditionError(f"{spec.annotations.name} is {required.obstacle}")
+    return required.node_id
 
 
 def _delete(task_id: str, tx: WriteTx) -> None:

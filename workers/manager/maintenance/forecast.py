@@ -32,7 +32,7 @@ from workers.manager.orchestrators.restarts import shut_down
 from workers.manager.placement import local_data
 from workers.manager.scheduler.scheduler import Scheduler
 
-_KINDS: Final = ("cluster", "node", "service", "task", "network", "volume", "pin")
+_KINDS: Final = ("cluster", "node", "service", "task", "network", "volume", "pin", "data")
 _Action = TaskChange.Action
 _Replica = tuple[str, slots.Key]
 

@@ -7,10 +7,10 @@ A cancellation therefore never waits behind data that a handler has not read.
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 from random import Random
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from swarmd import api, ids
 from swarmd.api import nodes
@@ -29,6 +29,7 @@ from swarmd.errors import (
     UnimplementedError,
 )
 from swarmd.rpc.authorize import get_caller
+from swarmd.rpc.errors import from_status
 from swarmd.rpc.node_calls import check_size
 from swarmd.security.identity import Caller
 from swarmd.store import Deleted, Select, Store, Updated, Watcher
@@ -61,20 +62,23 @@ class Pipe:
         self._is_closed = True
         self._changed.set()
 
-    async def __aiter__(self) -> AsyncIterator[CallFrame]:
-        while self._frames or not self._is_closed:
-            if self._frames:
-                self._changed.set()
-                yield self._frames.popleft()
-            else:
-                await self._wait()
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> CallFrame:
+        while not self._frames:
+            if self._is_closed:
+                raise StopAsyncIteration
+            await self._wait()
+        self._changed.set()
+        return self._frames.popleft()
 
     async def _wait(self) -> None:
         self._changed.clear()
         await self._changed.wait()
 
 
-class _Call:
+class Call:
     """An open call. `answered` is also set if the call ends first."""
 
     def __init__(self, call_id: str, opening: CallFrame.Open, node_name: str) -> None:
@@ -84,6 +88,27 @@ class _Call:
         self.to_node, self.to_client = Pipe(), Pipe()
         self.answered = asyncio.Event()
         self.result: CallFrame.Result | None = None
+
+    async def send(self, message: bytes) -> None:
+        await self.to_node.put(CallFrame(data=message))
+
+    async def receive(self) -> bytes | None:
+        """Return the node's next message, or None after the last. Raise if the call failed."""
+        if (frame := await anext(self.to_client, None)) is not None:
+            return frame.data
+        assert self.result is not None
+        if self.result.code == Status.OK:
+            return None
+        text = self.result.message
+        prefix = "" if text.startswith(self.node_name) else f"{self.node_name}: "
+        raise from_status(self.result.code, prefix + text)
+
+    async def response(self) -> bytes:
+        """Wait until the call has succeeded, and return its last message."""
+        last = b""
+        while (message := await self.receive()) is not None:
+            last = message
+        return last
 
 
 class NodeCallRelay(NodeCallsServicer):
@@ -96,7 +121,7 @@ class NodeCallRelay(NodeCallsServicer):
         self._clock = clock
         self._rng = rng
         self._guards = guards or {}
-        self._calls: dict[str, dict[str, _Call]] = {}  # by node ID and call ID
+        self._calls: dict[str, dict[str, Call]] = {}  # by node ID and call ID
         self._watchers: dict[str, asyncio.Event] = {}
 
     # Clients.
@@ -106,23 +131,34 @@ class NodeCallRelay(NodeCallsServicer):
     ) -> AsyncIterator[CallFrame]:
         """Relay one call until the client closes its stream."""
         first = await anext(request_iterator, CallFrame())
-        call = await self._open(first.open, get_caller(context))
-        owned = OwnedTasks()
-        sending = owned.start(self._relay_requests(call, request_iterator))
-        _ = owned.start(self._expire_unanswered(call))
-        _ = owned.start(self._watch_node(call))
-        try:
+        async with self._serving(first.open, get_caller(context)) as call, OwnedTasks() as owned:
+            sending = owned.start(self._relay_requests(call, request_iterator))
             await call.answered.wait()
             yield CallFrame(accepted=call.id)
             async for frame in call.to_client:
                 yield frame
             yield CallFrame(result=call.result)
             await sending
-        finally:
-            self._fail(call, "the client disconnected")
-            await owned.close()
 
-    async def _open(self, opening: CallFrame.Open, caller: Caller) -> _Call:
+    def open(
+        self, node_id: str, operation: str, request: bytes
+    ) -> AbstractAsyncContextManager[Call]:
+        """Start an operation for the leader itself. Leaving the block cancels it."""
+        opening = CallFrame.Open(node_id=node_id, operation=operation, request=request)
+        return self._serving(opening, None)
+
+    @asynccontextmanager
+    async def _serving(self, opening: CallFrame.Open, caller: Caller | None) -> AsyncIterator[Call]:
+        call = await self._open(opening, caller)
+        async with OwnedTasks() as owned:
+            _ = owned.start(self._expire_unanswered(call))
+            _ = owned.start(self._watch_node(call))
+            try:
+                yield call
+            finally:
+                self._fail(call, "the client disconnected")
+
+    async def _open(self, opening: CallFrame.Open, caller: Caller | None) -> Call:
         if not (opening.node_id and opening.operation):
             raise InvalidArgumentError("the first frame must name a node and an operation")
         check_size(opening.request)
@@ -131,19 +167,19 @@ class NodeCallRelay(NodeCallsServicer):
             raise NotFoundError("node", opening.node_id)
         name = f"node {node.description.hostname or node.id}"
         _check_node(node, name, opening.operation)
-        if guard := self._guards.get(opening.operation):
+        if caller is not None and (guard := self._guards.get(opening.operation)):
             await guard(opening, caller)
         calls = self._calls.setdefault(node.id, {})
         if len(calls) >= MAX_CALLS_PER_NODE:
             raise ResourceExhaustedError(
                 f"{name} already has {MAX_CALLS_PER_NODE} open calls: close some and try again"
             )
-        call = _Call(ids.new_id(self._rng), opening, name)
+        call = Call(ids.new_id(self._rng), opening, name)
         calls[call.id] = call
         self._notify(node.id)
         return call
 
-    async def _relay_requests(self, call: _Call, frames: AsyncIterator[CallFrame]) -> None:
+    async def _relay_requests(self, call: Call, frames: AsyncIterator[CallFrame]) -> None:
         try:
             async for frame in frames:
                 check_size(frame.data)
@@ -153,7 +189,7 @@ class NodeCallRelay(NodeCallsServicer):
         else:
             await call.to_node.put(CallFrame(end_of_data=True))
 
-    async def _expire_unanswered(self, call: _Call) -> None:
+    async def _expire_unanswered(self, call: Call) -> None:
         await self._clock.sleep(ANSWER_TIMEOUT_SECONDS)
         if not call.answered.is_set():
             self._fail(
@@ -162,13 +198,13 @@ class NodeCallRelay(NodeCallsServicer):
                 " check that it is connected to a manager that runs the same release",
             )
 
-    async def _watch_node(self, call: _Call) -> None:
+    async def _watch_node(self, call: Call) -> None:
         node_id = call.opening.node_id
         changes = Select(api.Node, {Updated, Deleted}, lambda event: event.object.id == node_id)
         with suppress(SwarmError):  # if the store closes, so do the streams
             await self._store.follow(partial(self._fail_if_down, call), changes)
 
-    async def _fail_if_down(self, call: _Call, watcher: Watcher) -> None:
+    async def _fail_if_down(self, call: Call, watcher: Watcher) -> None:
         def check() -> None:
             node = self._store.view().nodes.get(call.opening.node_id)
             if node is None or nodes.is_down(node):
@@ -178,10 +214,10 @@ class NodeCallRelay(NodeCallsServicer):
         async for _ in watcher:
             check()
 
-    def _fail(self, call: _Call, message: str, status: Status = Status.UNAVAILABLE) -> None:
+    def _fail(self, call: Call, message: str, status: Status = Status.UNAVAILABLE) -> None:
         self._finish(call, CallFrame.Result(code=status, message=message))
 
-    def _finish(self, call: _Call, result: CallFrame.Result) -> None:
+    def _finish(self, call: Call, result: CallFrame.Result) -> None:
         """End the call with this result, unless it already has one."""
         if call.result is not None:
             return
@@ -236,7 +272,7 @@ class NodeCallRelay(NodeCallsServicer):
             self._fail(call, f"{call.node_name} disconnected")
             await owned.close()
 
-    async def _relay_replies(self, call: _Call, frames: AsyncIterator[CallFrame]) -> None:
+    async def _relay_replies(self, call: Call, frames: AsyncIterator[CallFrame]) -> None:
         try:
             async for frame in frames:
                 if frame.HasField("result"):

@@ -3,7 +3,7 @@
 Each change verifies its preconditions, because the slot may have changed since it was planned.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from random import Random
 from typing import Final
 
@@ -73,6 +73,16 @@ def begin(
     for other_id in wanted:
         if other_id != old.id or not keeps_old:
             shut_down(tx, other_id)
+    new_task.put(tx, replacement, service)
+
+
+def stop_and_replace(
+    tx: WriteTx, wanted: Sequence[api.Task], service: api.Service, now: float, rng: Random
+) -> None:
+    """Shut down a slot's tasks at once, even on a node that is down, and replace the first."""
+    replacement = _build(tx, wanted[0], service, now, rng)
+    for task in wanted:
+        restarts.retire(tx, task)
     new_task.put(tx, replacement, service)
 
 

@@ -8,11 +8,12 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.jobs import runs
-from swarmd.api.settings import kinds
+from swarmd.api.runtime import replica_data
+from swarmd.api.settings import kinds, options
 from swarmd.clock import Clock
 from swarmd.store import AnyChange, Deleted, Select, Store, Updated, WriteTx, by
 from workers.manager.orchestrators.loop import Change, Loop
-from workers.manager.placement import affinity, local_data
+from workers.manager.placement import affinity, data_homes, local_data
 
 _KIND: Final = "pin"
 
@@ -80,7 +81,9 @@ def _changes_pins(event: Any) -> bool:
 def _may_complete_upgrade(event: Any) -> bool:
     new, old = event.object, event.old
     is_manager = old.role == api.NodeRole.MANAGER
-    changed = new.role != old.role or kinds.reads(new, _KIND) != kinds.reads(old, _KIND)
+    changed = new.role != old.role or any(
+        kinds.reads(new, kind) != kinds.reads(old, kind) for kind in (_KIND, replica_data.KIND)
+    )
     return bool(is_manager and changed)
 
 
@@ -90,12 +93,16 @@ def _store_pin(tx: WriteTx, task: api.Task) -> None:
         return
     if not (affinity.has_pins(service) or local_data.names(task)):
         return
+    current = tx.tasks.get(task.id)
+    is_live = current is not None and tasks.is_wanted_job(current) and tasks.is_assigned(current)
+    if options.of_task(task).data_directory:
+        data_homes.claim(tx, replica_data.name_of(task), task.node_id, is_running=is_live)
     pin_id = affinity.pin_id(task)
     stored = tx.pins.get(pin_id)
     if stored is None:
         if not kinds.unaware(_KIND, tx.nodes.find(by.role(api.NodeRole.MANAGER))):
             tx.pins.create(affinity.new_pin(task.service_id, task.slot, task.node_id))
-    elif stored.node_id != task.node_id and tasks.is_wanted_job(task):
+    elif stored.node_id != task.node_id and is_live:
         # The replica moved while the option was not set, or under an older manager.
         pin = tx.pins.copy(pin_id)
         pin.node_id = task.node_id

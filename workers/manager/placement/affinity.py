@@ -16,11 +16,12 @@ from swarmd.api import networks, nodes, services, tasks, volumes
 from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.protos.pins_pb2 import Pin
+from swarmd.api.runtime import replica_data
 from swarmd.api.scheduling import node_problems, pairs
 from swarmd.api.scheduling.engines import engine_of
 from swarmd.api.settings import options
 from swarmd.store import ReadTx
-from workers.manager.placement import exclusive, fit, hosts, local_data, loss_policy
+from workers.manager.placement import data_homes, exclusive, fit, hosts, local_data, loss_policy
 
 MAX_SKIPPED_NODES: Final = 16
 """The number of nodes that are skipped in a row before the restart policy applies."""
@@ -33,6 +34,8 @@ class Affinity:
     node_id: str = ""
     pinned: bool = False
     skipped: frozenset[str] = frozenset()
+    obstacle: str = ""
+    """Why the task cannot be assigned to any node yet."""
 
 
 NONE: Final = Affinity()
@@ -69,6 +72,12 @@ def new_pin(service_id: str, slot: int, node_id: str) -> Pin:
     return Pin(id=f"{service_id}-{slot}", service_id=service_id, node_id=node_id)
 
 
+def pin_of(tx: ReadTx, replica: str) -> Pin | None:
+    """Return the Pin of the replica with a name of the form SERVICE.SLOT."""
+    service = data_homes.find_service(tx, replica)
+    return tx.pins.get(f"{service.id}-{replica_data.split(replica)[1]}") if service else None
+
+
 def slot_of(pin: Pin) -> int:
     return int(pin.id.rpartition("-")[2])
 
@@ -76,11 +85,9 @@ def slot_of(pin: Pin) -> int:
 def resolve(tx: ReadTx, task: api.Task) -> Affinity:
     """Return the task's affinity under the current spec of its service."""
     previous = TaskLabel.PREVIOUS_NODE.read(task)
-    if has_pins(tx.services.get(task.service_id)):
-        pin = tx.pins.get(pin_id(task))
-        # The label covers the time until the pin is stored.
-        if node_id := previous if pin is None else pin.node_id:
-            return Affinity(hosts.node_for(tx, node_id, task), pinned=True)
+    node_id, obstacle = _required_node(tx, task)
+    if node_id or obstacle:
+        return Affinity(hosts.node_for(tx, node_id, task), pinned=True, obstacle=obstacle)
     if host := TaskLabel.HOST.read(task):
         node = tx.nodes.get(hosts.node_for(tx, host, task))
         if node is not None and not nodes.is_drained(node) and fit.satisfies(task.spec, node):
@@ -91,6 +98,31 @@ def resolve(tx: ReadTx, task: api.Task) -> Affinity:
     skipped = TaskLabel.SKIPPED_NODES.read(task)
     leaves = previous in skipped or _has_healthier_node(tx, task, previous, skipped)
     return Affinity("" if leaves else previous, skipped=skipped)
+
+
+def _required_node(tx: ReadTx, task: api.Task) -> tuple[str, str]:
+    """Return the node that a pin or a data directory requires, and why the task must wait."""
+    node_id, values = "", options.of_task(task)
+    if values.data_from:
+        return _node_of_replica(tx, values.data_from)
+    if has_pins(tx.services.get(task.service_id)):
+        pin = tx.pins.get(pin_id(task))
+        # The label covers the time until the pin is stored.
+        node_id = TaskLabel.PREVIOUS_NODE.read(task) if pin is None else pin.node_id
+    if values.data_directory and not services.is_per_node(tx.services.get(task.service_id)):
+        return data_homes.locate(tx, replica_data.name_of(task), node_id)
+    return node_id, ""
+
+
+def _node_of_replica(tx: ReadTx, replica: str) -> tuple[str, str]:
+    service, pin = data_homes.find_service(tx, replica), pin_of(tx, replica)
+    placed = (task.node_id for task in data_homes.tasks_of(tx, replica) if tasks.is_running(task))
+    node_id, obstacle = pin.node_id if pin else next(placed, ""), ""
+    if service is None or data_homes.has_directories(service):
+        node_id, obstacle = data_homes.locate(tx, replica, node_id)
+    if not node_id:
+        obstacle = TaskCondition.PINNED.text(f"the node of {replica}, which has not started")
+    return node_id, obstacle
 
 
 def _has_healthier_node(tx: ReadTx, task: api.Task, node_id: str, skipped: frozenset[str]) -> bool:
@@ -192,10 +224,10 @@ def pin_message(tx: ReadTx, task: api.Task, node_id: str, reason: str = "") -> s
             f"{hostname} until its Docker Engine has joined and is paired:"
             f" swarmctl node pair {hostname}"
         )
+    if replica := replica_data.used_by(task):
+        return TaskCondition.PINNED.text(data_homes.describe_wait(tx, replica, hostname, reason))
     flag = "--label-rm swarmd.pin"
-    if service is not None and options.of_service(service.spec).data_directory:
-        flag = f"--no-data-directory {flag}"
-    elif service is not None and not has_pins(service):
+    if service is not None and not has_pins(service):
         flag = f"--constraint-rm '{tasks.node_constraint(service.spec.task)}'"
     command = f"swarmctl service update {flag} {task.service_annotations.name}"
     if TaskLabel.HOST.is_set(task) and not has_pins(service):

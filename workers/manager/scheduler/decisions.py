@@ -6,10 +6,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, times
+from swarmd.api.runtime import replica_data
 from swarmd.errors import SwarmError
 from swarmd.store import WriteTx
 from workers.manager.ipam.address_pool import AddressPool
-from workers.manager.placement import exclusive
+from workers.manager.placement import affinity, exclusive
 from workers.manager.scheduler.node_info import NodeInfo, is_desired
 from workers.manager.scheduler.placement import Assignment
 
@@ -54,6 +55,8 @@ def assign(assignment: Assignment, exclusions: str, now: float, pool: AddressPoo
         if not (nodes.can_take_tasks(stored) and is_desired(current)):
             raise OutdatedError(task.id)
         if not all(_is_volume_available(tx, volume.id) for volume in volumes):
+            raise OutdatedError(task.id)
+        if not current.node_id and not _is_with_data(tx, current, node.id):
             raise OutdatedError(task.id)
         current.status.CopyFrom(_assigned_status(bool(current.node_id), now))
         current.node_id = node.id
@@ -113,6 +116,14 @@ def _is_unchanged(stored: api.Node, node: NodeInfo, version: int) -> bool:
         (stored.spec, stored.status, stored.role) == (cached.spec, cached.status, cached.role)
         and stored.description == cached.description
     )
+
+
+def _is_with_data(tx: WriteTx, task: api.Task, node_id: str) -> bool:
+    """Return False if the task's data was reported elsewhere, or has begun to move."""
+    if not replica_data.used_by(task):
+        return True
+    required = affinity.resolve(tx, task)
+    return not required.obstacle and (not required.pinned or required.node_id == node_id)
 
 
 def _is_volume_available(tx: WriteTx, volume_id: str) -> bool:

@@ -9,6 +9,10 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import nodes, tasks
 from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.protos.data_pb2 import ReplicaData
+from swarmd.api.protos.pins_pb2 import Pin
+from swarmd.api.runtime import replica_data
+from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.errors import SwarmError
@@ -57,6 +61,8 @@ class Scheduler:
             self._follow,
             Select(api.Task),
             Select(api.Node),
+            Select(ReplicaData),
+            Select(Pin, actions={Updated, Deleted}),
             Select(api.Service, actions={Updated}, where=_releases_pins),
             Select(api.Volume, where=_is_relevant_volume_event),
         )
@@ -162,14 +168,17 @@ class Scheduler:
     ) -> Iterator[Decision]:
         """Decide on the tasks that stay with their node, and add the others to `movable`."""
         tx = self._store.view()
-        has_pins = affinity.has_pins(tx.services.get(group[0].service_id))
+        values = options.of_task(group[0])
+        if values.data_from:
+            self._followed.add(values.data_from)
+        service = tx.services.get(group[0].service_id)
+        is_tied = values.pin or values.data_from or affinity.has_pins(service)
         for task in filter(is_desired, group):
             preference = (
-                affinity.resolve(tx, task) if has_pins or task.annotations.labels else affinity.NONE
+                affinity.resolve(tx, task) if is_tied or task.annotations.labels else affinity.NONE
             )
-            placed = (
-                self._place_on_previous_node(tx, task, preference) if preference.node_id else None
-            )
+            stays = preference.node_id or preference.obstacle
+            placed = self._place_on_previous_node(tx, task, preference) if stays else None
             if placed is None:
                 movable[preference.skipped].append(task)
             else:
@@ -179,6 +188,8 @@ class Scheduler:
         self, tx: ReadTx, task: api.Task, preference: affinity.Affinity
     ) -> Placement | None:
         """Assign the task to its node or let it wait for that node; return None if it moves."""
+        if preference.obstacle:
+            return Placement(unassigned=[task], reason=preference.obstacle)
         placed = place_on_node(self._nodes, task, preference.node_id)
         if placed.assigned:
             return placed
@@ -226,6 +237,7 @@ class Scheduler:
         self._unassigned = Backlog()
         self._preassigned = Backlog()
         self._preassigned_ids: set[str] = set()  # tasks that were created for a specific node
+        self._followed: set[str] = set()  # replicas whose node a pending job may be waiting for
         self._out_of_addresses = False  # a node could not be attached to a task's network
         self._in_flight: set[str] = set()  # assigned, but the store event has not arrived yet
 
@@ -250,7 +262,12 @@ class Scheduler:
             case Deleted(api.Node() as node):
                 self._nodes.drop(node.id)
                 self._retry_all()
-            case Updated(api.Service()):
+            case (
+                Updated(api.Service())
+                | Created(ReplicaData())
+                | Updated(ReplicaData() | Pin())
+                | Deleted(ReplicaData() | Pin())
+            ):
                 self._retry_all()
             case Deleted(api.Volume() as volume):
                 self._nodes.volumes.drop(volume)
@@ -272,6 +289,8 @@ class Scheduler:
             self._dequeue(task.id)
             self._in_flight.discard(task.id)
             self._nodes.add_task(task)
+            if self._followed and replica_data.name_of(task) in self._followed:
+                self._retry_all()
         elif state == _PENDING and task.id not in self._in_flight:
             self._enqueue(task)
 
@@ -301,6 +320,7 @@ class Scheduler:
         self._retry_all()
 
     def _retry_all(self) -> None:
+        self._followed.clear()
         self._unassigned.retry_all()
         self._preassigned.retry_all()
 

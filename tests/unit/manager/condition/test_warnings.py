@@ -6,9 +6,7 @@ from workers.manager.condition.warnings import ClusterState, Validity, build_war
 
 DAY = 86400.0
 NOW = 1_700_000_000.0
-HEALTHY = ClusterState(
-    managers=3, created=NOW - DAY, last_backup=None, root=Validity(0, NOW + 3650 * DAY)
-)
+HEALTHY = ClusterState(created=NOW - DAY, last_backup=None, root=Validity(0, NOW + 3650 * DAY))
 
 
 def warnings_for(**changes) -> list[tuple[str, str]]:
@@ -20,7 +18,7 @@ def test_healthy_cluster_has_no_warnings():
     assert [] == warnings_for()
 
 
-def test_weekly_backup_warning_requires_multiple_managers():
+def test_backup_is_overdue_after_a_week():
     ((message, command),) = warnings_for(created=NOW - 8 * DAY)
     assert ("there is no backup of this cluster", "swarmctl backup cluster.backup") == (
         message,
@@ -28,7 +26,6 @@ def test_weekly_backup_warning_requires_multiple_managers():
     )
     assert "the last backup is 9 days old" == warnings_for(last_backup=NOW - 9 * DAY)[0][0]
     assert [] == warnings_for(last_backup=NOW - 6 * DAY, created=0)
-    assert [] == warnings_for(managers=1, created=0)
 
 
 def test_overdue_certificate_is_reported():

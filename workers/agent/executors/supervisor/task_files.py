@@ -18,16 +18,18 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.api.releases import artifacts
 from swarmd.api.releases.artifact_sources import is_inner_directory
 from swarmd.api.releases.artifacts import Release
+from swarmd.api.runtime import replica_data
 from swarmd.api.settings import options
 from swarmd.artifacts.limits import ArtifactError
 from swarmd.concurrency import OwnedTasks, cancel_and_wait, time_limit, wait_any
 from swarmd.state.artifact_dirs import make_traversable
 from swarmd.state.state_dir import PRIVATE_DIR
 from workers.agent.artifacts.cache import ArtifactCache, Request
+from workers.agent.data.directories import Directory
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import GoneError, InProgressError, RejectedError, TemporaryError
 from workers.agent.executors.path_calls import TaskCalls, accessing
-from workers.agent.executors.supervisor import directories, program, sandbox
+from workers.agent.executors.supervisor import directories, sandbox
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.messages import Limits, ProgramSettings, ProgramStatus
 
@@ -45,8 +47,7 @@ def for_task(
     task: api.Task, dependencies: Dependencies, link: Link, calls: TaskCalls
 ) -> "TaskFiles | None":
     """Return the task's files, or None if it has neither an artifact nor a data directory."""
-    values = options.of_task(task)
-    if values.artifact is None and not values.data_directory:
+    if options.of_task(task).artifact is None and not replica_data.used_by(task):
         return None
     return TaskFiles(task, dependencies, link, calls)
 
@@ -64,9 +65,8 @@ class TaskFiles:
         self._link = link
         self._calls = calls
         self._release = artifacts.of_task(task)
-        self._data: Path | None = None
-        if options.of_task(task).data_directory:
-            self._data = self._cache.dirs.data / program.names(task)[0] / str(task.slot)
+        replica = replica_data.used_by(task)
+        self._data = Directory(self._cache.dirs, replica) if replica else None
         self._tasks = OwnedTasks()
         self._installation: asyncio.Task[None] | None = None
 
@@ -76,7 +76,7 @@ class TaskFiles:
 
     @property
     def data_path(self) -> str:
-        return str(self._data or "")
+        return str(self._data.path) if self._data else ""
 
     def wrap(self, expand: _Expand) -> _Expand:
         """Extend a template expansion to add the directories and hide the download credentials."""
@@ -92,7 +92,7 @@ class TaskFiles:
             container.env.insert(0, f"{ARTIFACT_VARIABLE}={directory}")
             artifacts.remove_secret_reference(container)
         if self._data is not None:
-            container.env.insert(0, f"{DATA_VARIABLE}={self._data}")
+            container.env.insert(0, f"{DATA_VARIABLE}={self.data_path}")
         return container
 
     def setup_inputs(self, container: api.ContainerSpec) -> api.ContainerSpec | None:
@@ -144,14 +144,22 @@ class TaskFiles:
         try:
             self._cache.dirs.make()
             if self._data is not None:
-                with accessing(self._data):
-                    make_traversable(self._data.parent)
-                    path, owner = os.path.realpath(self._data), (settings.uid, settings.gid)
-                directories.provide("data-directory", path, owner, PRIVATE_DIR)
+                self._provide_data(self._data, (settings.uid, settings.gid))
         except OSError as error:
             field = "artifact" if self._release else "data-directory"
             path = str(error.filename or self._cache.dirs.root)
             raise RejectedError(f"{field}: cannot use {path}: {error.strerror or error}") from error
+
+    def _provide_data(self, data: Directory, owner: tuple[int, int]) -> None:
+        with accessing(data.path):
+            if reason := data.why_unusable():
+                raise RejectedError(f"data-directory: {reason}")
+            # A job that restores another service's data needs to own a new, empty directory.
+            if options.of_task(self._task).data_from and not data.is_new():
+                return
+            make_traversable(data.path.parent)
+            path = os.path.realpath(data.path)
+        directories.provide("data-directory", path, owner, PRIVATE_DIR)
 
     async def _wait_installed(
         self, release: Release, settings: ProgramSettings, write_credentials: WriteCredentials

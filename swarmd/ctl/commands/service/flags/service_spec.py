@@ -146,6 +146,11 @@ def _merge_service_options(spec: api.ServiceSpec, flags: Flags) -> None:
         except InvalidOptionError as error:
             raise click.BadParameter(f"{text!r}: {error.reason}", param_hint=option.flag) from error
         set_option(spec, option, text)
+    if flags.get("pin") is False and of_service(spec).data_directory:
+        raise click.UsageError(
+            "--no-pin has no effect on a service with a data directory: use `swarmctl data move`"
+            " to move a replica"
+        )
 
 
 def _merge_security_options(spec: api.ServiceSpec, flags: Flags) -> None:

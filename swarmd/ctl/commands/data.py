@@ -1,0 +1,167 @@
+"""The `swarmctl data` commands."""
+
+import asyncio
+import time
+from typing import Any, Final
+
+import click
+from grpc import aio
+
+from swarmd.api.protos.data_pb2 import (
+    DataDirectory,
+    DataMove,
+    GetDataMoveRequest,
+    ListDataRequest,
+    MoveDataRequest,
+    RemoveDataRequest,
+)
+from swarmd.api.runtime import replica_data
+from swarmd.ctl.click_extensions import AliasedGroup
+from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.client.older_releases import call_or_explain
+from swarmd.ctl.client.reconnection import wait_for_manager
+from swarmd.ctl.client.resolve import resolve
+from swarmd.ctl.output.formats import list_format_option, show_list
+from swarmd.ctl.output.render import format_size
+from swarmd.errors import FailedPreconditionError
+
+_COLUMNS: Final = {
+    "Replica": "REPLICA",
+    "Service": "SERVICE",
+    "Node": "NODE",
+    "NodeID": "NODE ID",
+    "Size": "SIZE",
+    "Bytes": "BYTES",
+    "State": "STATE",
+    "Path": "PATH",
+    "Error": "ERROR",
+}
+_DEFAULT_COLUMNS: Final = ("Replica", "Node", "Size", "State", "Error")
+_UNSUPPORTED: Final = "the manager does not support this command: upgrade all managers to 0.5.0"
+_POLL_SECONDS: Final = 0.1
+_PROGRESS_SECONDS: Final = 5.0
+_REMOVE_SECONDS: Final = 120.0
+
+
+@click.group(cls=AliasedGroup)
+def data() -> None:
+    """List, move and delete data directories"""
+
+
+@data.command(examples="swarmctl data ls --format '{{.Service}} {{.Node}}:{{.Path}}'")
+@list_format_option
+@with_control
+async def ls(control: Control, output_format: str) -> None:
+    """List the data directories of all nodes
+
+    The list includes the directories of removed services, and the copies that moves left behind.
+    """
+    response = await call_or_explain(control.data.ListData(ListDataRequest()), _UNSUPPORTED)
+    show_list(
+        output_format,
+        _COLUMNS,
+        [_fields(directory) for directory in response.directories],
+        objects=response.directories,
+        default_columns=_DEFAULT_COLUMNS,
+    )
+
+
+def _fields(directory: DataDirectory) -> dict[str, Any]:
+    return {
+        "Replica": directory.replica,
+        "Service": replica_data.split(directory.replica)[0],
+        "Node": directory.hostname,
+        "NodeID": directory.node_id,
+        "Size": "" if directory.error else format_size(directory.bytes),
+        "Bytes": directory.bytes,
+        "State": directory.state,
+        "Path": directory.path,
+        "Error": directory.error,
+    }
+
+
+@data.command(examples="swarmctl data move shop_db.1 node2")
+@click.argument("replica")
+@click.argument("node")
+@click.option("--no-copy", is_flag=True, help="Use the data that is already on the node")
+@click.option("--empty", is_flag=True, help="Start with an empty directory")
+@with_control
+async def move(control: Control, replica: str, node: str, no_copy: bool, empty: bool) -> None:
+    """Move a replica and its data directory to another node
+
+    REPLICA is SERVICE.SLOT. It is stopped during the copy, and the source directory is kept.
+
+    The move continues if this command is interrupted. Repeat the command to follow it, or move the
+    replica to its source node to cancel it.
+    """
+    if no_copy and empty:
+        raise click.UsageError("--no-copy and --empty cannot be combined")
+    request = MoveDataRequest(
+        replica=replica,
+        node_id=(await resolve(control, "node", node)).id,
+        mode=DataMove.NO_COPY if no_copy else DataMove.EMPTY if empty else DataMove.COPY,
+    )
+    started = await call_or_explain(control.data.MoveData(request), _UNSUPPORTED)
+    if started.state == DataMove.CANCELLED:
+        click.echo(f"Cancelled the move: {replica} stays on {started.source.hostname}")
+        return
+    result = await _follow(control, replica, started)
+    if result.state != DataMove.SUCCEEDED:
+        raise FailedPreconditionError(_describe_failure(replica, result))
+    click.echo(f"{replica} is on {result.target.hostname}")
+    if result.mode == DataMove.COPY and result.switched_at:
+        command = f"swarmctl data rm {replica} {result.source.hostname}"
+        click.echo(f"The source directory was kept. To delete it: {command}")
+
+
+async def _follow(control: Control, replica: str, started: DataMove) -> DataMove:
+    current, shown, shown_at = started, DataMove.NONE, 0.0
+    while current.state in replica_data.ACTIVE:
+        is_due = shown == DataMove.COPYING and time.monotonic() - shown_at > _PROGRESS_SECONDS
+        if current.state != shown or is_due:
+            click.echo(_describe_step(replica, current))
+            shown, shown_at = current.state, time.monotonic()
+        await asyncio.sleep(_POLL_SECONDS)
+        try:
+            current = await control.data.GetDataMove(GetDataMoveRequest(replica=replica))
+        except aio.AioRpcError as error:
+            await wait_for_manager(control, error)
+        if current.id != started.id:
+            raise FailedPreconditionError(
+                f"another client has moved {replica} since: run `swarmctl data ls`"
+            )
+    return current
+
+
+def _describe_step(replica: str, current: DataMove) -> str:
+    source, target = current.source.hostname, current.target.hostname
+    copied = format_size(min(current.copied_bytes, current.total_bytes))
+    return {
+        DataMove.CHECKING: f"Checking {target}",
+        DataMove.STOPPING: f"Stopping {replica} on {source}",
+        DataMove.COPYING: f"Copying and verifying: {copied} of {format_size(current.total_bytes)}",
+        DataMove.STARTING: f"Starting {replica} on {target}",
+    }[current.state]
+
+
+def _describe_failure(replica: str, result: DataMove) -> str:
+    source, cause = result.source.hostname, result.error or "the move was cancelled"
+    if not result.switched_at:
+        return f"{replica} {f'stays on {source}' if source else 'was not moved'}: {cause}"
+    undo = f"; to return to the source: swarmctl data move --no-copy {replica} {source}"
+    return f"{replica} was moved, but {cause}{undo if result.mode == DataMove.COPY else ''}"
+
+
+@data.command(examples="swarmctl data rm shop_db.1 node1")
+@click.argument("replica")
+@click.argument("node")
+@with_control
+async def rm(control: Control, replica: str, node: str) -> None:
+    """Delete the data directory of a replica on one node
+
+    This cannot be undone. A directory that a service uses cannot be deleted until the service is
+    stopped. If the node has been removed, the cluster only forgets the directory.
+    """
+    request = RemoveDataRequest(replica=replica, node=node)
+    await call_or_explain(control.data.RemoveData(request, timeout=_REMOVE_SECONDS), _UNSUPPORTED)
+    click.echo(replica)

@@ -1,0 +1,129 @@
+"""A replica returns to its data after its service, its node or the whole cluster was replaced."""
+
+import shutil
+
+import pytest
+
+from tests.integration.data.cluster import (
+    create,
+    ctl,
+    directory,
+    join,
+    listed,
+    wait_error,
+    wait_starts,
+)
+from tests.support.cluster import RealNode, wait
+from tests.support.paths import ROOT
+from tests.support.releases import UpgradableNode, check_out, install_release, switch_release
+
+
+@pytest.fixture
+def one():
+    with RealNode("--hostname=one") as node:
+        node.start()
+        yield node
+
+
+@pytest.fixture
+def two(one):
+    with RealNode("--hostname=two") as node:
+        join(node, one)
+        yield node
+
+
+def swarmd(node, *args):
+    result = node.swarmd(*args)
+    assert result.returncode == 0, result.stderr
+    return result.stdout
+
+
+def back_up(manager):
+    """Take a backup, and return the arguments that restore it."""
+    (manager.root / "pass").write_text("correct horse battery staple")
+    args = (f"--passphrase-file={manager.root}/pass", f"{manager.root}/backup")
+    ctl(manager, "backup", *args)
+    return ("restore", "--force", *args)
+
+
+def test_replica_returns_after_removal_and_rejoin(one, two):
+    create(one, "db", on="two")
+    wait_starts(two, "db", "two")
+    ctl(one, "service", "rm", "db")
+    assert listed(one, "db") == {"two": "orphaned"}
+
+    create(one, "db", "--detach", "--constraint=node.hostname==one")
+    wait_error(one, "db", "swarmctl data move db.1 NODE")
+    ctl(one, "service", "update", "--detach", "--constraint-rm=node.hostname==one", "db")
+    wait_starts(two, "db", "two", "two")
+
+    swarmd(two, "leave")
+    join(two, one)
+    wait_starts(two, "db", "two", "two", "two")
+    assert not directory(one, "db").exists()
+
+    one.remove_service(ctl(one, "service", "ls", "-q").strip())
+    ctl(one, "data", "rm", "db.1", "two")
+    assert not directory(two, "db").exists()
+    assert listed(one, "db") == {}
+
+
+def test_replica_returns_after_restore_on_its_own_host_and_on_a_new_one(one):
+    create(one, "db")
+    flags = ("--name=pin", "--pin", "--update-monitor=1ms")
+    pinned = ctl(one, "service", "create", *flags, "host", "sleep", "99").split()[0]
+    restore = back_up(one)
+
+    swarmd(one, "stop", "--tasks")
+    assert "waits" not in swarmd(one, *restore)
+    one.start()
+    wait_starts(one, "db", "one", "one")
+    one.wait_running(pinned, 1)
+
+    swarmd(one, "stop", "--tasks")
+    with RealNode("--hostname=new") as new:
+        assert "db.1 waits for its data, which was on one" in swarmd(new, *restore)
+        shutil.copytree(directory(one, "db"), directory(new, "db"))
+        new.start()
+        wait_starts(new, "db", "one", "one", "new")
+
+
+def test_backup_from_before_a_move_does_not_revive_the_source(one, two):
+    create(one, "db", on="one")
+    restore = back_up(one)
+    ctl(one, "data", "move", "db.1", "two")
+    wait(directory(one, "db").with_suffix(".stale").exists)
+
+    swarmd(one, "stop", "--tasks")
+    swarmd(one, *restore)
+    one.start()
+
+    wait_error(one, "db", "its data, which may be on two")
+    ctl(one, "data", "move", "--no-copy", "db.1", "two")
+    wait_starts(two, "db", "one", "two", "two")
+    wait_starts(one, "db", "one")
+
+
+def test_directories_of_0_4_0_are_found_and_survive_a_downgrade(tmp_path):
+    old = install_release(check_out("0b20e5c0", tmp_path / "source"), tmp_path / "old")
+    with UpgradableNode("--hostname=one") as one, UpgradableNode("--hostname=two") as two:
+        one.use(old)
+        two.use(old)
+        one.start()
+        create(one, "gone")
+        ctl(one, "service", "rm", "gone")
+        join(two, one)
+        create(one, "db", on="two")
+
+        switch_release(one, new := install_release(ROOT, tmp_path / "new"))
+        wait(lambda: listed(one, "gone") == {"one": "orphaned"})
+        wait(lambda: listed(one, "db", "Error") == {"two": "node needs an upgrade"})
+        assert "two cannot move data" in one.ctl("data", "move", "db.1", "one").stderr
+        two.use(new)
+        swarmd(two, "restart")
+        wait(lambda: listed(one, "db", "Error") == {"two": ""})
+        ctl(one, "data", "move", "db.1", "one")
+
+        switch_release(one, old)
+        ctl(one, "service", "update", "--force", "db")
+        wait_starts(one, "db", "two", "one", "one")

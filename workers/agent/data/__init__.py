@@ -1,0 +1,1 @@
+"""The data directories of this node, their reports and their transfers."""

@@ -1,0 +1,1 @@
+"""The inventory of data directories, and their moves between nodes."""

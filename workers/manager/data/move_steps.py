@@ -1,0 +1,198 @@
+"""The stored states of a move, and the transactions between them.
+
+| State | The replica | If the move fails |
+|---|---|---|
+| CHECKING | Runs on the source | Nothing has changed |
+| STOPPING, COPYING | Is not assigned to any node | It starts on the source |
+| STARTING | Belongs to the target | It returns to the source, unless it may have run |
+"""
+
+from random import Random
+
+from swarmd import api, ids
+from swarmd.api import nodes, services, tasks
+from swarmd.api.conditions import TaskCondition
+from swarmd.api.lifecycle import moves
+from swarmd.api.protos.data_pb2 import DataMove, MoveDataRequest, ReplicaData
+from swarmd.api.runtime import replica_data
+from swarmd.api.settings import kinds
+from swarmd.clock import Clock
+from swarmd.errors import FailedPreconditionError, NotFoundError
+from swarmd.store import ReadTx, WriteTx
+from workers.manager.data import replicas
+from workers.manager.placement import affinity, data_homes, fit
+
+
+def begin(tx: WriteTx, request: MoveDataRequest, clock: Clock, rng: Random) -> DataMove:
+    """Store a new move, or return or cancel the active one."""
+    tx.check_readable(replica_data.KIND)
+    record = data_homes.edit(tx, request.replica)
+    if (target := tx.nodes.get(request.node_id)) is None:
+        raise NotFoundError("node", request.node_id)
+    if (active := _join_or_cancel(tx, record, request)) is not None:
+        return active
+    service = _require_replica(tx, record)
+    _check_target(service, target)
+    move = DataMove(id=ids.new_id(rng), mode=request.mode, target=data_homes.copy_on(tx, target.id))
+    if service is not None and not data_homes.has_directories(service):
+        if request.mode == DataMove.COPY:
+            raise FailedPreconditionError(
+                f"{record.id} has no data directory, and its other files cannot be copied: stop it,"
+                f" copy them to {move.target.hostname}, and use --no-copy"
+            )
+        replicas.repin(tx, record.id, target.id, clock, rng)
+        move.state = DataMove.SUCCEEDED
+        return move
+    move.source.CopyFrom(record.home)
+    if request.mode == DataMove.COPY:
+        move.source.CopyFrom(data_homes.copy_on(tx, _require_source(tx, record)))
+        if move.source.node_id == target.id:
+            move.state = DataMove.SUCCEEDED
+            return move
+    move.state = DataMove.CHECKING
+    record.move.CopyFrom(move)
+    data_homes.save(tx, record)
+    return move
+
+
+def _join_or_cancel(tx: WriteTx, record: ReplicaData, request: MoveDataRequest) -> DataMove | None:
+    move = record.move
+    is_same = (move.target.node_id, move.mode) == (request.node_id, request.mode)
+    if move.state in replica_data.ACTIVE and is_same:
+        return move
+    if move.state not in replica_data.BEFORE_SWITCH:
+        return None
+    if request.node_id != move.source.node_id:
+        raise FailedPreconditionError(
+            f"{record.id} is being moved to {move.target.hostname}: wait, or cancel that with"
+            f" `swarmctl data move {record.id} {move.source.hostname}`"
+        )
+    move.state = DataMove.CANCELLED
+    data_homes.save(tx, record)
+    return move
+
+
+def _require_replica(tx: ReadTx, record: ReplicaData) -> api.Service | None:
+    """Return the replica's service, or None if its data is orphaned."""
+    service = data_homes.find_service(tx, record.id)
+    if services.is_per_node(service):
+        raise FailedPreconditionError(f"{record.id} is global, so it has data on each node")
+    if service is not None and not affinity.has_pins(service):
+        raise FailedPreconditionError(
+            f"{record.id} is not pinned to a node: run `swarmctl service update --pin"
+            f" {service.spec.annotations.name}` first"
+        )
+    is_known = tx.data.get(record.id) or affinity.pin_of(tx, record.id)
+    if not is_known and not data_homes.tasks_of(tx, record.id):
+        raise NotFoundError("replica", record.id)
+    return service
+
+
+def _check_target(service: api.Service | None, node: api.Node) -> None:
+    name = node.description.hostname or node.id
+    if not nodes.can_take_tasks(node):
+        raise FailedPreconditionError(
+            f"{name} cannot run tasks ({nodes.why_unavailable(node)}): choose an available node"
+        )
+    if service is not None and not fit.satisfies(service.spec.task, node):
+        raise FailedPreconditionError(
+            f"{name} does not meet the constraints or platform of {service.spec.annotations.name}:"
+            " label the node, or remove the constraint first; the replica stays with its data"
+        )
+    if service is None or data_homes.has_directories(service):
+        _require_support(node)
+
+
+def _require_support(node: api.Node) -> None:
+    if not kinds.reads(node, replica_data.KIND):
+        raise FailedPreconditionError(
+            f"{node.description.hostname or node.id} cannot move data: upgrade it to swarmd"
+            f" {kinds.SINCE[replica_data.KIND]}"
+        )
+
+
+def _require_source(tx: ReadTx, record: ReplicaData) -> str:
+    node_id, obstacle = data_homes.locate(tx, record.id, "")
+    node = tx.nodes.get(node_id)
+    if obstacle:
+        raise FailedPreconditionError(f"{record.id} is {obstacle}")
+    if node is None or not nodes.is_ready(node):
+        problem = f"the node with the data of {record.id} is not available"
+        problem = problem if node_id else f"{record.id} has no data yet"
+        raise FailedPreconditionError(f"{problem}; {data_homes.advice(record.id)}")
+    _require_support(node)
+    return node_id
+
+
+def stop(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
+    """Stop the replica, and keep new tasks from using its directory."""
+    _require_no_jobs(tx, record)
+    replicas.evict(tx, record.id, "", clock, rng)
+    record.move.state = DataMove.STOPPING
+
+
+def _require_no_jobs(tx: ReadTx, record: ReplicaData) -> None:
+    source_id = record.move.source.node_id
+    if not nodes.is_ready(tx.nodes.get(source_id)):
+        return
+    for task in replicas.users(tx, record.id, source_id):
+        if tasks.belongs_to_job(task) or not tasks.belongs_to_service(task):
+            raise FailedPreconditionError(
+                f"task {tasks.name(task)} uses the data: try again when it has finished"
+            )
+
+
+def has_stopped(tx: ReadTx, record: ReplicaData) -> bool:
+    source = record.move.source
+    if not nodes.is_ready(tx.nodes.get(source.node_id)):
+        raise FailedPreconditionError(f"node {source.hostname} is down")
+    return not replicas.users(tx, record.id, source.node_id)
+
+
+def switch(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
+    _require_no_jobs(tx, record)
+    replicas.switch(tx, record, record.move.target.node_id, clock, rng)
+    record.move.state, record.move.switched_at = DataMove.STARTING, tx.version
+
+
+def start_error(tx: ReadTx, record: ReplicaData) -> str | None:
+    """Return why the replica did not start on the target, "" if it did, or None if it is early."""
+    target = record.move.target
+    wanted = list(filter(tasks.is_wanted, data_homes.tasks_of(tx, record.id)))
+    if any(tasks.is_running(task) and task.node_id == target.node_id for task in wanted):
+        return ""
+    for task in _since_switch(tx, record):
+        if task.node_id and tasks.has_outcome(task):
+            return "" if tasks.has_completed(task) else moves.describe_failure(task)
+        if task in wanted and TaskCondition.PINNED.holds(task.status):
+            return task.status.err.partition(";")[0]
+    is_job = services.is_job(data_homes.find_service(tx, record.id))
+    return "" if is_job or all(map(tasks.is_terminal, wanted)) else None
+
+
+def _since_switch(tx: ReadTx, record: ReplicaData) -> list[api.Task]:
+    return [
+        task
+        for task in data_homes.tasks_of(tx, record.id)
+        if task.node_id in ("", record.move.target.node_id)
+        and task.meta.version.index >= record.move.switched_at
+    ]
+
+
+def finish(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
+    """End the move, once the replica has started on the target or failed to."""
+    move = record.move
+    if (error := start_error(tx, record)) is None:
+        return
+    move.state = DataMove.FAILED if error else DataMove.SUCCEEDED
+    if not error:
+        return
+    move.error = f"it did not start on {move.target.hostname}: {error}"
+    if move.mode == DataMove.COPY and not any(map(_may_have_run, _since_switch(tx, record))):
+        replicas.switch(tx, record, move.source.node_id, clock, rng)
+        move.switched_at = 0
+
+
+def _may_have_run(task: api.Task) -> bool:
+    is_held = task.desired_state == api.TaskState.READY
+    return bool(task.node_id) and not is_held and task.status.state != api.TaskState.REJECTED
