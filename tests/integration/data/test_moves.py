@@ -175,14 +175,16 @@ def test_full_target_leaves_replica_on_source(one, two, held_move):
         assert list(disk.iterdir()) == [ballast]
 
 
-def test_replica_returns_if_target_rejects_it(one, two, tmp_path):
+@pytest.mark.parametrize("policy", ["any", "none"])
+def test_replica_returns_if_target_rejects_it(one, two, tmp_path, policy):
     (tmp_path / "one").mkdir()
-    create(one, "picky", f"--workdir={tmp_path}/{{{{.Node.Hostname}}}}", "--restart-condition=none")
+    workdir = f"--workdir={tmp_path}/{{{{.Node.Hostname}}}}"
+    create(one, policy, workdir, f"--restart-condition={policy}")
 
-    errors = refusal(one, "data", "move", "picky.1", "two")
+    errors = refusal(one, "data", "move", f"{policy}.1", "two")
 
-    assert "picky.1 stays on one: it did not start on two: dir: " in errors
-    wait_starts(one, "picky", "one", "one")
+    assert f"{policy}.1 stays on one: it did not start on two: dir: " in errors
+    wait_starts(one, policy, "one", "one")
 
 
 def test_starting_empty_is_explicit(one, two):

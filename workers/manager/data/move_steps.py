@@ -20,6 +20,7 @@ from swarmd.clock import Clock
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.data import replicas
+from workers.manager.orchestrators import exited_slots
 from workers.manager.placement import affinity, data_homes, fit
 
 
@@ -165,7 +166,7 @@ def start_error(tx: ReadTx, record: ReplicaData) -> str | None:
         if task.node_id and tasks.has_outcome(task):
             return "" if tasks.has_completed(task) else moves.describe_failure(task)
         if task in wanted and TaskCondition.PINNED.holds(task.status):
-            return task.status.err.partition(";")[0]
+            return task.status.err
     is_job = services.is_job(data_homes.find_service(tx, record.id))
     return "" if is_job or all(map(tasks.is_terminal, wanted)) else None
 
@@ -188,11 +189,14 @@ def finish(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
     if not error:
         return
     move.error = f"it did not start on {move.target.hostname}: {error}"
-    if move.mode == DataMove.COPY and not any(map(_may_have_run, _since_switch(tx, record))):
+    attempts = _since_switch(tx, record)
+    if move.mode == DataMove.COPY and not any(_may_have_run(tx, task) for task in attempts):
         replicas.switch(tx, record, move.source.node_id, clock, rng)
         move.switched_at = 0
+        exited_slots.refill(tx, attempts[-1].id, clock.now(), rng)
 
 
-def _may_have_run(task: api.Task) -> bool:
-    is_held = task.desired_state == api.TaskState.READY
-    return bool(task.node_id) and not is_held and task.status.state != api.TaskState.REJECTED
+def _may_have_run(tx: ReadTx, task: api.Task) -> bool:
+    """Return whether the target may have data that the source lacks."""
+    is_unknown = tasks.is_assigned(task) and not nodes.is_ready(tx.nodes.get(task.node_id))
+    return is_unknown or tasks.has_started(task)

@@ -12,6 +12,7 @@ from swarmd.api import defaults, labels, nodes, services, tasks
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies, node_loss
+from swarmd.api.runtime import replica_data
 from swarmd.api.settings import kinds, options
 from swarmd.store import ReadTx, by
 from workers.manager.placement import fit
@@ -72,6 +73,8 @@ def _gets_lease(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
 
 
 def _has_one_node(tx: ReadTx, task: api.Task) -> bool:
+    if replica_data.used_by(task):
+        return True
     others = (node for node in tx.nodes.find() if node.id != task.node_id)
     return not any(fit.satisfies(task.spec, node) for node in others)
 

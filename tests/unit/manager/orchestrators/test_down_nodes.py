@@ -219,10 +219,6 @@ async def test_global_task_explains_that_it_waits_for_its_node(cluster):
     ("fields", "flags"),
     [
         ({"labels": {"swarmd.pin": "true"}}, "--label-rm swarmd.pin"),
-        (
-            {"labels": {"swarmd.pin": "true", "swarmd.data-directory": "true"}},
-            "--no-data-directory --label-rm swarmd.pin",
-        ),
         ({"placement": {"constraints": ["node.id==a"]}}, "--constraint-rm 'node.id==a'"),
     ],
 )
@@ -230,6 +226,14 @@ async def test_pinned_task_names_the_command_that_releases_it(cluster, fields, f
     task = await lose_node(cluster, service(**fields))
     assert (
         f"pinned to a (down); to let it move without its files: swarmctl service update {flags} web"
+    ) == error(cluster, task)
+
+
+async def test_advice_for_a_lost_data_directory_keeps_the_option(cluster):
+    task = await lose_node(cluster, service(labels={"swarmd.data-directory": "true"}))
+    assert (
+        "pinned to a (down); to use the data on a node: swarmctl data move --no-copy web.1 NODE,"
+        " or --empty to start without it"
     ) == error(cluster, task)
 
 
