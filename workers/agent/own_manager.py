@@ -22,6 +22,7 @@ _CALL_SECONDS: Final = 60.0
 async def fetch_payloads(control: Path, task_set: TaskSet, clock: Clock, rng: Random) -> None:
     """Supply the pinned and global tasks, until they lack nothing or a session takes over."""
     backoff = Backoff(0.5, 10.0, rng)
+    task_set.restarts.expects_payloads = True
     await clock.sleep(backoff.next())
     while not task_set.contact.has_connected and (ids := task_set.missing_payloads()):
         try:
@@ -34,3 +35,4 @@ async def fetch_payloads(control: Path, task_set: TaskSet, clock: Clock, rng: Ra
         else:
             task_set.add_payloads(response.secrets, response.configs)
         await clock.sleep(backoff.next())
+    task_set.restarts.expects_payloads = False

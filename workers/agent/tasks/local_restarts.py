@@ -98,6 +98,8 @@ class LocalRestarts:
         self._is_alone = is_alone
         self._clock = clock
         self._rng = rng
+        self.expects_payloads = False
+        """Whether this node's manager has yet to supply secrets from its copy of the store."""
         self._exits: dict[str, _Exit] = {}
         self._histories: dict[str, _History] = {}
         self._from_previous_boot: set[str] = set()
@@ -247,7 +249,7 @@ class LocalRestarts:
             if boots.runs_at_boot(other.task):
                 if self._has_boot_run_ahead(other, condition):
                     return describe_unmet({name: condition})
-            elif is_recent and self._is_starting(other):
+            elif is_recent and (self._is_starting(other) or self._awaits_payloads(other.task)):
                 return f"is waiting for {name} to start"
         return ""
 
@@ -259,6 +261,9 @@ class LocalRestarts:
         if pending.is_boot_run and any(item.addresses for item in task.networks):
             return "needs a network address from a manager"  # its own was released
         return ""
+
+    def _awaits_payloads(self, task: api.Task) -> bool:
+        return self.expects_payloads and task.id in self._exits and tasks.cannot_move(task)
 
     def _is_starting(self, manager: TaskManager) -> bool:
         if pending := self._exits.get(manager.task.id):

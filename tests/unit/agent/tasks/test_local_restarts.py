@@ -49,7 +49,7 @@ class Node:
         self.clock = SimulatedClock()
         self.engine = FakeExecutor(self.clock)
         self.boot_time = 0.0
-        self.is_alone = False
+        self.is_alone = self.is_manager = False
 
     @contextlib.asynccontextmanager
     async def agent(self, *assignments, connected=False):
@@ -67,6 +67,7 @@ class Node:
                 config_cache=ConfigCache(self.directory / "configs", self.clock),
                 boot=Boot(time=self.boot_time),
             )
+            self.tasks.restarts.expects_payloads = self.is_manager
             self.loops = [self.group.create_task(run()) for run in (db.run, self.tasks.run)]
             await asyncio.sleep(0.01)
             if assignments:
@@ -356,6 +357,25 @@ async def test_dependencies_order_a_resume_but_do_not_block_it(tmp_path):
         assert node.starts(web, db) == [1, 2]
         await asyncio.sleep(30)
         assert node.starts(web, db) == [2, 2]
+
+
+@virtual_time
+async def test_secrets_from_the_local_store_resume_tasks_in_order_unless_stopped(tmp_path):
+    node, secret = Node(tmp_path), builders.secret("key")
+    web = make_task("web", pin=True, depends_on="db=healthy")
+    db, moved = make_task("db", pin=True), make_task("moved", pin=True)
+    for task in (db, moved):
+        task.spec.container.secrets.add(secret_id=secret.id, secret_name="key")
+    async with node.agent(secret, web, db, moved):
+        moved.desired_state = State.SHUTDOWN
+        await node.assign(secret, web, db, moved)
+        await node.shut_down()
+    node.is_manager = True
+    async with node.agent():
+        assert node.starts(web, db, moved) == [1, 1, 1]
+        node.tasks.add_payloads([secret], [])
+        await asyncio.sleep(2)
+        assert node.starts(web, db, moved) == [2, 2, 1]
 
 
 @virtual_time
