@@ -7,7 +7,7 @@ import pytest
 from swarmd import api
 from swarmd.errors import CorruptStateError
 from swarmd.store import Row, Snapshot
-from swarmd.store.takeover import VERSION_GAP, Takeover, take_over
+from swarmd.store.takeover import VERSION_GAP, Host, Takeover, take_over
 from tests.support import builders
 
 NOW = 1_800_000_000.0
@@ -99,3 +99,15 @@ def test_store_version_jumps_ahead() -> None:
 def test_backup_without_cluster_is_rejected() -> None:
     with pytest.raises(CorruptStateError, match="the file contains no cluster"):
         restore(builders.node())
+
+
+@pytest.mark.parametrize("known_by", ["node_id", "hostname"])
+def test_new_node_prefers_the_labels_of_the_manager_that_it_was(known_by):
+    own = manager("database")
+    own.spec.annotations.labels["db"] = "true"
+    snapshot = make_snapshot(builders.cluster(), manager("other", leader=True), own)
+    host = Host(own.id, "other") if known_by == "node_id" else Host(hostname="database")
+
+    result = take_over(snapshot, "own", NOW, "the file", host)
+
+    assert {"db": "true"} == dict(result.node.spec.annotations.labels)
