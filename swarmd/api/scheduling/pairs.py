@@ -27,9 +27,10 @@ def partner_id(node: api.Node | None) -> str:
     return "" if node is None else node.spec.annotations.labels.get(PARTNER, "")
 
 
-def awaits_engine(node: api.Node | None) -> bool:
-    """Return whether the node is an imported manager whose engine is not paired yet."""
-    return node is not None and node.spec.annotations.labels.get(PARTNER) == ""
+def awaits_engine(node: api.Node | None, task: api.Task) -> bool:
+    """Return whether the task needs the engine of an imported manager, which is not paired yet."""
+    is_unpaired = node is not None and node.spec.annotations.labels.get(PARTNER) == ""
+    return is_unpaired and task_driver(task) == networks.OVERLAY
 
 
 def aliases(node: api.Node) -> list[str]:

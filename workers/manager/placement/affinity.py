@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import networks, nodes, services, tasks, volumes
+from swarmd.api import nodes, services, tasks, volumes
 from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.protos.pins_pb2 import Pin
@@ -91,7 +91,7 @@ def resolve(tx: ReadTx, task: api.Task) -> Affinity:
     if host := TaskLabel.HOST.read(task):
         node = tx.nodes.get(hosts.node_for(tx, host, task))
         if node is not None and not nodes.is_drained(node) and fit.satisfies(task.spec, node):
-            waits = pairs.awaits_engine(node) or bool(volumes.local_data(task.spec))
+            waits = pairs.awaits_engine(node, task) or bool(volumes.local_data(task.spec))
             return Affinity(node.id, pinned=waits)
     if previous and local_data.names(task):
         return Affinity(hosts.node_for(tx, previous, task))  # even if the node is degraded
@@ -219,7 +219,7 @@ def pin_message(tx: ReadTx, task: api.Task, node_id: str, reason: str = "") -> s
     reason = "removed" if node is None else nodes.why_unavailable(node) or reason
     if services.is_global(service):
         return TaskCondition.PINNED.text(f"{hostname} ({reason})")
-    if pairs.awaits_engine(node) and pairs.task_driver(task) == networks.OVERLAY:
+    if pairs.awaits_engine(node, task):
         return TaskCondition.PINNED.text(
             f"{hostname} until its Docker Engine has joined and is paired:"
             f" swarmctl node pair {hostname}"
