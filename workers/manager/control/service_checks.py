@@ -172,12 +172,13 @@ def check_dependencies(tx: ReadTx, spec: api.ServiceSpec, old: api.ServiceSpec |
     for other in required:
         if other != name and not tx.services.find(by.name(other)):
             raise InvalidArgumentError(f"{labels.DEPENDS_ON}: service {other} not found")
-    graph = {
-        service.spec.annotations.name: _read_dependencies(service.spec)
-        for service in tx.services.find()
-        if labels.DEPENDS_ON in service.spec.annotations.labels
-    }
-    if path := dependencies.cycle(graph | {name: list(required)}):
+    graph, queue = {name: list(required)}, list(required)
+    while queue:
+        if (other := queue.pop()) not in graph:
+            found = tx.services.find(by.name(other))
+            graph[other] = _read_dependencies(found[0].spec) if found else []
+            queue += graph[other]
+    if path := dependencies.cycle(graph):
         raise InvalidArgumentError(f"{labels.DEPENDS_ON}: dependency cycle: {' -> '.join(path)}")
 
 

@@ -7,7 +7,6 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies, manual_changes, stopping, switching
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory
@@ -17,7 +16,13 @@ from swarmd.rpc.errors import from_status
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.control import restore, service_writes
 from workers.manager.control.service_checks import check_service_spec
-from workers.manager.history import record_removal, service_history, stack_history
+from workers.manager.history import (
+    migrations,
+    record_removal,
+    recording,
+    service_history,
+    stack_history,
+)
 from workers.manager.orchestrators import manual_starts, start_order
 from workers.manager.placement import exclusive
 
@@ -25,8 +30,6 @@ Member = Deployment.Member
 # A transaction must stay small and short. It stores each spec up to four times.
 _MAX_BATCH_SERVICES: Final = 50
 _MAX_BATCH_BYTES: Final = 200 << 10
-# Each change rewrites the stack's history, so it takes longer in a larger stack.
-_MAX_BATCH_HISTORY_ENTRIES: Final = 10_000
 _VERBS: Final = {Deployment.CREATE: "create", Deployment.REMOVE: "remove"}
 
 
@@ -43,27 +46,28 @@ def apply_pending(
     now: float,
     rng: Random,
     *,
-    migrations: Collection[str] = (),
+    is_late: bool = False,
 ) -> None:
     """Make as many pending changes of the next step as fit into a transaction.
 
-    Raise FailedPreconditionError instead of changing one of the running `migrations`.
+    A transaction that `is_late` raises FailedPreconditionError instead of changing a migration
+    that has started since the first one.
     """
     pending = [member for member in deployment.members if member.pending]
     note, size = new_note(deployment, RevisionNote.UPDATE, now), 0
-    count = min(
-        _MAX_BATCH_SERVICES, 1 + _MAX_BATCH_HISTORY_ENTRIES // (len(deployment.members) or 1)
-    )
-    for member in pending[:count]:
-        service, spec = tx.services.get(member.service_id), specs.get(member.name)
-        had_changes = size > 0
-        size += max((item.ByteSize() for item in (service, spec) if item is not None), default=0)
-        if member.step != pending[0].step or (had_changes and size > _MAX_BATCH_BYTES):
-            return
-        with _naming_errors(member):
-            if member.change and member.name in migrations:
-                raise FailedPreconditionError("it is running: try again when it has finished")
-            _apply(tx, member, spec, note, rng)
+    with recording.batch(tx):
+        for member in pending[:_MAX_BATCH_SERVICES]:
+            service, spec = tx.services.get(member.service_id), specs.get(member.name)
+            had_changes = size > 0
+            size += max(
+                (item.ByteSize() for item in (service, spec) if item is not None), default=0
+            )
+            if member.step != pending[0].step or (had_changes and size > _MAX_BATCH_BYTES):
+                return
+            with _naming_errors(member):
+                if is_late and member.change and service and is_running_migration(tx, service):
+                    raise FailedPreconditionError("it is running: try again when it has finished")
+                _apply(tx, member, spec, note, rng)
 
 
 def _apply(
@@ -184,7 +188,8 @@ def restore_stack(
 ) -> list[Member]:
     """Restore a revision, and return the services that changed, have failed or still roll back."""
     now, before = times.seconds(note.time), by_name(tx, history.name)
-    result = restore.restore_stack(tx, history, target, note, rng, skipped=skipped)
+    with recording.batch(tx):
+        result = restore.restore_stack(tx, history, target, note, rng, skipped=skipped)
     members = [
         Member(name=name, service_id=service_id, change=Deployment.REMOVE)
         for service_id, name in sorted(result.removed.items(), key=lambda item: item[1])
@@ -211,15 +216,13 @@ def by_name(tx: ReadTx, stack: str) -> dict[str, api.Service]:
 
 def running_migrations(tx: ReadTx, stack: str) -> set[str]:
     """Return the names of the services that run to completion and have a running task."""
-    members = by_name(tx, stack)
-    awaited = dependencies.awaited(members.values())
-    return {
-        name
-        for name, service in members.items()
-        if (services.is_job(service) or name in awaited)
-        and not runs.has_schedule(service)
-        and any(_is_started(tx, task) for task in tx.tasks.find(by.service(service.id)))
-    }
+    return {name for name, item in by_name(tx, stack).items() if is_running_migration(tx, item)}
+
+
+def is_running_migration(tx: ReadTx, service: api.Service) -> bool:
+    return migrations.runs_once(tx, service) and any(
+        _is_started(tx, task) for task in tx.tasks.find(by.service(service.id))
+    )
 
 
 def _is_started(tx: ReadTx, task: api.Task) -> bool:

@@ -7,7 +7,6 @@ is stopped. Managers of all releases honor these states.
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from functools import cached_property
 from random import Random
 from typing import Final
 
@@ -23,7 +22,7 @@ from swarmd.store import WriteTx, by, get_cluster
 from workers.manager import slots
 from workers.manager.control import restore, service_writes
 from workers.manager.deployments import changes
-from workers.manager.history import service_history
+from workers.manager.history import migrations, service_history
 from workers.manager.orchestrators import new_task, restarts
 from workers.manager.placement import outages, unfinished_updates
 from workers.manager.placement.dirty import is_dirty
@@ -34,7 +33,7 @@ _MAX_WARNINGS: Final = 20
 _Update = api.UpdateStatus.UpdateState
 
 
-@dataclass
+@dataclass(slots=True)
 class Halt:
     """One transaction that halts the services of a deployment whose `ending` is set."""
 
@@ -170,7 +169,6 @@ class Halt:
         yield tx.services.update(held)
 
     def _has_begun(self, service: api.Service) -> bool:
-        name = service.spec.annotations.name
         current = [
             task
             for task in self.tx.tasks.find(by.service(service.id))
@@ -182,11 +180,7 @@ class Halt:
         # A migration is never interrupted, and its node may not have reported the start yet.
         return any(
             tasks.is_assigned(task) and task.desired_state > api.TaskState.READY for task in current
-        ) and (services.is_job(service) or name in self._migrations)
-
-    @cached_property
-    def _migrations(self) -> set[str]:
-        return changes.running_migrations(self.tx, self.deployment.subject)
+        ) and migrations.runs_once(self.tx, service)
 
     def _restore_schedule(self, service: api.Service) -> bool:
         """Undo the deployment's change of a scheduled job, and return whether that worked."""

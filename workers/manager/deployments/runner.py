@@ -64,7 +64,9 @@ class DeploymentRunner(MonotonicLoop):
     def handle_event(self, event: AnyChange) -> None:
         changed = event.object
         if isinstance(changed, Deployment):
-            self.queue(changed.id)
+            # A large deployment changes with each batch of specs, and a check reads all of them.
+            if changed.id not in self._watched or not _is_storing(changed):
+                self.queue(changed.id)
             return
         service_id = changed.service_id if isinstance(changed, api.Task) else changed.id
         for deployment_id, (service_ids, earliest) in list(self._watched.items()):
@@ -146,3 +148,8 @@ class DeploymentRunner(MonotonicLoop):
                     data += b"".join(message.data for message in response.messages)
         lines = [line for line in data.decode(errors="replace").splitlines() if line.strip()]
         failure.output[:] = [line[:_MAX_LINE_CHARS] for line in lines[-_LOG_LINES:]]
+
+
+def _is_storing(deployment: Deployment) -> bool:
+    is_deploying = deployment.action == Deployment.DEPLOY and not deployment.cause
+    return is_deploying and any(member.pending for member in reversed(deployment.members))

@@ -97,11 +97,7 @@ class DeploymentsApi(DeploymentsServicer):
         deployment = tx.deployments.copy(deployment_id)
         if not _has_unstored_specs(deployment):
             return deployment
-        stacks = deployments.stacks(deployment)
-        running = {name for stack in stacks for name in changes.running_migrations(tx, stack)}
-        changes.apply_pending(
-            tx, deployment, specs, self._clock.now(), self._rng, migrations=running
-        )
+        changes.apply_pending(tx, deployment, specs, self._clock.now(), self._rng, is_late=True)
         return tx.deployments.update(deployment)
 
     def _fail(self, deployment_id: str, cause: str, tx: WriteTx) -> Deployment:

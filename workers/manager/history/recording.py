@@ -1,5 +1,9 @@
 """Record changes of services in the transaction that makes them."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, field
 from typing import Final
 
 from swarmd import api
@@ -21,6 +25,54 @@ ROLLBACKS: Final = frozenset(
 )
 
 
+@dataclass(slots=True)
+class _Batch:
+    """The stack histories that have yet to be stored, and the services to prune afterwards."""
+
+    stacks: dict[str, StackHistory] = field(default_factory=dict)
+    service_ids: list[str] = field(default_factory=list)
+
+    def read(self, tx: ReadTx, name: str, note: RevisionNote, ignored_id: str = "") -> StackHistory:
+        if name in self.stacks:
+            return self.stacks[name]
+        stored = tx.stack_histories.get(stack_history.history_id(name))
+        is_own = stored and stored.revisions and stored.revisions[-1].note.origin == note.origin
+        if (
+            stored
+            and is_own
+            and tx.deployments.get(note.origin.client)
+            and note.cause not in ROLLBACKS
+        ):
+            # The deployment's first transaction has compared the history with the services.
+            self.stacks[name] = tx.stack_histories.copy(stored.id)
+        else:
+            self.stacks[name] = stack_history.read(tx, name, ignored_id=ignored_id)
+        return self.stacks[name]
+
+
+_open_batch: Final = ContextVar[_Batch | None]("history batch", default=None)
+
+
+@contextmanager
+def batch(tx: WriteTx) -> Iterator[_Batch]:
+    """Store each stack's history once, when the outermost block ends.
+
+    Reading and storing a history takes time in proportion to the size of its stack.
+    """
+    if (current := _open_batch.get()) is not None:
+        yield current
+        return
+    token = _open_batch.set(current := _Batch())
+    try:
+        yield current
+    finally:
+        _open_batch.reset(token)
+    for stack in current.stacks.values():
+        store_stack(tx, stack)
+    for service_id in current.service_ids:
+        retention.prune(tx, service_id)
+
+
 def outdated_managers(tx: ReadTx) -> list[api.Node]:
     """Return the managers that cannot read the history. Nothing is recorded while there are any."""
     return kinds.unaware("revision", tx.nodes.find(by.role(api.NodeRole.MANAGER)))
@@ -30,10 +82,10 @@ def record_creation(tx: WriteTx, service: api.Service, note: RevisionNote) -> No
     """Add a stored service to its stack's history. Only needed if `note` is not a deployment."""
     name = stack_history.stack_of(service.spec)
     if name and not outdated_managers(tx):
-        stack = stack_history.read(tx, name, ignored_id=service.id)
         member = StackRevision.Member(service_id=service.id, revision=1)
-        stack_history.add_change(stack, service.spec.annotations.name, member, "added", note)
-        store_stack(tx, stack)
+        with batch(tx) as pending:
+            stack = pending.read(tx, name, note, ignored_id=service.id)
+            stack_history.add_change(stack, service.spec.annotations.name, member, "added", note)
 
 
 def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: RevisionNote) -> None:
@@ -45,8 +97,15 @@ def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: Revisio
     size = new.ByteSize() + old.spec.ByteSize() + new.spec.ByteSize()
     if size > _MAX_SERVICE_BYTES or outdated_managers(tx):
         return
+    with batch(tx) as pending:
+        _add_revision(tx, pending, old, new, note)
+
+
+def _add_revision(
+    tx: WriteTx, pending: _Batch, old: api.Service, new: api.Service, note: RevisionNote
+) -> None:
     names = {stack_history.stack_of(old.spec), stack_history.stack_of(new.spec)} - {""}
-    stacks = [stack_history.read(tx, name) for name in sorted(names)]
+    stacks = [pending.read(tx, name, note) for name in sorted(names)]
     history = _store_current(tx, old, note)
     revision = service_history.following(history[-1], new, note)
     if note.cause in ROLLBACKS and not (note.cause == RevisionNote.ROLLBACK and note.restored):
@@ -60,25 +119,28 @@ def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: Revisio
             stack_history.add_change(stack, new.spec.annotations.name, member, summary, note)
         else:
             stack_history.add_change(stack, new.spec.annotations.name, None, "removed", note)
-        _store_after_change(tx, stack, history[-1])
-    retention.prune(tx, new.id)
+        _mark_if_failed(stack, history[-1])
+    pending.service_ids.append(new.id)
 
 
 def record_removal(tx: WriteTx, service: api.Service, note: RevisionNote) -> None:
     """Delete a service, keeping the revisions that its stack can return to."""
     name = stack_history.stack_of(service.spec)
-    stack, replaced = None, Revision()
-    if name and not note.origin.deploys_stack and len(stack_history.list_services(tx, name)) == 1:
-        retention.delete_stack(tx, stack_history.history_id(name))
-    elif name and not outdated_managers(tx):
-        stack = stack_history.read(tx, name)
-        replaced = _store_current(tx, service, note)[-1]
-        _remember_state(tx, stack, service)
-    tx.services.delete(service.id)
-    if stack is not None:
-        stack_history.add_change(stack, service.spec.annotations.name, None, "removed", note)
-        _store_after_change(tx, stack, replaced)
-    retention.prune(tx, service.id)
+    with batch(tx) as pending:
+        if (
+            name
+            and not note.origin.deploys_stack
+            and len(stack_history.list_services(tx, name)) == 1
+        ):
+            retention.delete_stack(tx, stack_history.history_id(name))
+        elif name and not outdated_managers(tx):
+            stack = pending.read(tx, name, note)
+            replaced = _store_current(tx, service, note)[-1]
+            _remember_state(tx, stack, service)
+            stack_history.add_change(stack, service.spec.annotations.name, None, "removed", note)
+            _mark_if_failed(stack, replaced)
+        tx.services.delete(service.id)
+        pending.service_ids.append(service.id)
 
 
 def _store_current(tx: WriteTx, service: api.Service, note: RevisionNote) -> list[Revision]:
@@ -96,11 +158,10 @@ def _store_current(tx: WriteTx, service: api.Service, note: RevisionNote) -> lis
     return history
 
 
-def _store_after_change(tx: WriteTx, stack: StackHistory, replaced: Revision) -> None:
+def _mark_if_failed(stack: StackHistory, replaced: Revision) -> None:
     # Until the change was added, the revision that it continues included the failed service too.
     if replaced.failed:
-        stack_history.mark_failed(stack, replaced.service_id, replaced.number)
-    store_stack(tx, stack)
+        stack_history.mark_failed(stack, replaced)
 
 
 def _remember_state(tx: ReadTx, stack: StackHistory, service: api.Service) -> None:

@@ -11,7 +11,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import labels, times
-from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
+from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory, StackRevision
 from swarmd.api.releases import revisions
 from swarmd.store import ReadTx
 from workers.manager.history import service_history
@@ -108,11 +108,12 @@ def drop_oldest(history: StackHistory) -> bool:
     return False
 
 
-def mark_failed(history: StackHistory, service_id: str, number: int) -> None:
+def mark_failed(history: StackHistory, failed: Revision) -> None:
     """Mark the revisions that include a failed revision of a service, unless they have worked."""
-    member = StackRevision.Member(service_id=service_id, revision=number)
+    member = StackRevision.Member(service_id=failed.service_id, revision=failed.number)
+    name = failed.spec.annotations.name
     for revision in history.revisions:
-        if revision.outcome == StackRevision.UNKNOWN and member in revision.members.values():
+        if revision.outcome == StackRevision.UNKNOWN and revision.members.get(name) == member:
             revision.outcome = StackRevision.FAILED
 
 
@@ -121,7 +122,7 @@ def read_with_failures(tx: ReadTx, name: str, now: float) -> StackHistory:
     history = read(tx, name)
     for service in list_services(tx, name):
         if service_history.has_failed(tx, service, now):
-            mark_failed(history, service.id, service_history.read(tx, service)[-1].number)
+            mark_failed(history, service_history.read(tx, service)[-1])
     return history
 
 

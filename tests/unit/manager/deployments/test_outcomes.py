@@ -1,5 +1,7 @@
 """How deployments end, and what they lock."""
 
+from unittest import mock
+
 import pytest
 
 from swarmd import api
@@ -10,6 +12,7 @@ from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration, release, with_secret
 from tests.unit.manager.history.releases import client, version_of
+from workers.manager.history import recording
 
 
 async def test_deployment_succeeds_only_after_its_dependents_are_updated(plane):
@@ -292,3 +295,14 @@ async def test_older_manager_prevents_a_stored_deployment(plane):
     await plane.create(api.Node(id="old", role=api.NodeRole.MANAGER))
     with pytest.raises(FailedPreconditionError, match=r"needs swarmd 0\.4\.0 .* upgrade old"):
         await plane.begin(member("web", 1))
+
+
+async def test_history_is_stored_once_for_each_batch_of_services(plane):
+    def stack(version):
+        return [member(f"app{number}", version, replicas=0) for number in range(60)]
+
+    await plane.run(*stack(1))
+    with mock.patch.object(recording, "store_stack", wraps=recording.store_stack) as store:
+        await plane.run(*stack(2))
+    assert 3 == store.call_count  # two batches and the outcome
+    assert [60, 60] == [len(revision.changes) for revision in await plane.stack_history()]
