@@ -86,7 +86,7 @@ class OutcomeChecker:
         checkpoint = known.get(deployment.checkpoint.revision, StackRevision())
         for member in deployment.members:
             service = tx.services.get(member.service_id)
-            if service is None:
+            if service is None or member.stopped:  # only another client can have started it
                 continue
             wanted = list(filter(model.is_desired, tx.tasks.find(by.service(service.id))))
             entry = StackRevision.Member(service_id=service.id, revision=member.revision)

@@ -65,6 +65,20 @@ def test_plan_drain_and_rebalance(manager):
     ctl(manager, "node", "drain", "--wait", "two")
 
 
+def test_drain_returns_if_a_replacement_keeps_failing(manager, tmp_path):
+    ctl(manager, "node", "activate", "two")
+    ctl(manager, "node", "pause", "one")
+    flags = ("--name=once", "--update-monitor=100ms", "--restart-delay=10ms")
+    flags = (*flags, f"--health-cmd=test ! -e {tmp_path}/broken", "--health-interval=60s")
+    script = f"test ! -e {tmp_path}/broken && exec sleep 1000"
+    ctl(manager, "service", "create", *flags, "host", "sh", "-c", script)
+    ctl(manager, "node", "activate", "one")
+    (tmp_path / "broken").touch()
+    drain = ctl(manager, "node", "drain", "--wait", "two", status=1)
+    ctl(manager, "service", "rm", "once")
+    assert "once.1: failed to start" in drain.stderr
+
+
 @pytest.mark.parametrize(
     ("args", "status", "message"),
     [

@@ -46,7 +46,7 @@ class Halt:
         """Make as many changes as fit into the transaction, and return whether none is left."""
         size = 0
         for member in deployments.current_members(self.deployment):
-            if member.halted or member.pending or not member.change:
+            if member.halted or member.stopped or member.pending or not member.change:
                 continue
             for written in self._halt(member):
                 size += written.ByteSize()
@@ -106,10 +106,15 @@ class Halt:
     def _pause(self, service: api.Service) -> Iterator[api.Service]:
         if services.update_paused(service) or services.is_job(service):
             return
+        wanted = slots.desired(self.tx.tasks.find(by.service(service.id)))
         # A completed update may have left out the replicas of unavailable nodes.
         if not (
             unfinished_updates.is_unfinished(self.tx, service, self.now)
             or outages.absent_slots(self.tx, service)
+            or (
+                not service.HasField("update_status")
+                and any(self._is_old(service, task) for task in wanted)
+            )
         ):
             return
         paused, is_rollback = self.tx.services.copy(service.id), services.rolling_back(service)

@@ -14,6 +14,7 @@ from swarmd.api.lifecycle import breakers, dependencies, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import StackRevision
 from swarmd.api.releases import canaries, reports, verdicts
+from swarmd.api.releases.payload_versions import superseded_warnings
 from swarmd.api.releases.verdicts import Progress, Verdict
 from swarmd.store import ReadTx, by
 from workers.manager.history import stack_history
@@ -189,9 +190,10 @@ def _evaluate(
             " not block the restored release; if it is a migration, set skip_on_rollback"
         )
         progress = dataclasses.replace(progress, verdict=Verdict.CONVERGED, reasons=())
-    elif ignores_pause and start_order.working_version(tx, stored) is not None:
+    elif ignores_pause and (working := start_order.working_version(tx, stored)) is not None:
         unmet = dependencies.describe_unmet(start_order.unmet_dependencies(tx, stored))
         warning = f"{service.spec.annotations.name} runs its previous release: the new one {unmet}"
+        warning = "; ".join((warning, *superseded_warnings(working, tx.secrets.find())))
     elif not stored.HasField("update_status") and _awaits_update(tx, stored, current):
         progress = dataclasses.replace(progress, verdict=Verdict.WAITING, is_final=False)
     elif services.is_per_node(service) and not progress.desired and not progress.is_final:

@@ -32,7 +32,9 @@ class _Batch:
     stacks: dict[str, StackHistory] = field(default_factory=dict)
     service_ids: list[str] = field(default_factory=list)
 
-    def read(self, tx: ReadTx, name: str, note: RevisionNote, ignored_id: str = "") -> StackHistory:
+    def read(
+        self, tx: WriteTx, name: str, note: RevisionNote, ignored_id: str = ""
+    ) -> StackHistory:
         if name in self.stacks:
             return self.stacks[name]
         stored = tx.stack_histories.get(stack_history.history_id(name))
