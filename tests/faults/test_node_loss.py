@@ -118,17 +118,23 @@ def test_migration_runs_once_in_a_partition(cluster, tmp_path: Path, case):
         "deploy": {"mode": "replicated-job", "placement": {"constraints": ["node.role==worker"]}},
     }
     (tmp_path / "stack.json").write_text(json.dumps({"services": {"migrate": job}}))
-    with spawn(cluster.manager, f"stack deploy -c {tmp_path}/stack.json {case}") as deploy:
+    with (
+        spawn(cluster.manager, f"stack deploy -c {tmp_path}/stack.json {case}") as deploy,
+        contextlib.ExitStack() as cleanup,
+    ):
+        cleanup.callback(deploy.kill)
         wait((tmp_path / "runs").exists, "the migration")
         service = cluster.ctl("service", "ls", "--quiet").strip()
-        task_id, node = cluster.wait_task(service)
+        (task,) = cluster.manager.tasks(service)
+        (node,) = (worker for worker in cluster.workers if worker.id == task.node_id)
         with cluster.net.partition(node.host):
             wait(lambda: cluster.kept(service), "the node to be down")
+            assert "or its lease expires" in cluster.kept(service)[0].status.err
             if case != "stopped":
                 (tmp_path / "end").touch()
             if case != "short":
                 assert "outcome unknown" in deploy.communicate(timeout=120)[1]
-            wait(lambda: task_id not in node.task_processes().values(), "the migration to end")
+            wait(lambda: task.id not in node.task_processes().values(), "the migration to end")
         assert (0 if case == "short" else 1) == deploy.wait(120)
     cluster.wait_workers()
     state = api.TaskState.FAILED if case == "stopped" else api.TaskState.COMPLETE

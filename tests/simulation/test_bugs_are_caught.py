@@ -397,7 +397,7 @@ def scaling_that_adds_replicas_of_a_paused_update(patch):
 
 @caught_by("waits", seed=7)
 def task_that_ignores_dependencies(patch):
-    patch.setattr(start_order, "unmet_dependencies", lambda tx, service: {})
+    patch.setattr(start_order, "_unmet", lambda tx, service: {})
 
 
 @caught_by("new-release", seed=0, services=2)
@@ -563,12 +563,12 @@ def working_release_that_waits_for_a_later_migration(patch):
     patch.setattr(migrations, "working_revision", lambda *_: None)
 
 
-@caught_by("job-overlap", "deployments", "job-partition", seed=0, seconds=15, services=1)
+@caught_by("job-overlap", "deployments", "job-partition", seed=8, seconds=15, services=1)
 def migration_that_is_replaced_like_any_task(patch):
     patch.setattr(exclusive, "is_exclusive", lambda *_: False)
 
 
-@caught_by("migrates-once", "deployments", "job-partition", seed=0, seconds=15, services=1)
+@caught_by("migrates-once", "deployments", "job-partition", seed=3, seconds=15, services=1)
 def migration_that_is_retried_after_an_unknown_outcome(patch):
     patch.setattr(node_loss, "is_unresolved_migration", lambda _: False)
 

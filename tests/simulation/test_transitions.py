@@ -42,7 +42,9 @@ def test_every_reachable_transition_is_observed(summary):
     assert set() == missing - UNREACHABLE.keys() - RARE
 
 
-def test_transitions_never_move_backward():
+def test_only_a_late_result_moves_backward():
     rank = {name.lower(): number for name, number in api.TaskState.items()}
     ordinary = [entry for entry in MODEL | EXTENSIONS.keys() if "none" not in entry[1:]]
-    assert [] == [entry for entry in ordinary if rank[entry[1]] >= rank[entry[2]]]
+    assert [("agent", "failed", "complete")] == [
+        entry for entry in ordinary if rank[entry[1]] >= rank[entry[2]]
+    ]

@@ -17,6 +17,7 @@ from swarmd.api.settings import options
 from swarmd.store import ReadTx, by
 from workers.manager.history import recording, service_history, stack_history
 from workers.manager.placement import causes, exclusive, unfinished_updates
+from workers.manager.placement.dirty import is_dirty
 
 
 def record_update(tx: ReadTx, old: api.Service, new: api.Service, note: RevisionNote) -> None:
@@ -28,7 +29,7 @@ def record_update(tx: ReadTx, old: api.Service, new: api.Service, note: Revision
         new.migration.completed_revision = service_history.read(tx, old)[-1].number
         new.migration.dependents.clear()
         for dependent in exclusive.awaiting(tx, old):
-            if number := _working_number(tx, dependent, note):
+            if number := _working_number(tx, dependent, old, note):
                 new.migration.dependents[dependent.id] = number
     if note.cause in recording.ROLLBACKS:
         is_restored = _has_completed_before(tx, old, new)
@@ -86,15 +87,15 @@ def working_revision(tx: ReadTx, service: api.Service, job: api.Service) -> Revi
     return next(earlier, None)
 
 
-def _working_number(tx: ReadTx, service: api.Service, note: RevisionNote) -> int:
+def _working_number(tx: ReadTx, service: api.Service, job: api.Service, note: RevisionNote) -> int:
     """Return the revision that a dependent runs, or 0. A client may update it before its job."""
     history, now = service_history.read(tx, service), times.seconds(note.time)
     last = history[-1]
     if last.note.cause in recording.ROLLBACKS:
         return last.number
     if unfinished_updates.is_unfinished(tx, service, now):
-        same = (item for item in history if revisions.is_same(item.spec, service.previous_spec))
-        return max((item.number for item in same), default=0)
+        known = [job.migration.dependents.get(service.id, 0), *_succeeded_numbers(tx, service)]
+        return _outgoing_number(tx, service, history) or max(known)
     is_same_deployment = (
         last.note.origin == note.origin
         and now - times.seconds(last.note.time) <= stack_history.MAX_GAP_SECONDS
@@ -104,6 +105,15 @@ def _working_number(tx: ReadTx, service: api.Service, note: RevisionNote) -> int
         for task in tx.tasks.find(by.service(service.id))
     )
     return last.number - is_untried
+
+
+def _outgoing_number(tx: ReadTx, service: api.Service, history: list[Revision]) -> int:
+    """Return the revision of a running task that an update has yet to replace, or 0."""
+    for task in filter(tasks.is_running, tx.tasks.find(by.service(service.id))):
+        if tasks.is_wanted(task) and is_dirty(service, task, tx.nodes.get(task.node_id)):
+            same = (item.number for item in history if causes.has_release(task, item.spec))
+            return max(same, default=0)
+    return 0
 
 
 def _succeeded_numbers(tx: ReadTx, service: api.Service) -> list[int]:

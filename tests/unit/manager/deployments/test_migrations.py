@@ -109,6 +109,20 @@ async def test_stopped_stack_starts_its_previous_release_if_the_migration_fails(
     assert [1, 1] == plane.versions()
 
 
+async def test_release_that_never_ran_does_not_count_as_migrated(plane):
+    await succeed(plane, *release(1))
+    await succeed(plane, action=Deployment.STOP)
+    await succeed(plane, *release(2))
+    await succeed(plane, *release(3))
+    plane.broken = {("migrate", 3), ("web", 3)}
+    await plane.run(action=Deployment.START)
+    plane.broken = {("migrate", 2), ("web", 3)}
+    await plane.apply(switching.forced(plane.service("migrate").spec))
+    await plane.wait(30)
+    await plane.run(*release(2))
+    assert ("web", 2) not in plane.started
+
+
 @pytest.mark.parametrize("specs", [(skipping, skipping), (release, skipping), (skipping, release)])
 async def test_rollback_skips_the_job_and_the_next_deployment_runs_it(plane, specs):
     first, second = specs
