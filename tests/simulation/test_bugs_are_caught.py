@@ -495,7 +495,7 @@ def deployment_that_ignores_locks(patch):
     patch.setattr(plans.Plan, "_lock", lambda self, locks: self.deployment.locks.extend(locks))
 
 
-@deployment_error("migration", seed=1)
+@deployment_error("migration", seed=3)
 def deployment_that_ignores_migrations(patch):
     patch.setattr(changes, "running_migrations", lambda tx, stack: set())
 
@@ -505,7 +505,7 @@ def deployment_that_does_not_wait(patch):
     patch.setattr(tracking, "get_status", lambda *_: None)
 
 
-@deployment_error("rolled-back", seed=43)
+@deployment_error("rolled-back", seed=47)
 def rollback_that_keeps_the_new_replica_counts(patch):
     patch.setattr(restore, "_with_state", lambda spec, target: spec)
 
@@ -527,28 +527,28 @@ def runner_that_continues_a_cancelled_deployment(patch):
     patch.setattr(deployments, "is_active", lambda deployment: deployment.state not in ended)
 
 
-@deployment_error("stays-failed", seed=0)
+@deployment_error("stays-failed", seed=1)
 def failure_that_lets_the_rollout_continue(patch):
     patch.setattr(halting.Halt, "apply", lambda self: True)
 
 
-@deployment_error("stays-failed", seed=0)
+@deployment_error("stays-failed", seed=2)
 def recovery_that_rewrites_the_history(patch):
     patch.setattr(stack_history, "add_recovery", lambda history, note: None)
 
 
-@deployment_error("safe-rollback", seed=0)
+@deployment_error("safe-rollback", seed=1)
 def rejection_that_is_not_recorded(patch):
     patch.setattr(outcomes, "mark_attempt", lambda tx, stack, failed: None)
 
 
-@deployment_error("rotated", seed=0)
+@deployment_error("rotated", seed=16)
 def rollback_that_silently_restores_a_secret(patch):
     patch.setattr(secret_rotation, "keep", lambda tx, revision, current: revision)
     patch.setattr(secret_rotation, "describe", lambda *_: [])
 
 
-@caught_by("hotfix", "deployments", "node-crash", "partition", seed=0, services=1)
+@caught_by("hotfix", "deployments", "node-crash", "partition", seed=5, services=1)
 def deployment_that_waits_for_an_unrelated_host(patch):
     patch.setattr(statuses.Outage, "excuse", lambda self, member, status: status)
 

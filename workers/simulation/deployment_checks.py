@@ -233,7 +233,9 @@ def _check_target(tx: ReadTx, deployment: Deployment, old: StackHistory) -> Viol
     target = {revision.number: revision for revision in known}[deployment.restored]
     author = tx.deployments.get(target.note.origin.client)
     is_bad = target.outcome != StackRevision.UNKNOWN or (
-        author is not None and author.state != Deployment.SUCCEEDED
+        author is not None
+        and author.state != Deployment.SUCCEEDED
+        and not (author.state == Deployment.ROLLED_BACK and target.note.restored)
     )
     if is_bad and target.outcome != StackRevision.SUCCEEDED:
         yield "good-target", f"{describe(deployment)} restores failed revision {target.number}"
