@@ -155,8 +155,12 @@ class DeploymentChecker:
     ) -> Iterator[str]:
         spec, tasks = service.spec, tx.tasks.find(by.service(service.id))
         # Starting a service neither resumes its paused update nor promotes its canary.
+        # It runs the previous release if the new one has yet to be migrated, and must report that.
+        notice = f"{spec.annotations.name} runs its previous release"
+        falls_back = any(text.startswith(notice) for text in deployment.warnings)
         is_held = service.HasField("canary") or (
-            deployment.action == Deployment.START and services.update_paused(service)
+            deployment.action == Deployment.START
+            and (services.update_paused(service) or falls_back)
         )
         if not stopping.is_stopped(spec) and not coverage.applies(
             "succeeded", {"canary or paused update": is_held}

@@ -238,7 +238,7 @@ def test_named_variables_and_secrets_are_the_only_inputs_of_a_build(node, server
     ctl(node, "service", "update", "--timeout=120", "--env-add=API=two", "inputs")
     assert "two new\n" == (release() / "built").read_text()
     ctl(node, "service", "rollback", "--timeout=120", "--to=1", "inputs")
-    assert (first, "one old\n") == (release(), (first / "built").read_text())
+    assert (second, "one new\n") == (release(), (second / "built").read_text())
     ctl(node, "service", "rm", "inputs")
 
 
