@@ -162,8 +162,13 @@ class DeploymentChecker:
             deployment.action == Deployment.START
             and (services.update_paused(service) or falls_back)
         )
+        keeps_release = deployment.action == Deployment.START and any(
+            history.revisions[-1].outcome in (StackRevision.FAILED, StackRevision.INTERRUPTED)
+            for history in tx.stack_histories.find()
+        )
         if not stopping.is_stopped(spec) and not coverage.applies(
-            "succeeded", {"canary or paused update": is_held}
+            "succeeded",
+            {"canary or paused update": is_held, "start after a failure": keeps_release},
         ):
             return
         for task in tasks:

@@ -147,6 +147,8 @@ def _creation_reason(task: api.Task, service: api.Service | None) -> str:
         return _update_reason(task, service)
     if moves.source_id(task):
         return "it replaces a running task"
+    if tasks.has_completed(task):
+        return task.status.message  # a rollback has skipped it
     if runs.is_failure_hook(task):
         return f"run {task.job_iteration.index} failed"
     if services.is_per_node(service):

@@ -125,7 +125,8 @@ class Subscription:
             self._pending.pop(task.id, None)
             self._without_tasks.discard(task.node_id)
             return self._add_nodes([task.node_id])
-        self._pending[task.id] = f"task {tasks.name(task)} has not been scheduled"
+        if not tasks.has_completed(task):  # a rollback may have skipped it
+            self._pending[task.id] = f"task {tasks.name(task)} has not been scheduled"
         return []
 
     def finish_node(self, node_id: str, failure: str = "") -> None:

@@ -1,21 +1,26 @@
 """The `swarmctl service restart` command."""
 
+from collections.abc import Sequence
 from typing import Final
 
 import click
 
 from swarmd import api
 from swarmd.api import services, tasks
+from swarmd.api.lifecycle import dependencies
 from swarmd.api.protos.maintenance_pb2 import ReplaceTasksRequest
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client import maintenance, replicas
 from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.client.resolve import list_named, list_tasks
 from swarmd.ctl.client.updating import update_service
 from swarmd.ctl.commands.service.flags.definitions import wait_options
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.rollout import moves
 from swarmd.ctl.rollout.converge import converge
 from swarmd.errors import FailedPreconditionError
+
+_TASKS_PER_CALL: Final = 100
 
 all_at_once_option: Final = click.option(
     "--all-at-once",
@@ -57,23 +62,67 @@ async def restart(
         raise click.UsageError(f"--all-at-once needs a service, but {partial[0].name} is a replica")
     current = [await _current_task(control, entry) for entry in partial]
     old_tasks = list({task.id: task for task in current}.values())
-    if old_tasks:
-        request = ReplaceTasksRequest(task_ids=[task.id for task in old_tasks])
-        await maintenance.call(control, "ReplaceTasks", request)
+    await _replace(control, old_tasks)
     for service in whole.values():
-        await force_update(control, service, all_at_once=all_at_once)
+        old_tasks += await restart_service(control, service, all_at_once=all_at_once)
     for identifier in (*whole, *(entry.name for entry in partial)):
         click.echo(identifier)
     if detach:
         return 0
+    return await wait_restarted(control, list(whole), old_tasks, timeout_seconds, quiet=quiet)
+
+
+async def wait_restarted(
+    control: Control,
+    service_ids: Sequence[str],
+    old_tasks: Sequence[api.Task],
+    timeout_seconds: float | None,
+    *,
+    quiet: bool,
+) -> int:
+    """Wait for the replacement of these tasks, and for the updates of the other services."""
     if old_tasks:
         await moves.follow(control, old_tasks, timeout_seconds, quiet=quiet)
-    if not whole:
+    moved = {task.service_id for task in old_tasks}
+    if not (updated := [key for key in service_ids if key not in moved]):
         return 0
-    return await converge(control, whole, timeout_seconds, quiet=quiet, is_restart=True)
+    return await converge(control, updated, timeout_seconds, quiet=quiet, is_restart=True)
 
 
-async def force_update(control: Control, service: api.Service, *, all_at_once: bool) -> None:
+async def restart_service(
+    control: Control, service: api.Service, *, all_at_once: bool
+) -> list[api.Task]:
+    """Restart a service. If an update would wait for a migration, replace and return its tasks."""
+    if not services.is_job(service) and await _awaits_migration(control, service):
+        current = list(filter(tasks.is_wanted, await list_tasks(control, service_ids=[service.id])))
+        if any(task.spec != service.spec.task for task in current):
+            click.echo(
+                f"Warning: {service.spec.annotations.name} gets a rolling restart with its previous"
+                " release, because the new one waits for a migration",
+                err=True,
+            )
+            await _replace(control, current)
+            return current
+    await _force_update(control, service, all_at_once=all_at_once)
+    return []
+
+
+async def _awaits_migration(control: Control, service: api.Service) -> bool:
+    names = dependencies.awaited([service])
+    for job in (await list_named(control, "service", names)).values() if names else ():
+        job_tasks = await list_tasks(control, service_ids=[job.id])
+        if not dependencies.is_met(dependencies.Condition.COMPLETED, job, job_tasks):
+            return True
+    return False
+
+
+async def _replace(control: Control, old_tasks: Sequence[api.Task]) -> None:
+    for start in range(0, len(old_tasks), _TASKS_PER_CALL):
+        task_ids = [task.id for task in old_tasks[start : start + _TASKS_PER_CALL]]
+        await maintenance.call(control, "ReplaceTasks", ReplaceTasksRequest(task_ids=task_ids))
+
+
+async def _force_update(control: Control, service: api.Service, *, all_at_once: bool) -> None:
     """Request the replacement of all of a service's tasks."""
     request = api.UpdateServiceRequest(spec=service.spec, all_at_once=all_at_once)
     request.spec.task.force_update += 1

@@ -8,8 +8,7 @@ from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_labelled
 from swarmd.ctl.commands.service.flags.definitions import wait_options
-from swarmd.ctl.commands.service.restart import all_at_once_option, force_update
-from swarmd.ctl.rollout.converge import converge
+from swarmd.ctl.commands.service.restart import all_at_once_option, restart_service, wait_restarted
 from swarmd.errors import FailedPreconditionError, NotFoundError
 
 
@@ -37,14 +36,14 @@ async def restart(
         raise NotFoundError("stack", name)
     by_name = {service.spec.annotations.name: service for service in members}
     graph = {key: dependencies.read(by_name[key].spec) for key in sorted(by_name)}
-    restarted = []
+    restarted, old_tasks = [], []
     for key in dependencies.in_order(graph):
         service = by_name[key]
         if stopping.is_stopped(service.spec):
             click.echo(f"Leaving service {key} stopped")
         elif not services.is_job(service):
             click.echo(f"Restarting service {key}")
-            await force_update(control, service, all_at_once=all_at_once)
+            old_tasks += await restart_service(control, service, all_at_once=all_at_once)
             restarted.append(service.id)
     if not restarted:
         raise FailedPreconditionError(
@@ -53,4 +52,4 @@ async def restart(
         )
     if detach:
         return 0
-    return await converge(control, restarted, timeout_seconds, quiet=quiet, is_restart=True)
+    return await wait_restarted(control, restarted, old_tasks, timeout_seconds, quiet=quiet)
