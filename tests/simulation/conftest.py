@@ -26,4 +26,8 @@ def summary():
     with mock.patch.dict(os.environ, PYTHONHASHSEED="0"):
         for part in run_many(Plan(), seeds=SEEDS, jobs=2):
             total.add(part)
+        # With every kind of fault to choose from, these seeds may never reject a task.
+        for part in run_many(Plan(faults=("tasks",), seconds=30), seeds=6, jobs=2):
+            assert [] == part.violations
+            total.transitions.update(part.transitions)
     return total
