@@ -25,13 +25,13 @@ _sym_db = _symbol_database.Default()
 from swarmd.api.protos import objects_pb2 as swarmd_dot_api_dot_protos_dot_objects__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1cswarmd/api/protos/pins.proto\x12\tswarmd.v1\x1a\x1fswarmd/api/protos/objects.proto\"^\n\x03Pin\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x12\n\nservice_id\x18\x03 \x01(\t\x12\x0f\n\x07node_id\x18\x04 \x01(\tb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1cswarmd/api/protos/pins.proto\x12\tswarmd.v1\x1a\x1fswarmd/api/protos/objects.proto\"\x83\x01\n\x03Pin\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x12\n\nservice_id\x18\x03 \x01(\t\x12\x0f\n\x07node_id\x18\x04 \x01(\t\x12\x0f\n\x07replica\x18\x05 \x01(\t\x12\x12\n\nlocal_data\x18\x06 \x03(\tb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'swarmd.api.protos.pins_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_PIN']._serialized_start=76
-  _globals['_PIN']._serialized_end=170
+  _globals['_PIN']._serialized_start=77
+  _globals['_PIN']._serialized_end=208
 # @@protoc_insertion_point(module_scope)

@@ -5,8 +5,10 @@ The nodes that replicas of a service with the `swarmd.pin` option are tied to. F
 with local data, a Pin only records the node on which the replica last started.
 """
 
+from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
+from google.protobuf.internal import containers as _containers
 from swarmd.api.protos import objects_pb2 as _objects_pb2
 import builtins as _builtins
 import sys
@@ -21,7 +23,10 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class Pin(_message.Message):
-    """Kept until the option or the service is removed, so it outlives the replica's tasks."""
+    """Kept until the option or the service is removed, so it outlives the replica's tasks. With
+    `local_data`, it also outlives the service, and `service_id` becomes `removed`. A leader older
+    than 0.5.0 deletes such a Pin.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -29,12 +34,20 @@ class Pin(_message.Message):
     META_FIELD_NUMBER: _builtins.int
     SERVICE_ID_FIELD_NUMBER: _builtins.int
     NODE_ID_FIELD_NUMBER: _builtins.int
+    REPLICA_FIELD_NUMBER: _builtins.int
+    LOCAL_DATA_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """SERVICE_ID-SLOT"""
     service_id: _builtins.str
     node_id: _builtins.str
+    replica: _builtins.str
+    """SERVICE_NAME.SLOT"""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
+    @_builtins.property
+    def local_data(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The volumes, bind mounts and state directories that the replica has on the node."""
+
     def __init__(
         self,
         *,
@@ -42,10 +55,12 @@ class Pin(_message.Message):
         meta: _objects_pb2.Meta | None = ...,
         service_id: _builtins.str = ...,
         node_id: _builtins.str = ...,
+        replica: _builtins.str = ...,
+        local_data: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["meta", b"meta"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "meta", b"meta", "node_id", b"node_id", "service_id", b"service_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "local_data", b"local_data", "meta", b"meta", "node_id", b"node_id", "replica", b"replica", "service_id", b"service_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -38,10 +38,11 @@ def repin(tx: WriteTx, replica: str, node_id: str, clock: Clock, rng: Random) ->
     if service is None or not affinity.has_pins(service):
         return
     pin = affinity.new_pin(service.id, replica_data.split(replica)[1], node_id)
-    if (stored := tx.pins.get(pin.id)) is None:
+    if tx.pins.get(pin.id) is None:
         tx.pins.create(pin)
     else:
-        pin.meta.CopyFrom(stored.meta)
+        pin = tx.pins.copy(pin.id)
+        pin.node_id = node_id
         tx.pins.update(pin)
     evict(tx, replica, node_id, clock, rng)
 

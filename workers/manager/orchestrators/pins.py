@@ -15,11 +15,13 @@ from swarmd.store import AnyChange, Deleted, Select, Store, Updated, WriteTx, by
 from workers.manager.orchestrators.loop import Change, Loop
 from workers.manager.placement import affinity, data_homes, local_data
 
+MAX_REMOVED_REPLICAS: Final = 1000
 _KIND: Final = "pin"
+_REMOVED: Final = "removed"
 
 
 class Pins(Loop):
-    """Pins a replica when it starts, and deletes pins with the option or the service."""
+    """Pins a replica when it starts, and releases pins with the option or the service."""
 
     def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         super().__init__(store, clock, rng)
@@ -61,9 +63,10 @@ class Pins(Loop):
         if affinity.remembers_nodes(tx.services.get(service_id)):
             newest = {task.slot: task for task in history if tasks.has_started(task)}
             self._changes += [partial(_store_pin, task=task) for task in newest.values()]
-        else:
+        elif service_id != _REMOVED:
+            release = _retire_pin if tx.services.get(service_id) is None else _delete_pin
             pins = tx.pins.find(by.service(service_id))
-            self._changes += [partial(_delete_pin, pin_id=pin.id) for pin in pins]
+            self._changes += [partial(release, pin_id=pin.id) for pin in pins]
 
     def _starts_pinned_task(self, event: Any) -> bool:
         task: api.Task = event.object
@@ -93,20 +96,37 @@ def _store_pin(tx: WriteTx, task: api.Task) -> None:
         return
     if not (affinity.has_pins(service) or local_data.names(task)):
         return
-    current = tx.tasks.get(task.id)
+    current, replica = tx.tasks.get(task.id), replica_data.name_of(task)
     is_live = current is not None and tasks.is_wanted_job(current) and tasks.is_assigned(current)
     if options.of_task(task).data_directory:
-        data_homes.claim(tx, replica_data.name_of(task), task.node_id, is_running=is_live)
-    pin_id = affinity.pin_id(task)
-    stored = tx.pins.get(pin_id)
-    if stored is None:
+        if data_homes.is_outdated(tx, replica, task.node_id):
+            return
+        data_homes.claim(tx, replica, task.node_id, is_running=is_live)
+    pin = affinity.new_pin(task.service_id, task.slot, task.node_id)
+    pin.replica, pin.local_data[:] = replica, local_data.names(task)
+    if (stored := tx.pins.get(pin.id)) is None:
         if not kinds.unaware(_KIND, tx.nodes.find(by.role(api.NodeRole.MANAGER))):
-            tx.pins.create(affinity.new_pin(task.service_id, task.slot, task.node_id))
-    elif stored.node_id != task.node_id and is_live:
-        # The replica moved while the option was not set, or under an older manager.
-        pin = tx.pins.copy(pin_id)
-        pin.node_id = task.node_id
-        tx.pins.update(pin)
+            tx.pins.create(pin)
+    elif is_live:
+        # The replica may have moved while the option was not set, or under an older manager.
+        pin.meta.CopyFrom(stored.meta)
+        if pin != stored:
+            tx.pins.update(pin)
+    for former in affinity.former_pins(tx, task):
+        tx.pins.delete(former.id)
+
+
+def _retire_pin(tx: WriteTx, pin_id: str) -> None:
+    """Keep the pin of a removed service only if a new service could use its local data."""
+    if (pin := tx.pins.get(pin_id)) is None or not pin.local_data:
+        _delete_pin(tx, pin_id)
+        return
+    pin = tx.pins.copy(pin_id)
+    pin.service_id = _REMOVED
+    tx.pins.update(pin)
+    retired = tx.pins.find(by.service(_REMOVED))
+    if len(retired) > MAX_REMOVED_REPLICAS:
+        tx.pins.delete(min(retired, key=lambda other: other.meta.version.index).id)
 
 
 def _delete_pin(tx: WriteTx, pin_id: str) -> None:

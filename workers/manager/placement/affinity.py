@@ -5,7 +5,7 @@ or user. Both facts are passed from task to task in labels. A replica of a servi
 requires its node; that is stored as a Pin, which outlives the tasks. An imported or transferred
 replica prefers its host, and requires it if it has data there or the host awaits its engine. A
 container prefers its node only if it has `local_data`. Such a replica also has a Pin, which does
-not bind it, so that it finds the node again after it was stopped or scaled away.
+not bind it, so that it finds the node again after it was stopped, scaled away or removed.
 """
 
 from dataclasses import dataclass
@@ -20,7 +20,7 @@ from swarmd.api.runtime import replica_data
 from swarmd.api.scheduling import node_problems, pairs
 from swarmd.api.scheduling.engines import engine_of
 from swarmd.api.settings import options
-from swarmd.store import ReadTx
+from swarmd.store import ReadTx, by
 from workers.manager.placement import data_homes, exclusive, fit, hosts, local_data, loss_policy
 
 MAX_SKIPPED_NODES: Final = 16
@@ -58,9 +58,23 @@ def remembers_nodes(service: api.Service | None) -> bool:
 
 def recall(tx: ReadTx, task: api.Task) -> None:
     """Label a new task with the node of its local data, unless it has inherited a node."""
-    pin = tx.pins.get(pin_id(task))
-    if pin is not None and local_data.names(task) and not TaskLabel.PREVIOUS_NODE.is_set(task):
+    if TaskLabel.PREVIOUS_NODE.is_set(task) or not (names := set(local_data.names(task))):
+        return
+    if (pin := tx.pins.get(pin_id(task))) is not None:
         TaskLabel.PREVIOUS_NODE.write(task, pin.node_id)
+    elif not options.of_task(task).data_directory:
+        for pin in former_pins(tx, task):
+            node = tx.nodes.get(pin.node_id)
+            # The label binds a pinned replica. For another, it also reveals data that stays behind.
+            is_safe = not options.of_task(task).pin or (node and local_data.may_return(task, node))
+            if is_safe and names.intersection(pin.local_data):
+                TaskLabel.PREVIOUS_NODE.write(task, pin.node_id)
+
+
+def former_pins(tx: ReadTx, task: api.Task) -> list[Pin]:
+    """Return the Pins that removed services have left for a replica with the task's name."""
+    pins = tx.pins.find(by.name(replica_data.name_of(task)))
+    return [pin for pin in pins if pin.id != pin_id(task)]
 
 
 def pin_id(task: api.Task) -> str:

@@ -46,6 +46,12 @@ def candidates(record: ReplicaData) -> list[DataCopy]:
     ]
 
 
+def is_outdated(tx: ReadTx, replica: str, node_id: str) -> bool:
+    """Return whether the replica has moved away from a node."""
+    record = tx.data.get(replica) or ReplicaData()
+    return node_id in (*record.superseded, *(copy.node_id for copy in record.copies if copy.stale))
+
+
 def _lacks_data(tx: ReadTx, record: ReplicaData, node_id: str) -> bool:
     node = tx.nodes.get(node_id)
     if node is None or not kinds.reads(node, replica_data.KIND):

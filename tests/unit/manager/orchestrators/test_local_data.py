@@ -7,12 +7,15 @@ import pytest
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.conditions import NodeCondition
+from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.explain_pb2 import ExplainServiceRequest
 from swarmd.api.protos.maintenance_pb2 import PlanRequest, RebalanceRequest
 from swarmd.api.scheduling import node_problems
 from swarmd.store import by
+from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import config, policy, service, version
 from workers.manager.maintenance.server import MaintenanceApi
+from workers.manager.orchestrators import pins
 from workers.manager.placement.local_data import WAIT_SECONDS, left_by_update
 from workers.manager.scheduler.explain_api import ExplainApi
 
@@ -219,3 +222,71 @@ async def test_update_that_leaves_data_is_predicted(cluster, edit, warns, locati
     assert warns == (STAYS_BEHIND in notice)
     await cluster.update(db, lambda spec: spec.CopyFrom(changed.spec))
     assert (locations, ["v2", "v2"]) == (sorted(cluster.locations(db)), cluster.versions(db))
+
+
+async def test_replica_stays_through_a_rollback(cluster):
+    db = await deploy(cluster, update=config(failure_action="ROLLBACK", monitor=5))
+    await cluster.behave(v2=State.FAILED)
+    await cluster.update(db, version("v2"))
+    await cluster.advance(60)
+    assert cluster.update_state(db) == api.UpdateStatus.ROLLBACK_COMPLETED
+    assert (["a"], ["v1"]) == (cluster.locations(db), cluster.versions(db))
+
+
+async def test_replica_stays_if_it_never_passes_its_health_check(cluster):
+    await cluster.behave(db=State.STARTING)
+    db = await deploy(cluster)
+    await cluster.report(cluster.desired(db)[0], State.FAILED)
+    await cluster.advance(60)
+    await cluster.behave()
+    assert ["a"] == cluster.locations(db)
+
+
+async def test_replica_stays_through_a_stop_and_a_start(cluster):
+    db = await deploy(cluster)
+    await cluster.update(db, lambda spec: spec.CopyFrom(stopping.stopped(spec)))
+    assert not cluster.running(db)
+    for task in cluster.tasks(db):
+        await cluster.delete(task)
+    await cluster.update(db, lambda spec: spec.CopyFrom(stopping.started(spec)))
+    assert ["a"] == cluster.locations(db)
+
+
+def with_volume(name, source="data", **fields):
+    result = service(name, image="postgres", **fields)
+    result.id = f"new-{name}"
+    result.spec.task.container.mounts.add(type="VOLUME", source=source)
+    return result
+
+
+@pytest.mark.parametrize("labels", [{}, {"swarmd.pin": "true"}], ids=["plain", "pinned"])
+@pytest.mark.parametrize(
+    ("node", "fields", "expected"),
+    [
+        ({}, {}, "a"),
+        ({"state": "DOWN"}, {}, "b"),
+        ({"availability": "DRAIN"}, {}, "b"),
+        ({}, {"placement": {"constraints": ["node.id!=a"]}}, "b"),
+        ({}, {"source": "other"}, "b"),
+    ],
+)
+async def test_new_service_returns_to_the_volume_of_a_removed_one(
+    cluster, labels, node, fields, expected
+):
+    old = await deploy(cluster, labels=labels)
+    await cluster.delete(cluster.get(old))
+    await cluster.start_leader()
+    await cluster.set_node("a", **node)
+
+    db = await cluster.deploy(with_volume("db", labels=labels, **fields))
+
+    assert [expected] == cluster.locations(db)
+    assert [db.id] == [pin.service_id for pin in cluster.store.view().pins.find(by.name("db.1"))]
+
+
+async def test_only_the_latest_replicas_of_removed_services_are_remembered(cluster, monkeypatch):
+    monkeypatch.setattr(pins, "MAX_REMOVED_REPLICAS", 2)
+    created = [await cluster.deploy(with_volume(name)) for name in ("x", "y", "z", "live")]
+    for removed in reversed(created[:3]):
+        await cluster.delete(cluster.get(removed))
+    assert {"x.1", "y.1", "live.1"} == {pin.replica for pin in cluster.store.view().pins.find()}
