@@ -1,5 +1,6 @@
 """Move data directories between two real nodes."""
 
+import contextlib
 import os
 import shutil
 import signal
@@ -17,6 +18,7 @@ from tests.integration.data.cluster import (
     join,
     listed,
     refusal,
+    wait_error,
     wait_starts,
 )
 from tests.support.cluster import RealNode, wait
@@ -102,7 +104,9 @@ def test_move_keeps_files_owners_and_source_and_can_be_repeated(one, two):
     assert (target / "hard").read_bytes() == content
     assert listed(one, "db") == {"two": "current", "one": "stale"}
     assert 3 << 20 < listed(one, "db", "Bytes")["two"] < 4 << 20
-    assert "swarmctl data rm db.1 one" in refusal(one, "data", "move", "db.1", "one")
+    errors = refusal(one, "data", "move", "db.1", "one")
+    assert "swarmctl data rm db.1 one" in errors
+    assert "--no-copy" not in errors
     assert "swarmctl service stop db" in refusal(one, "data", "rm", "db.1", "two")
     for host in ("one", "two"):
         ctl(one, "data", "rm", "db.1", host)
@@ -236,3 +240,46 @@ def test_job_follows_the_data_of_another_service(one, two):
     ctl(one, "service", "run", "copy")
 
     wait_starts(one, "store", "two", "job", "job")
+
+
+@pytest.mark.parametrize(("mark", "error"), [("stale", "is stale"), ("partial", "being copied")])
+def test_node_starts_no_task_on_a_marked_directory(one, two, mark, error):
+    create(one, mark, on="two")
+    wait_starts(two, mark, "two")
+    directory(two, mark).with_suffix(f".{mark}").touch()
+
+    ctl(one, "service", "update", "--force", "--detach", mark)
+
+    wait_error(one, mark, error)
+    wait_starts(two, mark, "two")
+    ctl(one, "service", "rm", mark)
+
+
+def test_directory_can_be_a_new_file_system(one, two):
+    with tmpfs_mounts() as tmpfs, contextlib.ExitStack() as mounts:
+        for path in (directory(one, "disk"), directory(two, "disk")):
+            path.mkdir(parents=True)
+            subprocess.run(["mount", "--bind", tmpfs("mode=755"), path], check=True)
+            mounts.callback(subprocess.run, ["umount", "--lazy", path], check=True)
+            (path / "lost+found").mkdir(0o700)
+        create(one, "disk", "--user=nobody", on="one")
+
+        ctl(one, "data", "move", "disk.1", "two")
+        ctl(one, "data", "rm", "disk.1", "one")
+        ctl(one, "data", "move", "disk.1", "one")
+
+        wait_starts(one, "disk", "one", "two", "one")
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="requires root")
+def test_sandboxed_job_uses_the_data_of_a_sandboxed_service(one, two):
+    flags = ("--sandbox", "--user=nobody")
+    create(one, "boxed", *flags, on="two")
+    wait_starts(two, "boxed", "two")
+    flags += ("--name=dump", "--mode=replicated-job", "--data-from=boxed", "--timeout=30")
+
+    ctl(
+        one, "service", "create", *flags, "host", "sh", "-c", 'echo job >> "$DATA_DIRECTORY/starts"'
+    )
+
+    wait_starts(two, "boxed", "two", "job")

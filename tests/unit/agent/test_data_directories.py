@@ -1,15 +1,23 @@
 """The names, markers and checksums of data directories."""
 
+import asyncio
 import os
 import shutil
+import threading
+from types import SimpleNamespace
 
 import pytest
 
-from swarmd.errors import InvalidArgumentError
+from swarmd.api.protos.data_pb2 import DataCall
+from swarmd.concurrency import background
+from swarmd.errors import InvalidArgumentError, UnavailableError
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
+from tests.fakes.clock import FakeClock
+from workers.agent.calls.data import DataHandler
 from workers.agent.data import checksum
 from workers.agent.data.directories import Directory
+from workers.agent.data.reporter import DataReporter
 
 
 @pytest.fixture
@@ -40,6 +48,49 @@ def test_only_a_partial_copy_is_discarded(dirs):
     assert not directory.has_data()
     directory.discard_partial()
     assert not any(directory.path.parent.iterdir())
+
+
+async def test_report_is_repeated_after_a_lost_response(dirs):
+    directory, reports = Directory(dirs, "db.1"), asyncio.Queue()
+    directory.create()
+    (directory.path / "rows").touch()
+
+    async def receive(request, **_):
+        reports.put_nowait(request.directories["db.1"])
+        if request.directories["db.1"]:
+            raise UnavailableError("the response was lost")
+
+    reporter = DataReporter(dirs, FakeClock())
+    async with background(reporter.follow(SimpleNamespace(unary_unary=lambda *_, **__: receive))):
+        await reports.get()
+        directory.mark(directory.stale)
+        with pytest.raises(UnavailableError):
+            await reporter.report()
+        directory.unmark(directory.stale)
+        await reporter.report()
+
+    assert [reports.get_nowait(), reports.get_nowait()] == [True, False]
+
+
+async def test_cancelled_deletion_ends_before_the_directory_is_used_again(dirs, monkeypatch):
+    began, proceed, remove = threading.Event(), threading.Event(), Directory.remove
+    handler = DataHandler(SimpleNamespace(task_statuses=list), DataReporter(dirs, FakeClock()), "a")
+    monkeypatch.setattr(
+        Directory, "remove", lambda self: (began.set(), proceed.wait(), remove(self))
+    )
+
+    def call(action):
+        return handler(DataCall(action=action, replica="db.1").SerializeToString(), None)
+
+    async with background(call(DataCall.REMOVE)):
+        await asyncio.to_thread(began.wait)
+    creation = asyncio.create_task(call(DataCall.CREATE))
+    early, _ = await asyncio.wait([creation], timeout=0.1)
+    proceed.set()
+    await creation
+
+    assert not early
+    assert Directory(dirs, "db.1").path.exists()
 
 
 def checksum_of(path):

@@ -3,12 +3,14 @@
 import asyncio
 import contextlib
 from collections import defaultdict
-from typing import Final
+from pathlib import Path
+from typing import Final, Protocol
 
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.protos.data_pb2 import DataCall, DataDirectory
 from swarmd.api.runtime import replica_data
+from swarmd.concurrency import OwnedTasks, wait_any
 from swarmd.errors import FailedPreconditionError, NotFoundError, SwarmError, UnimplementedError
 from swarmd.rpc.node_calls import NodeStream, decode
 from swarmd.system.commands import CommandError
@@ -21,14 +23,26 @@ _MIB: Final = 1 << 20
 _MAKE_ROOM: Final = "free some space, or choose another node"
 
 
+class Transfer(Protocol):
+    """The functions of `transfer`, which the simulation replaces."""
+
+    async def measure(self, path: Path) -> int: ...
+    async def send(self, path: Path, stream: NodeStream, *, numeric_owners: bool) -> None: ...
+    async def receive(self, path: Path, stream: NodeStream) -> None: ...
+
+
 class DataHandler:
     """Runs one change of each directory at a time, and reports it before it responds."""
 
-    def __init__(self, task_set: TaskSet, reporter: DataReporter, hostname: str) -> None:
+    def __init__(
+        self, task_set: TaskSet, reporter: DataReporter, hostname: str, tools: Transfer = transfer
+    ) -> None:
+        self._tools = tools
         self._tasks = task_set
         self._reporter = reporter
         self._hostname = hostname
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._deletions: defaultdict[str, OwnedTasks] = defaultdict(OwnedTasks)
 
     async def discard_partial_copies(self) -> None:
         """Free the space of the copies and deletions that an earlier agent did not finish."""
@@ -43,9 +57,10 @@ class DataHandler:
         directory = Directory(self._reporter.dirs, call.replica)
         try:
             if call.action == DataCall.MEASURE:
-                await stream.send((await _measure(directory)).SerializeToString())
+                await stream.send((await _measure(self._tools, directory)).SerializeToString())
                 return
             async with self._locks[call.replica]:
+                await self._deletions[call.replica].join()  # Its thread outlives a cancelled call.
                 await self._perform(call, directory, stream)
         except OSError as error:
             path = error.filename or directory.path
@@ -61,10 +76,10 @@ class DataHandler:
                 self._require_unused(directory)
                 if reason := await asyncio.to_thread(directory.why_unusable):
                     raise FailedPreconditionError(reason)
-                await transfer.send(directory.path, stream, numeric_owners=call.numeric_owners)
+                await self._tools.send(directory.path, stream, numeric_owners=call.numeric_owners)
             case DataCall.RECEIVE:
                 await self._create(directory)
-                await _receive(directory, stream)
+                await _receive(self._tools, directory, stream)
             case DataCall.ADOPT:
                 await asyncio.to_thread(_adopt, directory)
             case DataCall.CREATE:
@@ -73,7 +88,9 @@ class DataHandler:
                 await asyncio.to_thread(_mark_stale, directory)
             case DataCall.REMOVE:
                 self._require_unused(directory)
-                await asyncio.to_thread(directory.remove)
+                deletion = self._deletions[call.replica].start(asyncio.to_thread(directory.remove))
+                await wait_any([deletion])
+                deletion.result()
             case _:
                 raise UnimplementedError("the node does not support this action: upgrade it")
 
@@ -84,9 +101,10 @@ class DataHandler:
 
     def _require_room(self, directory: Directory, size: int) -> None:
         if directory.has_data():
+            use = "" if directory.stale.exists() else ", or use it with --no-copy"
             raise FailedPreconditionError(
                 f"{directory.path} already has data: delete it with `swarmctl data rm"
-                f" {directory.replica} {self._hostname}`, or use it with --no-copy"
+                f" {directory.replica} {self._hostname}`{use}"
             )
         if (free := directory.free_bytes()) < size:
             raise FailedPreconditionError(
@@ -103,16 +121,16 @@ class DataHandler:
                 )
 
 
-async def _measure(directory: Directory) -> DataDirectory:
+async def _measure(tools: Transfer, directory: Directory) -> DataDirectory:
     if not await asyncio.to_thread(directory.path.is_dir):
         raise NotFoundError("directory", str(directory.path))
-    return DataDirectory(path=str(directory.path), bytes=await transfer.measure(directory.path))
+    return DataDirectory(path=str(directory.path), bytes=await tools.measure(directory.path))
 
 
-async def _receive(directory: Directory, stream: NodeStream) -> None:
+async def _receive(tools: Transfer, directory: Directory, stream: NodeStream) -> None:
     try:
         await asyncio.to_thread(directory.mark, directory.partial)
-        await transfer.receive(directory.path, stream)
+        await tools.receive(directory.path, stream)
         await asyncio.to_thread(directory.unmark, directory.partial)
     except CommandError as error:
         if await asyncio.to_thread(directory.free_bytes) >= _MIB:

@@ -29,12 +29,13 @@ class DataReporter:
         self._clock = clock
         self._stub: Any = None
         self._reported: dict[str, bool] | None = None
+        self._is_first = True
         self._lock = asyncio.Lock()
         self._scans = OwnedTasks()
 
     async def follow(self, channel: aio.Channel) -> None:
         """Report during a session. Return if the manager does not support reports."""
-        self._stub, self._reported = DataStub(channel), None
+        self._stub, self._reported, self._is_first = DataStub(channel), None, True
         try:
             with Failures("report the data directories", self._clock, quiet=True) as failures:
                 while True:
@@ -59,13 +60,14 @@ class DataReporter:
             current, stub = scan.result(), self._stub
             if stub is None or current == self._reported:
                 return
-            request = ReportDataRequest(directories=current, is_first=self._reported is None)
+            request = ReportDataRequest(directories=current, is_first=self._is_first)
+            self._reported = None  # A request that fails may still have been applied.
             try:
                 await stub.ReportData(request, timeout=_CALL_SECONDS)
             except aio.AioRpcError as error:
                 raise from_rpc_error(error) from error
             if stub is self._stub:
-                self._reported = current
+                self._reported, self._is_first = current, False
 
     def _scan(self) -> dict[str, bool]:
         filled = filter(directories.Directory.has_data, directories.find(self.dirs))

@@ -26,7 +26,8 @@ def apply_report(
         copy.stale = report.directories[replica]
         if not record.home.node_id and (pin := affinity.pin_of(tx, replica)):
             record.home.CopyFrom(data_homes.copy_on(tx, pin.node_id))
-        former = {other.node_id for other in copies(record) if _is_former(tx, other, copy)}
+        known = (*copies(record), *_superseded_by_move(record))
+        former = {other.node_id for other in known if _is_former(tx, other, copy)}
         if report.is_first and _succeeds_home(tx, record, copy):
             replicas.switch(tx, record, node_id, clock, rng)
         elif former.intersection(record.superseded) and node_id != record.home.node_id:
@@ -37,6 +38,12 @@ def apply_report(
         if record.home.node_id == node_id:
             record.home.hostname = copy.hostname
     data_homes.save(tx, record)
+
+
+def _superseded_by_move(record: ReplicaData) -> list[DataCopy]:
+    """Return the outdated end of the last move, whose node may never have reported its copy."""
+    ends = (record.move.source, record.move.target)
+    return [copy for copy in ends if copy.node_id in record.superseded]
 
 
 def _is_former(tx: ReadTx, other: DataCopy, copy: DataCopy) -> bool:
@@ -55,11 +62,11 @@ def _succeeds_home(tx: ReadTx, record: ReplicaData, copy: DataCopy) -> bool:
     A copy that was already known may be older, so only the operator may choose it.
     """
     home = record.home
-    if copy.stale or home.node_id in ("", copy.node_id) or record.move.state in replica_data.ACTIVE:
+    if copy.stale or home.node_id in ("", copy.node_id):
         return False
     is_known = copy.node_id in record.superseded or any(
         other.node_id == copy.node_id or other.hostname == copy.hostname
-        for other in record.copies
+        for other in (*record.copies, *_superseded_by_move(record))
         if other.node_id != home.node_id
     )
     return not is_known and (tx.nodes.get(home.node_id) is None or _is_former(tx, home, copy))
@@ -140,6 +147,8 @@ def find_removable(tx: ReadTx, replica: str, node: str) -> DataCopy:
 def forget(tx: WriteTx, replica: str, node_id: str) -> None:
     """Remove a deleted directory from its record, and release the replica if it was its home."""
     record = data_homes.edit(tx, replica)
+    if record.home.node_id == node_id and replicas.users(tx, replica, node_id):
+        return  # It was deployed during the deletion, and has a new directory there.
     _drop(record, {node_id})
     _clear_home(record, node_id)
     if node_id in record.superseded:

@@ -8,6 +8,7 @@
 """
 
 from random import Random
+from typing import Final
 
 from swarmd import api, ids
 from swarmd.api import nodes, services, tasks
@@ -22,6 +23,8 @@ from swarmd.store import ReadTx, WriteTx
 from workers.manager.data import replicas
 from workers.manager.orchestrators import exited_slots
 from workers.manager.placement import affinity, data_homes, fit
+
+_IDLE: Final = (api.TaskState.NEW, api.TaskState.PENDING, api.TaskState.READY)
 
 
 def begin(tx: WriteTx, request: MoveDataRequest, clock: Clock, rng: Random) -> DataMove:
@@ -130,6 +133,8 @@ def stop(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
     _require_no_jobs(tx, record)
     replicas.evict(tx, record.id, "", clock, rng)
     record.move.state = DataMove.STOPPING
+    # If the move fails, the target may still have a complete copy, which becomes outdated.
+    record.superseded[:] = sorted({*record.superseded, record.move.target.node_id})
 
 
 def _require_no_jobs(tx: ReadTx, record: ReplicaData) -> None:
@@ -158,17 +163,25 @@ def switch(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
 
 def start_error(tx: ReadTx, record: ReplicaData) -> str | None:
     """Return why the replica did not start on the target, "" if it did, or None if it is early."""
-    target = record.move.target
-    wanted = list(filter(tasks.is_wanted, data_homes.tasks_of(tx, record.id)))
-    if any(tasks.is_running(task) and task.node_id == target.node_id for task in wanted):
+    live, attempts = _live_tasks(tx, record), _since_switch(tx, record)
+    if any(tasks.is_running(task) and task.node_id == record.move.target.node_id for task in live):
         return ""
-    for task in _since_switch(tx, record):
-        if task.node_id and tasks.has_outcome(task):
-            return "" if tasks.has_completed(task) else moves.describe_failure(task)
-        if task in wanted and TaskCondition.PINNED.holds(task.status):
-            return task.status.err
-    is_job = services.is_job(data_homes.find_service(tx, record.id))
-    return "" if is_job or all(map(tasks.is_terminal, wanted)) else None
+    is_starting = any(_may_have_run(tx, task) for task in attempts if task in live)
+    for task in attempts:
+        if task in live:
+            if TaskCondition.PINNED.holds(task.status):
+                return task.status.err
+        elif task.node_id and tasks.has_outcome(task):
+            if _may_have_run(tx, task) or not is_starting:
+                return "" if tasks.has_completed(task) else moves.describe_failure(task)
+        elif task.node_id and live:  # The history may soon lose the fact that it ran.
+            return "its task was replaced; see `swarmctl service ps`"
+    return None if live and not services.is_job(data_homes.find_service(tx, record.id)) else ""
+
+
+def _live_tasks(tx: ReadTx, record: ReplicaData) -> list[api.Task]:
+    wanted = filter(tasks.is_wanted, data_homes.tasks_of(tx, record.id))
+    return [task for task in wanted if not tasks.is_terminal(task)]
 
 
 def _since_switch(tx: ReadTx, record: ReplicaData) -> list[api.Task]:
@@ -182,21 +195,33 @@ def _since_switch(tx: ReadTx, record: ReplicaData) -> list[api.Task]:
 
 def finish(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
     """End the move, once the replica has started on the target or failed to."""
-    move = record.move
-    if (error := start_error(tx, record)) is None:
-        return
-    move.state = DataMove.FAILED if error else DataMove.SUCCEEDED
-    if not error:
-        return
-    move.error = f"it did not start on {move.target.hostname}: {error}"
-    attempts = _since_switch(tx, record)
-    if move.mode == DataMove.COPY and not any(_may_have_run(tx, task) for task in attempts):
-        replicas.switch(tx, record, move.source.node_id, clock, rng)
-        move.switched_at = 0
-        exited_slots.refill(tx, attempts[-1].id, clock.now(), rng)
+    move, attempts = record.move, _since_switch(tx, record)
+    if record.home.node_id != move.target.node_id:
+        move.state = DataMove.SUCCEEDED  # The target has joined again as another node.
+    elif (error := start_error(tx, record)) == "":
+        move.state = DataMove.SUCCEEDED
+    elif error:
+        move.state = DataMove.FAILED
+        move.error = f"it did not start on {move.target.hostname}: {error}"
+        can_return = move.mode == DataMove.COPY and tx.nodes.get(move.source.node_id) is not None
+        if can_return and not any(_may_have_run(tx, task) for task in attempts):
+            replicas.switch(tx, record, move.source.node_id, clock, rng)
+            move.switched_at = 0
+            exited_slots.refill(tx, attempts[-1].id, clock.now(), rng)
+
+
+def give_up(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
+    """End the move if the replica is held back, for example by a dependency or a breaker."""
+    finish(tx, record, clock, rng)
+    move, live = record.move, _live_tasks(tx, record)
+    if move.state == DataMove.STARTING and all(task.status.state in _IDLE for task in live):
+        command = f"swarmctl explain {replica_data.split(record.id)[0]}"
+        move.state, move.error = DataMove.FAILED, f"it still waits to start: see `{command}`"
 
 
 def _may_have_run(tx: ReadTx, task: api.Task) -> bool:
-    """Return whether the target may have data that the source lacks."""
-    is_unknown = tasks.is_assigned(task) and not nodes.is_ready(tx.nodes.get(task.node_id))
-    return is_unknown or tasks.has_started(task)
+    """Return whether the target may have data that the source lacks. Its reports can be late."""
+    if not task.node_id or task.status.state == api.TaskState.REJECTED:
+        return False
+    is_held = task.desired_state == api.TaskState.READY and not tasks.has_started(task)
+    return not (is_held and nodes.is_ready(tx.nodes.get(task.node_id)))

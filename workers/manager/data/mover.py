@@ -29,6 +29,7 @@ from workers.manager.placement import data_homes
 log = get_logger(__name__)
 
 _RETRY_SECONDS: Final = 5.0
+_START_SECONDS: Final = 30.0
 _Step = Callable[[WriteTx, ReplicaData, Clock, Random], None]
 
 
@@ -72,10 +73,12 @@ class DataMover:
 
     async def _move(self, record: ReplicaData) -> None:
         if record.move.state == DataMove.STARTING:
-            await self._wait_until(
+            has_result = self._wait_until(
                 lambda: move_steps.start_error(self._store.view(), record) is not None, record.id
             )
-            await self._step(record, move_steps.finish)
+            await first_of(has_result, self._clock.sleep(_START_SECONDS))
+            is_late = move_steps.start_error(self._store.view(), record) is None
+            await self._step(record, move_steps.give_up if is_late else move_steps.finish)
         elif record.move.state == DataMove.CHECKING:
             try:
                 await self._provide_data(record)

@@ -25,6 +25,7 @@ from swarmd.api.protos.explain_pb2 import (
     Placement,
 )
 from swarmd.api.protos.explain_pb2_grpc import ExplainServicer
+from swarmd.api.runtime import replica_data
 from swarmd.api.tasks import impairment
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, Store, by
@@ -52,6 +53,7 @@ class Snapshot:
     volumes: Sequence[api.Volume]
     pins: Mapping[str, str]  # node IDs, by affinity.pin_id
     full_networks: frozenset[str]
+    data: Mapping[str, affinity.Affinity]  # of the pending tasks that use a data directory, by ID
 
     @classmethod
     def capture(cls, tx: ReadTx) -> Self:
@@ -72,6 +74,11 @@ class Snapshot:
             tx.volumes.find(),
             pins,
             full_networks,
+            {
+                task.id: affinity.resolve(tx, task)
+                for task in tx.tasks.find()
+                if task.status.state == _PENDING and replica_data.used_by(task)
+            },
         )
 
     def build_node_set(self, exclude: str = "") -> NodeSet:
@@ -185,7 +192,16 @@ def _explain_candidates(
     is_held = _pin_message(group[0]) and not group[0].node_id
     awaited = TaskLabel.PREVIOUS_NODE.read(group[0]) if is_held else ""
     pinned_to = snapshot.pins.get(affinity.pin_id(group[0]), awaited)
-    query = Query(group[0], node_set.demand(group[0]), node_set, snapshot.service_name, pinned_to)
+    data = snapshot.data.get(group[0].id, affinity.NONE)
+    pinned_to = data.node_id if data.pinned else pinned_to
+    query = Query(
+        group[0],
+        node_set.demand(group[0]),
+        node_set,
+        snapshot.service_name,
+        pinned_to,
+        data.obstacle,
+    )
     placement = verdicts.explain_placement(query, candidates, limit)
     placement.alike = len(group)
     return placement

@@ -36,6 +36,7 @@ class Query:
     nodes: NodeSet
     service_name: Callable[[str], str]  # maps a service ID to its name
     pinned_to: str = ""  # a node ID
+    obstacle: str = ""  # why its data directory cannot be used on any node
 
 
 def build_node_set(
@@ -65,7 +66,9 @@ def explain_placement(query: Query, candidates: Sequence[NodeInfo], limit: int) 
     for name in ("health", "pair"):
         if name in by_name and all(map(by_name[name].passes, candidates)):
             del by_name[name]  # fewer columns in the usual case
-    if query.pinned_to:
+    if query.obstacle:
+        by_name["pin"] = Filter(lambda _: False, "{} without usable data")
+    elif query.pinned_to:
         by_name["pin"] = Filter(lambda node: node.id == query.pinned_to, "{} excluded by the pin")
     eligible, rejected = filters.apply_filters(candidates, by_name.values())
     failures = {node.id: _failed_filters(by_name, node) for node in candidates}
@@ -77,7 +80,7 @@ def explain_placement(query: Query, candidates: Sequence[NodeInfo], limit: int) 
         alike=1,
         spec_version=query.task.spec_version.index,
         said=query.task.status.err,
-        reason="" if eligible else reason,
+        reason="" if eligible else query.obstacle or reason,
         nodes=[_node_verdict(query, by_name, node, failures[node.id]) for node in closest[:limit]],
         node_count=len(candidates),
         fitting_count=len(eligible),
@@ -243,7 +246,9 @@ _DETAILS: Final[Mapping[str, Callable[[Query, NodeInfo], str]]] = {
     "ready": lambda _, node: nodes.why_unavailable(node.node),
     "health": lambda _, node: node.problems[ProblemKind.CONTAINERS],
     "pair": lambda _query, _node: "the host's other node is used until `swarmctl node convert`",
-    "pin": lambda _query, _node: "the replica is pinned to another node",
+    "pin": lambda query, _node: (
+        "the task waits for its data" if query.obstacle else "the replica is pinned to another node"
+    ),
     "resources": _explain_resources,
     "plugin": _explain_plugins,
     "engine": _explain_engine,

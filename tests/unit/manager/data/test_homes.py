@@ -1,74 +1,23 @@
 """Where a replica starts, given the directories that nodes have reported."""
 
-from random import Random
-
 import pytest
 
 from swarmd.api import tasks
-from swarmd.api.protos.data_pb2 import DataMove, MoveDataRequest, ReportDataRequest
+from swarmd.api.protos.data_pb2 import DataMove
+from swarmd.api.protos.explain_pb2 import ExplainServiceRequest
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError
-from tests.unit.manager.orchestrators.scheduled_cluster import ScheduledCluster, job, service
+from tests.unit.manager.data.cluster import (
+    add_host,
+    begin,
+    database,
+    pending_error,
+    report,
+    running_on_b,
+    step,
+)
+from tests.unit.manager.orchestrators.scheduled_cluster import job, service
 from workers.manager.data import inventory, move_steps
-from workers.manager.placement import data_homes
-
-
-@pytest.fixture
-async def cluster():
-    async with ScheduledCluster() as cluster:
-        await cluster.add_nodes("a", "b", "c")
-        await cluster.start_leader()
-        yield cluster
-
-
-def database(**fields):
-    return service("db", labels={"swarmd.data-directory": "true"}, **fields)
-
-
-async def write(cluster, function, *args, **kwargs):
-    rng = Random(f"write {cluster.store.version}")
-    await cluster.store.update(
-        lambda tx: function(tx, *args, clock=cluster.clock, rng=rng, **kwargs)
-    )
-    await cluster.settle()
-
-
-async def report(cluster, node_id, *, stale=False, first=True, present=True):
-    request = ReportDataRequest(directories={"db.1": stale} if present else {}, is_first=first)
-    await write(cluster, inventory.apply_report, "db.1", node_id=node_id, report=request)
-
-
-async def running_on_b(cluster, **fields):
-    await report(cluster, "b")
-    db = await cluster.deploy(database(**fields))
-    assert cluster.locations(db) == ["b"]
-    return db
-
-
-async def add_host(cluster, node_id, hostname):
-    await cluster.add_nodes(node_id)
-    await cluster.change(
-        cluster.node(node_id), lambda n: setattr(n.description, "hostname", hostname)
-    )
-
-
-async def pending_error(cluster, db):
-    await cluster.advance(60)
-    (task,) = cluster.desired(db)
-    assert not task.node_id
-    return task.status.err
-
-
-async def step(cluster, function):
-    def change(tx, clock, rng):
-        function(tx, record := data_homes.edit(tx, "db.1"), clock, rng)
-        data_homes.save(tx, record)
-
-    await write(cluster, change)
-
-
-async def begin(cluster, node_id, mode=DataMove.COPY, replica="db.1"):
-    request = MoveDataRequest(replica=replica, node_id=node_id, mode=mode)
-    await write(cluster, move_steps.begin, request)
+from workers.manager.scheduler.explain_api import ExplainApi
 
 
 async def test_new_replica_waits_until_only_one_node_has_data(cluster):
@@ -195,3 +144,62 @@ async def test_orphan_that_was_deleted_by_hand_is_forgotten(cluster):
     await report(cluster, "b", present=False)
 
     assert not cluster.store.view().data.find()
+
+
+async def test_host_that_rejoins_during_a_move_keeps_its_replica(cluster):
+    db = await running_on_b(cluster)
+    await begin(cluster, "c")
+    await cluster.delete(cluster.node("b"))
+    await add_host(cluster, "new", "b")
+
+    await report(cluster, "new")
+    await cluster.advance(60)
+
+    assert cluster.locations(db) == ["new"]
+
+
+async def test_job_on_a_lost_node_does_not_take_its_data_back(cluster):
+    await report(cluster, "b")
+    db = await cluster.deploy(
+        job(
+            "db",
+            total=2,
+            concurrent=2,
+            labels={"swarmd.data-directory": "true", "swarmd.node-loss": "never"},
+        )
+    )
+    await cluster.set_node("b", state="DOWN")
+    await begin(cluster, "c", DataMove.NO_COPY)
+    await step(cluster, move_steps.switch)
+
+    await cluster.start_leader()
+
+    tx = cluster.store.view()
+    assert tx.data.get("db.1").home.node_id == tx.pins.get(f"{db.id}-1").node_id == "c"
+
+
+async def test_deletion_does_not_release_a_replica_that_was_deployed_meanwhile(cluster):
+    db = await running_on_b(cluster)
+
+    await cluster.store.update(lambda tx: inventory.forget(tx, "db.1", "b"))
+    await cluster.delete(db)
+
+    assert cluster.locations(await cluster.deploy(database())) == ["b"]
+
+
+@pytest.mark.parametrize("cause", ["two copies", "drained", "moving"])
+async def test_explanation_offers_no_node_without_the_data(cluster, cause):
+    await report(cluster, "b")
+    if cause == "two copies":
+        await report(cluster, "c")
+    elif cause == "drained":
+        await cluster.set_node("b", availability="DRAIN")
+    db = await cluster.deploy(database())
+    if cause == "moving":
+        await begin(cluster, "c")
+        await step(cluster, move_steps.stop)
+    error, request = await pending_error(cluster, db), ExplainServiceRequest(service_id=db.id)
+
+    (waiting,) = (await ExplainApi(cluster.store).ExplainService(request, None)).waiting
+
+    assert (waiting.fitting_count, waiting.reason) == (0, error)

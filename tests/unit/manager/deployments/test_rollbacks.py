@@ -195,6 +195,19 @@ async def test_rollback_is_refused_if_a_pinned_node_was_removed(plane):
         await plane.begin(**ROLLBACK)
 
 
+async def test_removed_service_follows_its_data_instead_of_its_old_pin(plane):
+    await plane.run(member("db", 1, {"swarmd.data-directory": "true"}), member("web", 1))
+    await plane.connect("b")
+    await plane.run(member("web", 1), prune=True)
+    (record,) = plane.store.view().data.find()
+    record = type(record)(id=record.id, meta=record.meta, home={"node_id": "b"})
+    await plane.store.update(lambda tx: tx.data.update(record))
+    await plane.disconnect("a")
+    await plane.delete(plane.node("a"))
+    await plane.run(**ROLLBACK)
+    assert ["b"] == plane.nodes_of(plane.service("db"))
+
+
 async def test_rollback_is_refused_if_no_node_can_run_the_release(plane):
     await plane.change(plane.node("a"), lambda node: node.spec.annotations.labels.update(ssd="1"))
     constrained = member("web", 1)

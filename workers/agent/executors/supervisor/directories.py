@@ -85,7 +85,7 @@ def provide(
             if not is_new and not resets_mode and uid in (0, os.fstat(directory).st_uid):
                 return
             with os.scandir(directory) as entries:
-                has_entries = any(entries)
+                has_entries = any(entry.name != "lost+found" for entry in entries)
             info = os.fstat(directory)  # Another replica may have claimed it in the meantime.
             if uid not in (0, info.st_uid):
                 if info.st_uid != os.getuid() or has_entries:
