@@ -20,6 +20,8 @@ from swarmd.api.networking import endpoints
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import deployments, revisions
 from swarmd.store import WriteTx, by
+from workers.agent.calls import data as data_calls
+from workers.agent.data.directories import Directory
 from workers.agent.executors.path_calls import TaskCalls
 from workers.agent.executors.supervisor.controller import SupervisorController
 from workers.agent.networks import routing, view
@@ -28,6 +30,7 @@ from workers.agent.tasks.local_restarts import LocalRestarts
 from workers.agent.tasks.task_manager import TaskManager
 from workers.agent.tasks.task_record import TaskRecord
 from workers.manager.control import restore, service_writes, services
+from workers.manager.data import inventory, move_steps
 from workers.manager.deployments import changes, halting, outcomes, plans, statuses, tracking
 from workers.manager.dispatcher import assignments, status_updates
 from workers.manager.gc import reaper
@@ -46,12 +49,19 @@ from workers.manager.orchestrators import (
     start_order,
     update_plan,
 )
-from workers.manager.placement import affinity, exclusive, loss_policy, unfinished_updates
+from workers.manager.placement import (
+    affinity,
+    data_homes,
+    exclusive,
+    loss_policy,
+    unfinished_updates,
+)
 from workers.manager.scheduler import filters
 from workers.simulation import node_loss as simulated
 from workers.simulation import specs
 from workers.simulation.guard import SimulatedGuard
 from workers.simulation.invariants import DESCRIPTIONS
+from workers.simulation.model import ClusterModel
 from workers.simulation.scenario import Plan, Scenario
 from workers.simulation.user import User
 
@@ -571,6 +581,34 @@ def migration_that_is_replaced_like_any_task(patch):
 @caught_by("migrates-once", "deployments", "job-partition", seed=3, seconds=15, services=1)
 def migration_that_is_retried_after_an_unknown_outcome(patch):
     patch.setattr(node_loss, "is_unresolved_migration", lambda _: False)
+
+
+@caught_by("data", "data", seed=0, services=1)
+def new_service_that_ignores_its_old_data(patch):
+    patch.setattr(data_homes, "locate", lambda tx, replica, pinned_to: (pinned_to, ""))
+    patch.setattr(ClusterModel, "pinned_node", lambda *_: "")  # `pinned` would detect it first
+
+
+@caught_by("data", "data", seed=0, services=1)
+def copy_of_a_running_replica(patch):
+    patch.setattr(move_steps, "stop", lambda *_: None)
+    patch.setattr(move_steps, "has_stopped", lambda *_: True)
+    patch.setattr(data_calls.DataHandler, "_require_unused", lambda *_: None)
+
+
+@caught_by("data", "data", "tasks", "alike", seed=36, services=1)
+def return_to_the_source_after_a_start_on_the_target(patch):
+    patch.setattr(move_steps, "_may_have_run", lambda *_: False)
+
+
+@caught_by("data-kept", "data", seed=0, services=1)
+def move_that_deletes_its_source(patch):
+    patch.setattr(data_calls, "_mark_stale", Directory.remove)
+
+
+@caught_by("converged", "data", seed=0, seconds=20, services=1)
+def replica_that_does_not_return_after_a_rejoin(patch):
+    patch.setattr(inventory, "_succeeds_home", lambda *_: False)
 
 
 def test_every_invariant_has_a_deliberate_error():

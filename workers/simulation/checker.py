@@ -11,6 +11,7 @@ from swarmd.api import defaults, times
 from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers
+from swarmd.api.protos.data_pb2 import ReplicaData
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.pins_pb2 import Pin
@@ -28,7 +29,16 @@ _EXIT_STATES: Final = frozenset(
 )
 _UNASSIGNED_STATES: Final = frozenset({api.TaskState.NEW, api.TaskState.PENDING})
 _WRITE_RETRY_SECONDS: Final = 10.0  # the longest delay before a failed write is repeated
-_KINDS: Final = (api.Task, api.Service, api.Node, api.Network, Breaker, Pin, Deployment)
+_KINDS: Final = (
+    api.Task,
+    api.Service,
+    api.Node,
+    api.Network,
+    Breaker,
+    Pin,
+    Deployment,
+    ReplicaData,
+)
 Transition = tuple[str, int, int]
 
 
@@ -91,6 +101,7 @@ class Checker:
         }
         cluster = self.cluster
         cluster.pins = {pin.id: pin for pin in view.pins.find()}
+        cluster.data = {record.id: record for record in view.data.find()}
         known = (cluster.nodes, cluster.services, cluster.tasks, cluster.networks, cluster.breakers)
         for obj in [obj for kind in known for obj in kind.values()]:
             self._compare(obj, durable)
@@ -152,10 +163,8 @@ class Checker:
         elif isinstance(obj, Deployment):
             text = obj.cause if after else "is deleted"
             self._trace(f"{actor}: {deployment_checks.describe(obj)} {text}".rstrip())
-        elif isinstance(obj, Pin):
-            self.cluster.pins[obj.id] = obj
-            if after is None:
-                del self.cluster.pins[obj.id]
+        elif isinstance(obj, Pin | ReplicaData):
+            self._apply_location(event, obj, actor)
         elif isinstance(obj, api.Network):
             self._apply_network(event, obj)
         elif isinstance(event, Deleted):
@@ -178,6 +187,16 @@ class Checker:
                 message = service.update_status.message or "no update"
                 self._trace(f"{actor}: {service.spec.annotations.name}: {message}")
         self.cluster.put_service(service)
+
+    def _apply_location(self, event: Any, obj: Pin | ReplicaData, actor: str) -> None:
+        table: dict[str, Any] = self.cluster.pins if isinstance(obj, Pin) else self.cluster.data
+        table[obj.id] = obj
+        if isinstance(event, Deleted):
+            del table[obj.id]
+        elif isinstance(obj, ReplicaData):
+            copies = [copy.hostname + " (stale)" * copy.stale for copy in obj.copies]
+            move = f"{obj.move.State.Name(obj.move.state)} {obj.move.error}".rstrip()
+            self._trace(f"{actor}: {obj.id}: home {obj.home.hostname}, {copies}, move {move}")
 
     def _apply_network(self, event: Any, network: api.Network) -> None:
         self.cluster.networks.pop(network.id, None)

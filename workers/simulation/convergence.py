@@ -11,6 +11,7 @@ from swarmd.api import defaults
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.releases import canaries
+from swarmd.api.runtime import replica_data
 from workers.manager.placement.dirty import is_dirty
 from workers.simulation import coverage, maintenance, model
 from workers.simulation.invariants import describe_task
@@ -281,6 +282,14 @@ def _is_blocked(cluster: ClusterModel, task: api.Task) -> bool:
         return any(cluster.free_addresses(config.target) <= 1 for config in task.spec.networks)
     if task.status.state != _PENDING or not model.is_desired(task):
         return False
+    record = cluster.data.get(replica_data.used_by(task))
+    if (
+        record
+        and record.id not in cluster.latest_data
+        and record.copies
+        and record.home not in record.copies
+    ):
+        return True  # The operator may have to choose a copy.
     nodes = cluster.nodes.values()
     if node_id := task.node_id or cluster.pinned_node(task):
         nodes = [node for node in nodes if node.id == node_id]  # type: ignore[assignment]

@@ -147,6 +147,8 @@ class Engine:
         """The secrets and configs of each task, by file name."""
         self.on_stop: list[Callable[[Process], None]] = []
         self.on_start: Callable[[api.Task], None] = lambda _: None
+        self.on_change: Callable[[Process], None] = lambda _: None
+        """Called after a process has started or exited."""
         self._observer = observer
         self._pids = itertools.count(FIRST_PID + 1)
         self._by_pid: dict[int, Process] = {}
@@ -185,6 +187,7 @@ class Engine:
         self.processes[task.id] = self._by_pid[process.pid] = process
         self.workload.apply_outage(process)
         self.on_start(task)
+        self.on_change(process)
         self._observer.process_started(self.node_id, task.id)
         behaviour = process.behaviour
         if behaviour.runs_for is not None:
@@ -224,6 +227,7 @@ class Engine:
         self.credentials.pop(process.task.id, None)
         process.on_exit()
         if self._by_pid.pop(process.pid, None):
+            self.on_change(process)
             self._observer.process_ended(self.node_id, process.task.id)
 
     def reset(self, task: api.Task) -> None:

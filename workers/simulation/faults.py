@@ -14,6 +14,7 @@ from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.api.settings import options
 from workers.common.program import SHARED_THREADS
+from workers.simulation.data_operator import DataOperator
 from workers.simulation.deployer import Deployer
 from workers.simulation.disk import Disk
 from workers.simulation.engine import BAD_RELEASE, Process, Workload
@@ -44,6 +45,7 @@ class Faults:
         conditions: NetworkConditions,
         workload: Workload,
         user: User,
+        data: DataOperator,
         rng: Random,
         trace: Callable[[str], None],
     ) -> None:
@@ -53,6 +55,7 @@ class Faults:
         self.conditions = conditions
         self.workload = workload
         self.user = user
+        self.data = data
         self.rng = rng
         self.trace = trace
 
@@ -372,6 +375,11 @@ async def deployments(faults: Faults) -> None:
         await deployer.act()
 
 
+async def data(faults: Faults) -> None:
+    for _ in range(faults.rng.randint(5, 12)):
+        await faults.data.act()
+
+
 async def removal(faults: Faults) -> None:
     """Remove a node and power off its host, keeping at least two nodes."""
     if len(faults.hosts) < 3:  # noqa: PLR2004
@@ -427,4 +435,5 @@ KINDS: Final[Mapping[str, Fault]] = {
     "full-disk": full_disk,
     "slow-disk": slow_disk,
     "deployments": deployments,
+    "data": data,
 }

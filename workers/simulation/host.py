@@ -10,13 +10,14 @@ from swarmd import api
 from swarmd.api import defaults, tasks
 from swarmd.api.lifecycle import node_loss
 from swarmd.api.settings import kinds, options
-from swarmd.concurrency import OwnedTasks, wait_any
+from swarmd.concurrency import OwnedTasks, background, wait_any
 from swarmd.config import NodeConfig
 from swarmd.ipc.messages import StopTasks, TasksStopped, Up
 from swarmd.ipc.parent_link import ParentLink
 from swarmd.state.peers_file import Remote
 from swarmd.state.task_dirs import DISK_EXECUTOR
 from workers.agent.agent import Agent
+from workers.agent.calls.data import DataHandler
 from workers.agent.executors.choose import Engines
 from workers.agent.problems import Problems
 from workers.agent.remotes import Remotes
@@ -27,6 +28,7 @@ from workers.simulation import coverage
 from workers.simulation.clock import SimulatedClock
 from workers.simulation.disk import AgentDisk, SimulatedTaskDb
 from workers.simulation.engine import Engine, HostObserver, Process, Workload
+from workers.simulation.fakes import data_calls
 from workers.simulation.fakes.kernel import SimulatedKernel
 from workers.simulation.fakes.network_host import SimulatedNetworkHost
 from workers.simulation.fakes.node_host import SimulatedNodeHost
@@ -70,6 +72,8 @@ class Host:
         )
         self.routing_file = self.system.network.file(self.system.state_dir.discovery)
         self.starts = 0
+        self.uses_data = asyncio.Event()
+        """Enables the reports and calls for data directories, which most runs do not need."""
         self.runtime: Runtime | None = None
         self._disk = AgentDisk()
         self._agents = OwnedTasks()
@@ -130,6 +134,13 @@ class Host:
         self.link.disturb()
         self.supervisord.restart()
         self.system.reboot(self.clock.now())
+
+    def reinstall(self, node_id: str) -> None:
+        """Power off, and become a new node that has only the data directories of the old one."""
+        self.lose_power()
+        self.node_id = self.engine.node_id = node_id
+        self.runtime, self._disk = None, AgentDisk()
+        self.system.clear_state()
 
     async def shut_down(self) -> None:
         """Stop the tasks cleanly and power off; return early if the agent is killed."""
@@ -258,6 +269,15 @@ class Host:
             clock=clock,
             rng=rng,
         )
+        handler = DataHandler(
+            runtime.tasks, runtime.data, self.name, data_calls.SimulatedTransfer()
+        )
+
+        async def serve_data(channel: Any) -> None:
+            await self.uses_data.wait()
+            async with background(runtime.data.follow(channel)):
+                await data_calls.serve(self._network.node_calls[self.node_id], self.link, handler)
+
         agent = self._client = Agent(
             dial=self._dial,
             describe=describe,
@@ -269,10 +289,12 @@ class Host:
             peers=state_dir.remotes,
             clock=clock,
             rng=rng,
-            session_tasks=(runtime.discovery.follow, publisher.follow),
+            session_tasks=(runtime.discovery.follow, publisher.follow, serve_data),
         )
         async with runtime.running(agent) as (group, _):
             group.create_task(agent.run())
+            if self.uses_data.is_set():
+                group.create_task(handler.discard_partial_copies())
             group.create_task(self._shut_down_on_request(runtime, stopped))
 
 

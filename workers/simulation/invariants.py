@@ -40,6 +40,8 @@ DESCRIPTIONS: Final[Mapping[str, str]] = {
     "kept": "a task on a down node is replaced only as its node-loss policy allows",
     "paused": "only a mass failure pauses rescheduling, and no lost task is replaced meanwhile",
     "pinned": "a pinned replica is only assigned to the node that it is pinned to",
+    "data": "a replica starts only on its latest data, and never writes to it on two hosts",
+    "data-kept": "only `data rm` deletes a data directory, and never one that is in use",
     "room": "reservations on a node never exceed its resources when a task is assigned",
     "ports": "a task is never assigned to a node on which its host port is in use",
     "addresses": "no address is allocated twice, and a node has an address on each of its tasks'"

@@ -14,6 +14,8 @@ from swarmd.store import Store, WriteTx
 from swarmd.store.faults import Faults
 from workers.manager.components import leader_components
 from workers.manager.control.server import ControlServicer
+from workers.manager.data.node_client import NodeClient
+from workers.manager.data.server import DataApi
 from workers.manager.deployments.runner import DeploymentRunner
 from workers.manager.discovery.server import DiscoveryApi
 from workers.manager.dispatcher.server import Dispatcher
@@ -21,6 +23,7 @@ from workers.manager.leadership import Component, Leadership
 from workers.simulation.clock import SimulatedClock
 from workers.simulation.deployment_checks import DeploymentChecker
 from workers.simulation.disk import Disk, SimulatedBackend
+from workers.simulation.fakes.data_calls import SimulatedRelay
 from workers.simulation.network import Network, Server
 from workers.simulation.node_loss import ChangeChecker
 
@@ -188,15 +191,20 @@ class SimulatedManager:
             self.store = store
             dispatcher = Dispatcher(store, self.clock, self._rng)
             discovery = DiscoveryApi(store, self.clock)
-            self._network.server = Server((dispatcher, dispatcher.node_loss, discovery))
+            relay = SimulatedRelay(store, self.clock, self._rng)
+            relay.network = self._network
+            data = DataApi(store, NodeClient(relay), self.clock, self._rng)
+            self._network.server = Server((dispatcher, dispatcher.node_loss, discovery, data))
             self.control = ControlServicer(store, self.clock, self._rng, NoMembers())
-            leadership = Leadership(store, partial(self._components, store, dispatcher))
+            leadership = Leadership(store, partial(self._components, store, dispatcher, data))
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._observer.follow(store))
                 group.create_task(discovery.run())
                 group.create_task(leadership.run())
 
-    def _components(self, store: Store, dispatcher: Dispatcher) -> Sequence[Component]:
+    def _components(
+        self, store: Store, dispatcher: Dispatcher, data: DataApi
+    ) -> Sequence[Component]:
         parts = self.components(store, self.clock, self._rng, dispatcher)
         runner = DeploymentRunner(store, self.clock, self._rng)
-        return [NamedComponent(part) for part in (*parts, runner)]
+        return [NamedComponent(part) for part in (*parts, runner, data.mover)]

@@ -16,8 +16,10 @@ from swarmd.api.jobs.runs import is_failure_hook
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.networking import network_addresses
 from swarmd.api.nodes import former_hostnames
+from swarmd.api.protos.data_pb2 import ReplicaData
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.pins_pb2 import Pin
+from swarmd.api.runtime import replica_data
 from swarmd.api.settings import options
 from swarmd.api.settings.options import Scope
 from workers.simulation.run_tracker import RunTracker
@@ -51,6 +53,9 @@ class ClusterModel:
     breakers: dict[str, Breaker] = field(default_factory=dict)
     networks: dict[str, api.Network] = field(default_factory=dict)
     pins: dict[str, Pin] = field(default_factory=dict)
+    data: dict[str, ReplicaData] = field(default_factory=dict)
+    latest_data: dict[str, bytes] = field(default_factory=dict)
+    """The last version that each replica has written, if `DataChecks` tracks it."""
     runs: RunTracker = field(default_factory=RunTracker)
     slots: dict[SlotKey, dict[str, None]] = field(default_factory=lambda: defaultdict(dict))
     on_node: dict[str, dict[str, None]] = field(default_factory=lambda: defaultdict(dict))
@@ -197,6 +202,8 @@ class ClusterModel:
         service = self.services.get(task.service_id)
         if service is None or service.id in self.per_node:
             return ""
+        if (record := self.data.get(replica_data.used_by(task))) and record.home.node_id:
+            return record.home.node_id
         if not options.of_service(service.spec).pin:
             return ""
         pin = self.pins.get(f"{service.id}-{task.slot}")

@@ -8,7 +8,7 @@ again later, so that a stale report arrives after a newer one.
 
 import asyncio
 import math
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable
 from contextlib import aclosing
 from dataclasses import dataclass, field
@@ -139,6 +139,7 @@ class Network:
     def __init__(self) -> None:
         self.server: Server | None = None
         self.requests = OwnedTasks()
+        self.node_calls: defaultdict[str, asyncio.Queue[Any]] = defaultdict(asyncio.Queue)
         self._links: dict[str, Link] = {}
 
     def attach(self, link: Link) -> str:

@@ -128,6 +128,8 @@ def _is_restarted(event: Any, events: Sequence[Any]) -> bool:
         return False
     may_run = tasks.is_assigned(event.old) and event.old.desired_state > api.TaskState.READY
     return may_run and any(
-        isinstance(other, Created) and TaskLabel.RESTART_ATTEMPT.is_set(other.object)
+        isinstance(other, Created)
+        and isinstance(other.object, api.Task)
+        and TaskLabel.RESTART_ATTEMPT.is_set(other.object)
         for other in events
     )

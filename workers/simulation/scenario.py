@@ -25,6 +25,8 @@ from workers.simulation import (
 )
 from workers.simulation.checker import Checker, Transition, Violation
 from workers.simulation.clock import START, START_TIMES
+from workers.simulation.data_checks import DataChecks
+from workers.simulation.data_operator import DataOperator
 from workers.simulation.disk import Disk
 from workers.simulation.engine import Workload
 from workers.simulation.faults import KINDS, Faults
@@ -171,6 +173,7 @@ class Scenario:
             self._trace,
             checker.report_violation,
         )
+        data_checks, data_rng = DataChecks(hosts.values(), checker), self._make_rng("data")
         faults = Faults(
             hosts=hosts,
             manager=manager,
@@ -178,6 +181,7 @@ class Scenario:
             conditions=conditions,
             workload=workload,
             user=user,
+            data=DataOperator(hosts, manager, network, user, data_checks, data_rng, self._trace),
             rng=self._make_rng("faults"),
             trace=self._trace,
         )
@@ -261,6 +265,7 @@ class Scenario:
                 *convergence.find_differences(checker.cluster, running),
                 *(node_loss.find_differences(store.view()) if store is not None else ()),
                 *(deployment_checks.find_unfinished(store.view()) if store is not None else ()),
+                *faults.data.checks.find_differences(),
                 *(finding.message for finding in self._monitor.findings),
                 *convergence.check_scheduled_jobs(
                     checker.cluster, clock.now(), since, self._loop.time()

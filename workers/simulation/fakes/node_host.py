@@ -58,6 +58,12 @@ class SimulatedNodeHost(NodeHost):
         remove_tree(self.state_dir.volatile.root)
         _create(self.state_dir.volatile)
 
+    def clear_state(self) -> None:
+        """Delete the files of the node's tasks."""
+        for directory in (self.state_dir.tasks, self.state_dir.tasks_db.parent):
+            remove_tree(directory)
+            directory.mkdir()
+
     def guard(self, engines: Engines) -> SimulatedGuard:
         return self._guard
 

@@ -1,20 +1,23 @@
 """The `ProcessHost` of a simulated host, and the real executor on top of it."""
 
 import asyncio
+import os
 from collections.abc import Iterable
 from pathlib import Path
 from random import Random
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.api.runtime import replica_data
 from swarmd.api.runtime.confinement import Level
 from swarmd.clock import Clock
 from swarmd.config import NodeConfig
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
+from workers.agent.data.directories import Directory
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import RejectedError, TemporaryError
-from workers.agent.executors.path_calls import Call, PathCalls
+from workers.agent.executors.path_calls import Call, PathCalls, TaskCalls
 from workers.agent.executors.supervisor.account import Account
 from workers.agent.executors.supervisor.checks import Checks
 from workers.agent.executors.supervisor.controller import SupervisorController
@@ -27,6 +30,7 @@ from workers.agent.executors.supervisor.messages import ProgramSettings, Program
 from workers.agent.executors.supervisor.plugin.child import Child
 from workers.agent.executors.supervisor.port_allocator import PortAllocator
 from workers.agent.executors.supervisor.sandbox_host import SandboxHost
+from workers.agent.executors.supervisor.task_files import TaskFiles
 from workers.agent.problems import Problems
 from workers.simulation.engine import Engine
 from workers.simulation.fakes.supervisord import UID, SimulatedClient, Supervisord
@@ -76,6 +80,11 @@ class _SandboxHost(SandboxHost):
         return list(Level), ""
 
 
+class _Files(TaskFiles):
+    def _provide_data(self, data: Directory, owner: tuple[int, int]) -> None:
+        super()._provide_data(data, (os.getuid(), os.getgid()))
+
+
 class SimulatedProcessHost(ProcessHost):
     """A host that has every user and command, and whose directories can hang."""
 
@@ -94,13 +103,18 @@ class SimulatedProcessHost(ProcessHost):
     def sandbox(self, link: Link, state_dir: StateDir, config: NodeConfig | None) -> SandboxHost:
         return _SandboxHost(link, state_dir, config)
 
+    def files(
+        self, task: api.Task, dependencies: Dependencies, link: Link, calls: TaskCalls
+    ) -> TaskFiles | None:
+        return _Files(task, dependencies, link, calls) if replica_data.used_by(task) else None
+
     def _skip(self, *_: Any, **__: Any) -> None:
         """Do nothing, because simulated processes have neither files nor cgroups."""
 
     async def _skip_mounts(self, *_: Any, **__: Any) -> None:
         """Do nothing, because simulated processes have no mounts."""
 
-    files = create_cgroup = prepare_directories = _skip
+    create_cgroup = prepare_directories = _skip
     maintain_resolvers = follow_paths = _skip_mounts
 
     def look_up(self, *_: Any, **__: Any) -> TaskContext:

@@ -1,0 +1,128 @@
+"""An operator who removes, deploys and moves a service with data, and reinstalls its hosts."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from random import Random
+from typing import Any, Final
+
+from swarmd import api, ids
+from swarmd.api.protos.data_pb2 import DataMove, MoveDataRequest, RemoveDataRequest
+from swarmd.api.settings import options
+from swarmd.concurrency import wait_any
+from swarmd.errors import SwarmError
+from workers.manager.placement import data_homes
+from workers.simulation.data_checks import DataChecks
+from workers.simulation.host import Host
+from workers.simulation.leader import SimulatedManager
+from workers.simulation.network import Network
+from workers.simulation.user import User
+
+_SERVICE: Final = "db"
+_REPLICA: Final = f"{_SERVICE}.1"
+_PAUSES: Final = (0.01, 0.5, 2.0, 2.1, 4.0, 8.0)
+
+
+@dataclass
+class DataOperator:
+    """Sends one request at a time, but does not wait for a move to end."""
+
+    hosts: dict[str, Host]
+    manager: SimulatedManager
+    network: Network
+    user: User
+    checks: DataChecks
+    rng: Random
+    trace: Callable[[str], None]
+    _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+    async def act(self) -> None:
+        """Perform one random action, and pause."""
+        for host in self.hosts.values():
+            host.uses_data.set()
+        async with self._lock:
+            self.checks.track()
+            actions = [self._move] * 5 + [self._delete, self._edit] * 2
+            actions += [self._remove, self._rejoin, self._override]
+            if self._service() is None:
+                actions += [self._create] * 40
+            await self.rng.choice(actions)()
+        await asyncio.sleep(self.rng.choice(_PAUSES))
+
+    def _service(self) -> api.Service | None:
+        store = self.manager.store
+        return data_homes.find_service(store.view(), _REPLICA) if store else None
+
+    def _choose_host(self) -> Host:
+        return self.rng.choice(list(self.hosts.values()))
+
+    async def _create(self) -> None:
+        spec = api.ServiceSpec(annotations=api.Annotations(name=_SERVICE))
+        spec.replicated.replicas = 1
+        spec.task.container.MergeFrom(api.ContainerSpec(image="host", args=["serve"]))
+        if self.rng.choice((True, False)):
+            spec.task.container.healthcheck.test[:] = ["CMD", "/bin/check"]
+            spec.task.container.healthcheck.interval.seconds = 3
+        options.set_option(spec, options.OPTIONS["data_directory"], "true")
+        if self.rng.choice((True, False, False)):
+            options.set_option(spec, options.OPTIONS["node_loss"], "at-most-one")
+        self.trace(f"operator: creates {_SERVICE}")
+        await self.user.create(spec)
+
+    async def _remove(self) -> None:
+        if service := self._service():
+            await self.user.remove(service)
+
+    async def _edit(self) -> None:
+        def release(spec: api.ServiceSpec) -> None:
+            spec.task.force_update += 1
+
+        if service := self._service():
+            await self.user.edit(service.id, self.rng.choice((release, self.user.amend)))
+
+    async def _move(self, mode: DataMove.Mode.ValueType = DataMove.COPY) -> None:
+        """Start a move, or cancel one if the chosen host is its source."""
+        host = self._choose_host()
+        self.trace(f"operator: moves {_REPLICA} to {host.name} ({DataMove.Mode.Name(mode)})")
+        request = MoveDataRequest(replica=_REPLICA, node_id=host.node_id, mode=mode)
+        await self._request("MoveData", request)
+
+    async def _override(self) -> None:
+        with self.checks.overriding(_REPLICA):
+            await self._move(self.rng.choice((DataMove.NO_COPY, DataMove.EMPTY)))
+
+    async def _delete(self) -> None:
+        if holders := self.checks.holders(_REPLICA):
+            host = self.rng.choice(holders)
+            self.trace(f"operator: deletes {_REPLICA} on {host.name}")
+            request = RemoveDataRequest(replica=_REPLICA, node=host.node_id)
+            with self.checks.deleting(_REPLICA, host):
+                await self._request("RemoveData", request)
+
+    async def _rejoin(self) -> None:
+        host = self._choose_host()
+        if not await self.user.remove_node(host.node_id) or not self.hosts.pop(host.node_id, None):
+            return
+        node = api.Node(id=ids.new_id(self.rng), description=host.description)
+        node.spec.membership = api.NodeSpec.Membership.ACCEPTED
+        self.trace(f"operator: {host.name} leaves, and joins as {node.id[:6]}")
+        host.reinstall(node.id)
+        self.hosts[node.id] = host
+        await asyncio.sleep(self.rng.choice(_PAUSES))
+        if (store := self.manager.store) is not None:
+            with contextlib.suppress(SwarmError):
+                await store.update(lambda tx: tx.nodes.create(node))
+        if node.id in self.hosts:
+            host.start()
+
+    async def _request(self, method: str, request: Any) -> None:
+        """Call a handler, which ends if the manager crashes."""
+        if (server := self.network.server) is None:
+            return
+        (call,) = await wait_any([server.spawn(server.find_handler(method)(request, None))])
+        try:
+            if not call.cancelled():
+                call.result()
+        except SwarmError as error:
+            self.trace(f"operator: request failed: {error}")
