@@ -55,7 +55,7 @@ class WatchServicer(watch_pb2_grpc.WatchServicer):
     async def Watch(
         self, request: api.WatchRequest, context: Any
     ) -> AsyncIterator[api.WatchMessage]:
-        selects = [_build_select(entry) for entry in request.entries]
+        selects = _build_selects(request.entries)
         resume_from = request.resume_from.index if request.HasField("resume_from") else None
         replay_history = context is not None and REPLAY_HISTORY in map(
             tuple, context.invocation_metadata() or ()
@@ -92,6 +92,25 @@ def _build_messages(
             message = api.WatchMessage()
         else:
             message.events.append(_convert_event(event, with_old=with_old))
+
+
+def _build_selects(entries: Iterable[api.WatchRequest.WatchEntry]) -> list[Select[Any]]:
+    """Index the entries for tasks by service, because a deployment's client has some for each."""
+    selects, by_service = [], dict[str, list[Select[Any]]]()
+    for entry in entries:
+        service_id = next((item.service_id for item in entry.filters if item.service_id), "")
+        if entry.kind == "task" and service_id:
+            by_service.setdefault(service_id, []).append(_build_select(entry))
+        else:
+            selects.append(_build_select(entry))
+
+    def where(event: AnyChange) -> bool:
+        return any(
+            type(event) in select.actions and (select.where is None or select.where(event))
+            for select in by_service.get(event.object.service_id, ())
+        )
+
+    return [*selects, Select(api.Task, where=where)] if by_service else selects
 
 
 def _build_select(entry: api.WatchRequest.WatchEntry) -> Select[Any]:

@@ -274,3 +274,15 @@ async def test_volumes_can_be_watched(store: Store) -> None:
     expected = ["create data", "update data", "remove data"]
     assert expected == await collect_events(store, entry("volume"), changes=changes)
     assert expected[:1] == await collect_events(store, entry("volume", CREATE), changes=changes)
+
+
+async def test_entries_for_several_services_keep_their_own_filters(store):
+    entries = (
+        entry("task", REMOVE, {"service_id": "a"}),
+        entry("task", CREATE, {"service_id": "b"}, {"node_id": "other"}),
+        entry("task", CREATE, {"service_id": "d"}),
+    )
+    async with Stream(store, *entries) as stream:
+        for name in "abcd":
+            await put(store, api.Task(id=name, service_id=name))
+        assert ["d"] == [event.object.task.id for event in (await stream.next()).events]
