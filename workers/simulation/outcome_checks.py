@@ -18,6 +18,7 @@ _FAILURES: Final = (StackRevision.FAILED, StackRevision.INTERRUPTED)
 class _Halted:
     """The spec of a failed deployment, and the slots that must not run it. None means all."""
 
+    deployment_id: str
     spec: api.ServiceSpec
     slots: set[int] | None
 
@@ -44,7 +45,7 @@ class OutcomeChecker:
         for event in (event for event in events if isinstance(event, Created | Updated)):
             item = event.object
             if isinstance(item, api.Task):
-                yield from self._check_task(item)
+                yield from self._check_task(tx, item)
             elif isinstance(item, StackHistory) and isinstance(event, Updated):
                 yield from _check_history(event.old, item)
             elif isinstance(item, Deployment):
@@ -62,12 +63,15 @@ class OutcomeChecker:
         last = self._history.revisions[-1:]
         return last[0].number if last and last[0].outcome == StackRevision.SUCCEEDED else 0
 
-    def _check_task(self, task: api.Task) -> Violations:
+    def _check_task(self, tx: ReadTx, task: api.Task) -> Violations:
         if not (model.is_desired(task) and model.may_run(task)):
             return
         self._allowed.add((task.service_id, task.spec.container.SerializeToString()))
         halted = self._halted.get(task.service_id)
-        if halted is not None and (halted.slots is None or task.slot in halted.slots):
+        deployment = halted and tx.deployments.get(halted.deployment_id)
+        if deployment and deployment.state not in (Deployment.FAILED, Deployment.CANCELLED):
+            del self._halted[task.service_id]  # the commit that ended it has failed
+        elif halted is not None and (halted.slots is None or task.slot in halted.slots):
             coverage.evaluate("stays-failed")
             if task.spec.container == halted.spec.task.container:
                 yield "stays-failed", f"{describe_task(task)} runs the spec of a failed deployment"
@@ -109,7 +113,9 @@ class OutcomeChecker:
             reached = {task.slot for task in wanted if task.spec.container == container}
             spared = {task.slot for task in wanted if task.slot} - reached
             has_begun = (service.id, container.SerializeToString()) in self._allowed
-            self._halted[service.id] = _Halted(service.spec, spared if has_begun else None)
+            self._halted[service.id] = _Halted(
+                deployment.id, service.spec, spared if has_begun else None
+            )
 
     def _check_secrets(self, deployment: Deployment, changed: Sequence[Any]) -> Violations:
         for event in changed:

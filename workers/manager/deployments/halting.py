@@ -153,7 +153,9 @@ class Halt:
             new_task.create(tx, template, task_id, new[0].slot, node_id, after=slot, history=old)
         yield new[0]
 
-    def _hold(self, service: api.Service, member: Deployment.Member) -> Iterator[api.Service]:
+    def _hold(
+        self, service: api.Service, member: Deployment.Member
+    ) -> Iterator[api.Service | api.Task]:
         """Keep a job or a new service from starting."""
         tx = self.tx
         if runs.has_schedule(service):
@@ -173,6 +175,10 @@ class Halt:
         held.deployed_scale.stopped = held.deployed_scale.held = True
         self._warn(service, "had not started, and is stopped until the next deployment")
         yield tx.services.update(held)
+        for task in tx.tasks.find(by.service(service.id)):
+            # It could start before the orchestrators react. A scheduled run may finish.
+            if not runs.has_schedule(service) and restarts.shut_down(tx, task.id):
+                yield task
 
     def _has_begun(self, service: api.Service) -> bool:
         current = [
