@@ -92,6 +92,7 @@ UNREACHABLE: Final[dict[Transition, str]] = {
 
 _ACTORS: Final = {
     "Orchestrator": "orchestrator",
+    "DataMover": "orchestrator",
     "Allocator": "allocator",
     "Scheduler": "scheduler",
     "Dispatcher": "agent",

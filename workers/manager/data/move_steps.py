@@ -181,7 +181,7 @@ def start_error(tx: ReadTx, record: ReplicaData) -> str | None:
 
 def _live_tasks(tx: ReadTx, record: ReplicaData) -> list[api.Task]:
     wanted = filter(tasks.is_wanted, data_homes.tasks_of(tx, record.id))
-    return [task for task in wanted if not tasks.is_terminal(task)]
+    return [task for task in wanted if replica_data.used_by(task) and not tasks.is_terminal(task)]
 
 
 def _since_switch(tx: ReadTx, record: ReplicaData) -> list[api.Task]:

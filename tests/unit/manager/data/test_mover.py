@@ -185,3 +185,17 @@ async def test_replica_returns_if_the_target_is_drained_during_the_copy(cluster)
     await step(cluster, move_steps.finish)
 
     assert (record(cluster).move.state, cluster.locations(db)) == (DataMove.FAILED, ["b"])
+
+
+async def test_move_ends_if_the_service_no_longer_has_a_data_directory(cluster):
+    db = await running_on_b(cluster)
+    await begin(cluster, "c")
+    await step(cluster, move_steps.stop)
+    await cluster.update(db, lambda spec: (spec.annotations.labels.clear(), version("v2")(spec)))
+    await cluster.advance(10)
+    assert cluster.locations(db) == ["b"]
+    await step(cluster, move_steps.switch)
+
+    await step(cluster, move_steps.finish)
+
+    assert record(cluster).move.state == DataMove.SUCCEEDED
