@@ -159,7 +159,7 @@ def plan_node(
             )
             if not clean and any(map(updater.prepares_first, superseded)):
                 replace = partial(updater.replace, service=service, now=now, rng=rng)
-                changes.append(partial(replace, slot=superseded))
+                changes.append(partial(replace, slot=superseded, in_rollout=False))
                 continue
             changes += _plan_shutdown(superseded)
             if not clean:

@@ -211,7 +211,13 @@ def _delete_pending_restarts(tx: WriteTx, service: api.Service) -> None:
 
 
 def replace(
-    tx: WriteTx, service: api.Service, slot: Slot, now: float, rng: Random
+    tx: WriteTx,
+    service: api.Service,
+    slot: Slot,
+    now: float,
+    rng: Random,
+    *,
+    in_rollout: bool = True,
 ) -> api.Task | None:
     """Create a task with the new spec in a slot, and stop old tasks that need not keep running."""
     current = tx.services.get(service.id)
@@ -229,8 +235,10 @@ def replace(
         return reloaded
     replacement = build_replacement(tx, old, service, now, rng)
     replacement.desired_state = api.TaskState.READY
-    new_task.mark_update(replacement, service)
-    kept = _task_to_keep(slot) if update_plan.starts_first(service, slot) else ""
+    if in_rollout:
+        new_task.mark_update(replacement, service)
+    # Only a rollout stops an old task after the new one has started.
+    kept = _task_to_keep(slot) if in_rollout and update_plan.starts_first(service, slot) else ""
     if not old.node_id and affinity.has_pins(service):
         kept = ""  # the replica has no node yet, so its two tasks could get different ones
     if not kept and prepares_first(old):
