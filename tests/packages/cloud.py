@@ -7,7 +7,9 @@ index are in the next subnet, and the client is outside the private block.
 import contextlib
 import subprocess
 import sys
+import tempfile
 import uuid
+from collections.abc import Iterator
 from pathlib import Path
 
 from tests.packages.system import System, SystemdSystem
@@ -20,8 +22,11 @@ _GATEWAY = "10.0.0.254"
 class Cloud(contextlib.ExitStack):
     """A router, a client and servers, each with its own copy of a root file system."""
 
-    def __init__(self, image: Path, dist: Path, directory: Path) -> None:
+    def __init__(self, image: Path, dist: Path, directory: Path, *, layered: bool) -> None:
+        """`layered` copies are overlay mounts. They are fast, but their image must not change."""
         super().__init__()
+        self._layered = layered
+        self._disks: dict[Path, contextlib.ExitStack] = {}
         self._image = image
         self._dist = dist
         self._directory = directory
@@ -49,7 +54,7 @@ class Cloud(contextlib.ExitStack):
             sysctl net.ipv4.ip_forward=1
             apt-get update
             apt-get install -y dnsmasq-base
-            dnsmasq --no-resolv --local=/#/ --host-record={INDEX},{NAME_SERVER}
+            dnsmasq --no-resolv --local=/#/ --host-record={INDEX},backup.example.com,{NAME_SERVER}
             mkdir /srv/index
             busybox httpd -h /srv/index
         """)
@@ -62,6 +67,14 @@ class Cloud(contextlib.ExitStack):
         subprocess.run(download, check=True)
         links = [f'<a href="{wheel.name}"></a>' for wheel in index.iterdir()]
         (index / "index.html").write_text("\n".join(links))
+
+    def start_backup_server(self) -> None:
+        """Serve restic repositories at backup.example.com:8000."""
+        self._router.check("""
+            apt-get install -y restic-rest-server
+            restic-rest-server --no-auth --path /srv/backups &>/dev/null &
+        """)
+        self._router.wait(f"curl {NAME_SERVER}:8000")
 
     def add_server(self, name: str, address: str, image: Path | None = None) -> SystemdSystem:
         """Boot a server from the base image, or from a copy of another server's files."""
@@ -86,20 +99,47 @@ class Cloud(contextlib.ExitStack):
         server.check("systemctl enable --now systemd-networkd systemd-networkd-wait-online")
         return server
 
-    def power_on(self, server: SystemdSystem) -> None:
+    def power_on(self, server: SystemdSystem, *, wait: bool = True) -> None:
         pid = self._power[server].enter_context(server).init.pid
         mac = f"02:00:00:00:00:{list(self._power).index(server):02x}"
         link = f"link add port{pid} up master lan type veth peer eth0 address {mac} netns {pid}"
         _configure_links(self._router, link)
-        server.wait_for_boot()
+        if wait:
+            server.wait_for_boot()
 
     def power_off(self, server: SystemdSystem) -> None:
         server.shut_down()
         self._power[server].close()
 
+    def cut_power(self, server: SystemdSystem) -> None:
+        """Kill all of the server's processes. The page cache is shared, so it is not lost."""
+        _configure_links(self._router, f"link del port{server.init.pid}")
+        self._power[server].close()
+
+    @contextlib.contextmanager
+    def disconnected(self, server: SystemdSystem) -> Iterator[None]:
+        _configure_links(self._router, f"link set port{server.init.pid} nomaster")
+        yield
+        _configure_links(self._router, f"link set port{server.init.pid} master lan")
+
+    def destroy(self, server: SystemdSystem) -> None:
+        """Cut the server's power and discard its disk."""
+        self.cut_power(server)
+        self._disks.pop(server.tree).close()
+
     def _copy(self, image: Path, name: str) -> Path:
-        subprocess.run(["cp", "-a", image, self._directory / name], check=True)
-        return self._directory / name
+        tree = self._directory / name
+        if not self._layered:
+            subprocess.run(["cp", "-a", image, tree], check=True)
+            return tree
+        layer = Path(tempfile.mkdtemp(dir=self._directory))
+        for directory in (tree, layer / "upper", layer / "work"):
+            directory.mkdir(0o755, exist_ok=True)
+        options = f"lowerdir={image},upperdir={layer}/upper,workdir={layer}/work"
+        subprocess.run(["mount", "-t", "overlay", "-o", options, "overlay", tree], check=True)
+        self._disks[tree] = self.enter_context(contextlib.ExitStack())
+        self._disks[tree].callback(subprocess.run, ["umount", "--lazy", tree], check=True)
+        return tree
 
 
 def _configure_links(system: System, *commands: str) -> None:

@@ -2,6 +2,7 @@ import contextlib
 import functools
 import shutil
 import subprocess
+import sys
 
 import pytest
 
@@ -41,9 +42,30 @@ def boot(files, image, tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def cloud(files, image, tmp_path_factory):
+def layered():
+    return False
+
+
+@pytest.fixture(scope="module")
+def cloud(files, image, layered, tmp_path_factory):
     directory = tmp_path_factory.mktemp("cloud")
-    with Cloud(image("trixie"), files.package.parent, directory) as cloud:
+    with Cloud(image("trixie"), files.package.parent, directory, layered=layered) as cloud:
         cloud.start_network()
         yield cloud
     shutil.rmtree(directory)
+
+
+@pytest.fixture(scope="module")
+def earlier_failures(request):
+    return request.session.testsfailed
+
+
+@pytest.fixture
+def stop_after_a_failure(request, servers, earlier_failures):
+    """For tests that run in order: print the logs after a failure, and skip the rest."""
+    if request.session.testsfailed > earlier_failures:
+        pytest.skip("an earlier step failed")
+    yield
+    if request.session.testsfailed > earlier_failures:
+        for server in servers:
+            sys.stdout.write(server.run("hostname; journalctl -n 20; swarmd logs | tail -n 60")[1])

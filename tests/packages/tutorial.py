@@ -6,24 +6,21 @@ The commands and files come from the pages. The tests run in order and share one
 import json
 import re
 import shutil
-import sys
 
 import pytest
 
 from tests.packages.cloud import INDEX, NAME_SERVER
-from tests.support.paths import ROOT
+from tests.packages.manual import (
+    ADDRESSES,
+    CURL,
+    HAS_THREE_MANAGERS,
+    README,
+    TUTORIAL,
+    blocks,
+    placement,
+)
 
-ADDRESSES = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
-README = (ROOT / "README.md").read_text()
-TUTORIAL = (ROOT / "docs/getting-started/tutorial.md").read_text()
-CURL = "curl -fsS --max-time 20"
-HAS_THREE_MANAGERS = "[ $(swarmctl node ls | grep -cE 'Ready.*(Leader|Reachable)') = 3 ]"
-
-
-def blocks(heading, page=TUTORIAL):
-    """Return the code blocks of a section. Tests unpack them, so that none is left out."""
-    (section,) = (text for text in page.split("\n## ") if text.startswith(heading))
-    return re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)
+pytestmark = pytest.mark.usefixtures("stop_after_a_failure")
 
 
 def fetch(cloud, port):
@@ -34,11 +31,6 @@ def fetch(cloud, port):
 
 def releases(cloud):
     return {json.loads(response)["release"] for response in fetch(cloud, 8000)}
-
-
-def placement(server, service):
-    listing = f"swarmctl service ps {service} -f desired-state=running --format '{{{{.Node}}}}'"
-    return sorted(server.check(listing).split())
 
 
 @pytest.fixture(scope="module")
@@ -59,21 +51,6 @@ def servers(cloud):
 @pytest.fixture(scope="module")
 def node1(servers):
     return servers[0]
-
-
-@pytest.fixture(scope="module")
-def earlier_failures(request):
-    return request.session.testsfailed
-
-
-@pytest.fixture(autouse=True)
-def _stop_after_a_failure(request, servers, earlier_failures):
-    if request.session.testsfailed > earlier_failures:
-        pytest.skip("an earlier step failed")
-    yield
-    if request.session.testsfailed > earlier_failures:
-        for server in servers:
-            sys.stdout.write(server.run("hostname; journalctl -n 20; swarmd logs | tail -n 60")[1])
 
 
 def test_every_step_has_a_test():

@@ -1,0 +1,212 @@
+"""Run the manual's PostgreSQL stack on three Debian 13 managers, and lose no acknowledged row.
+
+The commands and files come from the pages. The tests run in order and share one cluster, while a
+client on another host keeps writing.
+"""
+
+import json
+import shutil
+
+import pytest
+
+from tests.packages import shop
+from tests.packages.manual import ADDRESSES, CURL, HAS_THREE_MANAGERS, README, blocks, placement
+from tests.support.cluster import wait
+from tests.support.paths import ROOT
+
+pytestmark = pytest.mark.usefixtures("stop_after_a_failure")
+
+POSTGRESQL = (ROOT / "docs/workloads/postgresql.md").read_text()
+RECOVERY = (ROOT / "docs/operations/disaster-recovery.md").read_text()
+STACK, CREATE_PASSWORD, DEPLOY = blocks("Deploy", POSTGRESQL)
+INSTALL_RESTIC, RESTIC_ENV, CREATE_REPOSITORY = blocks("Create a repository", RECOVERY)
+*INSTALL, ENABLE, START = blocks("Install on a server", README)[0].splitlines()
+INSTALL_ETCD, PROMOTE = blocks("9.")
+MIGRATION = "pgrep -f 'alembi[c] upgrade'"
+
+
+@pytest.fixture(scope="module")
+def layered():
+    return True
+
+
+@pytest.fixture(scope="module")
+def installed(cloud):
+    """The files of a server that has all packages, but has never started a node."""
+    server = cloud.add_server("template", "10.0.0.9")
+    (programs,) = blocks("Prepare the hosts", POSTGRESQL)
+    etcd = INSTALL_ETCD.splitlines()[0]
+    server.check("\n".join(["cd /srv/dist", *INSTALL, etcd, programs, INSTALL_RESTIC]))
+    cloud.power_off(server)
+    return server.tree
+
+
+def add_servers(cloud, installed):
+    servers = [cloud.add_server(f"node{n}", ADDRESSES[n - 1], installed) for n in (1, 2, 3)]
+    for server in servers:
+        server.check(ENABLE)
+    servers[0].check(START)
+    return servers
+
+
+def add_managers(first, *others):
+    save_token, join, _ = blocks("5.")
+    first.check(save_token)
+    for server in others:
+        shutil.copy(first.tree / "token", server.tree)
+        server.check(join)
+    first.check(PROMOTE)
+    for server in (first, *others):
+        server.wait(HAS_THREE_MANAGERS)
+
+
+@pytest.fixture(scope="module")
+def servers(cloud, installed):
+    servers = add_servers(cloud, installed)
+    add_managers(*servers)
+    return servers
+
+
+def acknowledged(cloud):
+    return set(map(int, cloud.client.check("cat /run/acknowledged").split()))
+
+
+def check_site(cloud, release, schema, rows=None):
+    """Check that the client can write again, and that each host serves the acknowledged rows."""
+    cloud.client.wait(f"[ $(wc -l </run/acknowledged) -gt {len(acknowledged(cloud)) + 2} ]")
+    rows = rows or acknowledged(cloud)
+    for address in ADDRESSES:
+        cloud.client.wait(f"{CURL} -o /run/response {address}:8000")
+        response = json.loads(cloud.client.check("cat /run/response"))
+        assert (response["release"], response["schema"]) == (release, schema)
+        assert rows - set(response["rows"]) == set()
+
+
+def test_first_release(cloud, servers):
+    (servers[0].tree / "compose.yml").write_text(STACK)
+    shop.write_release(servers[0].tree / "app", 1)
+    servers[0].check(CREATE_PASSWORD + DEPLOY)
+    cloud.client.check(f"""
+        for id in $(seq 9000); do
+            {CURL} -m 3 -o /dev/null -X POST "10.0.0.$((id % 3 + 1)):8000/?$id" && echo $id
+            sleep 0.2
+        done >/run/acknowledged 2>/dev/null &
+    """)
+    check_site(cloud, release=1, schema=1)
+
+
+def test_rollback_across_a_schema_change(cloud, servers):
+    shop.write_release(servers[0].tree / "app", 2, is_broken=True)
+
+    status, output = servers[0].run(DEPLOY)
+
+    assert status == 1, output
+    assert "rolled back" in servers[0].check("swarmctl deployment ls shop"), output
+    servers[0].check("swarmctl service scale --timeout 120 shop_web=4")
+    check_site(cloud, release=1, schema=2)
+
+
+def test_partition_during_a_migration(cloud, servers):
+    def migrating():
+        return [server for server in servers if server.run(MIGRATION)[0] == 0]
+
+    shop.write_release(servers[0].tree / "app", 3)
+    servers[0].check(DEPLOY.replace("deploy", "deploy --detach"))
+    wait(migrating, "the migration")
+    (isolated,) = migrating()
+    name, other = isolated.tree.name, next(s for s in servers if s is not isolated)
+    assert name in placement(other, "shop_web")
+
+    with cloud.disconnected(isolated):
+        other.wait(f"swarmctl node ls | grep '{name} .*Down'")
+        wait(lambda: name not in placement(other, "shop_web"), "the replacement of other tasks")
+        assert migrating() == [isolated]
+    for server in servers:
+        server.wait(HAS_THREE_MANAGERS)
+        server.check(f"touch {shop.GATE}")
+
+    other.check("swarmctl deployment attach shop")
+    assert other.check("swarmctl service ps shop_migrate --format '{{.Error}}'") == ""
+    check_site(cloud, release=3, schema=3)
+
+
+def test_drain_of_the_database_host(cloud, servers):
+    (host,) = placement(servers[0], "shop_db")
+    servers[0].check("swarmctl service rebalance shop_web")
+    assert host in placement(servers[0], "shop_web")
+    assert "affected" in servers[0].run(f"swarmctl plan --drain {host}")[1]
+
+    _, output = servers[0].run(f"swarmctl node drain --wait --timeout 600 {host}")
+
+    assert "shop_db.1: stopped" in output
+    assert host not in placement(servers[0], "shop_web")
+    servers[0].check(f"swarmctl node activate {host}")
+    check_site(cloud, release=3, schema=3)
+
+
+def test_move_to_a_host_with_other_user_ids(cloud, servers):
+    (move,) = blocks("Maintain the database", POSTGRESQL)
+    (source,) = placement(servers[0], "shop_db")
+    target = next(server for server in reversed(servers) if server.tree.name != source)
+    target.check("usermod --uid 2000 postgres")
+
+    servers[0].check(move.replace("NODE", target.tree.name))
+
+    assert placement(servers[0], "shop_db") == [target.tree.name]
+    check_site(cloud, release=3, schema=3)
+
+
+def test_power_cut(cloud, servers):
+    (host,) = placement(servers[0], "shop_db")
+    first, *others = sorted(servers, key=lambda server: server.tree.name != host)
+    for server in (first, *others):
+        cloud.cut_power(server)
+
+    cloud.power_on(first, wait=False)
+    first.wait("pg_isready -h /var/lib/swarmd-apps/data/shop_db/1")  # without a quorum
+    for server in others:
+        cloud.power_on(server, wait=False)
+
+    for server in servers:
+        server.wait(HAS_THREE_MANAGERS)
+    check_site(cloud, release=3, schema=3)
+
+
+def test_recovery_on_new_hosts(cloud, servers, installed):
+    jobs, schedule = blocks("Schedule the backups", RECOVERY)
+    deploy, run_jobs = schedule.splitlines()
+    cloud.start_backup_server()
+    (servers[0].tree / "restic.env").write_text(RESTIC_ENV)
+    # The hourly runs must not depend on the time of the test.
+    (servers[0].tree / "backups.yml").write_text(jobs.replace(" * * * *", " 0 29 2 *"))
+    servers[0].check(CREATE_REPOSITORY + deploy)
+    servers[0].check("swarmctl exec shop_files sh -c 'echo paid >$DATA_DIRECTORY/invoice'")
+    backed_up = acknowledged(cloud)
+    servers[0].check(run_jobs)
+    for server in servers:
+        cloud.destroy(server)
+
+    servers[:] = add_servers(cloud, installed)
+    (servers[0].tree / "restic.env").write_text(RESTIC_ENV)
+    (recover,) = blocks("Recover the cluster", RECOVERY)
+    assert "shop_db.1 waits for its data" in servers[0].check(recover)
+    servers[0].check("swarmctl service run --detach shop_backup-db")  # as after a missed run
+    for commands in blocks("Recover the data", RECOVERY):
+        servers[0].check(commands)
+    add_managers(*servers)
+
+    check_site(cloud, release=3, schema=3, rows=backed_up)
+    servers[0].wait("swarmctl exec shop_files curl -fs 127.0.0.1:8001/invoice | grep paid")
+
+
+def test_backups_continue_on_their_schedule(servers):
+    def count(tag):
+        listing = f". ./restic.env; restic snapshots --no-lock --json --tag {tag}"
+        return len(json.loads(servers[0].check(listing)))
+
+    assert count("db") == 1, "the empty database was backed up"
+    before = {tag: count(tag) for tag in ("cluster", "db", "files")}
+    for tag in before:
+        servers[0].check(f"swarmctl service update --schedule '@every 10s' shop_backup-{tag}")
+
+    wait(lambda: all(count(tag) > number for tag, number in before.items()), "the backups", 180)

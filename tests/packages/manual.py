@@ -1,0 +1,22 @@
+"""The code blocks of the manual, and the steps that several suites take from it."""
+
+import re
+
+from tests.support.paths import ROOT
+
+ADDRESSES = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
+README = (ROOT / "README.md").read_text()
+TUTORIAL = (ROOT / "docs/getting-started/tutorial.md").read_text()
+CURL = "curl -fsS --max-time 20"
+HAS_THREE_MANAGERS = "[ $(swarmctl node ls | grep -cE 'Ready.*(Leader|Reachable)') = 3 ]"
+
+
+def blocks(heading, page=TUTORIAL):
+    """Return the code blocks of a section. Tests unpack them, so that none is left out."""
+    (section,) = (text for text in page.split("\n## ") if text.startswith(heading))
+    return re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)
+
+
+def placement(server, service):
+    listing = f"swarmctl service ps {service} -f desired-state=running --format '{{{{.Node}}}}'"
+    return sorted(server.check(listing).split())
