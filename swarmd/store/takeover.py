@@ -18,6 +18,7 @@ from swarmd import api
 from swarmd.api import defaults, times
 from swarmd.api.nodes import manager_node
 from swarmd.api.protos.data_pb2 import ReplicaData
+from swarmd.api.protos.node_loss_pb2 import Lease
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.settings import options
 from swarmd.errors import CorruptStateError
@@ -127,6 +128,10 @@ def _remove_nodes(tx: _Transaction, cluster: api.Cluster, nodes: list[api.Node])
     for task in tasks:
         if task.node_id in removed_ids and task.status.state < api.TaskState.COMPLETE:
             tx.orphan(task)
+    # A scheduled backup always contains its own lease, which would delay the job's next run.
+    for lease in [obj for obj in tx.objects.values() if isinstance(obj, Lease)]:
+        if lease.node_id in removed_ids:
+            tx.delete("lease", lease.id)
 
 
 def _keep_pins(tx: _Transaction, old_id: str, new_id: str) -> None:

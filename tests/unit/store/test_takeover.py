@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from swarmd import api
+from swarmd.api.protos.node_loss_pb2 import Lease
 from swarmd.errors import CorruptStateError
 from swarmd.store import Row, Snapshot
 from swarmd.store.takeover import VERSION_GAP, Host, Takeover, take_over
@@ -12,7 +13,13 @@ from tests.support import builders
 
 NOW = 1_800_000_000.0
 MANAGER, WORKER = api.NodeRole.MANAGER, api.NodeRole.WORKER
-KINDS = {api.Cluster: "cluster", api.Node: "node", api.Task: "task", api.Secret: "secret"}
+KINDS = {
+    api.Cluster: "cluster",
+    api.Node: "node",
+    api.Task: "task",
+    api.Secret: "secret",
+    Lease: "lease",
+}
 State = api.TaskState
 
 
@@ -111,3 +118,12 @@ def test_new_node_prefers_the_labels_of_the_manager_that_it_was(known_by):
     result = take_over(snapshot, "own", NOW, "the file", host)
 
     assert {"db": "true"} == dict(result.node.spec.annotations.labels)
+
+
+def test_only_the_leases_of_former_managers_are_released():
+    old, worker = manager("old"), builders.node()
+    leases = Lease(id="backup.0", node_id=old.id), Lease(id="queue.1", node_id=worker.id)
+
+    result = restore(builders.cluster(), old, worker, *leases)
+
+    assert {"queue.1"} == get_objects(result, Lease).keys()
