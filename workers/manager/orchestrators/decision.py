@@ -16,9 +16,10 @@ from swarmd.api import defaults, services, tasks
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import moves
 from swarmd.api.releases import canaries
-from workers.manager.orchestrators import job_plan, new_task, restart_policy
+from workers.manager.orchestrators import job_plan, new_task, restart_policy, update_plan
 from workers.manager.placement import causes, fit
 from workers.manager.placement.causes import Cause
+from workers.manager.placement.dirty import is_dirty
 
 
 class Action(Enum):
@@ -107,15 +108,27 @@ def _is_ineligible(case: Situation) -> bool:
 
 
 def _is_superseded(case: Situation) -> bool:
-    """Return whether another task fills the slot: its replacement, or any in a paused update."""
+    """Return whether another task fills the slot: its replacement, or one left by an update."""
     if any(TaskLabel.REPLACES.read(other) == case.task.id for other in case.others):
         return True
+    if all(map(tasks.is_terminal, case.others)):
+        return False
     # The status of a canary update is always "paused". Its canaries have a status of their own.
     is_excluded = canaries.excludes(case.service, case.task)
     is_paused = services.update_paused(
         case.service if is_excluded else canaries.as_update(case.service)
     )
-    return is_paused and not all(map(tasks.is_terminal, case.others))
+    return is_paused or _awaits_stop_first_update(case)
+
+
+def _awaits_stop_first_update(case: Situation) -> bool:
+    """Return whether a restart would get a newer spec, which may not run beside the other task."""
+    return (
+        not services.is_job(case.service)
+        and any(map(tasks.is_running, case.others))
+        and not update_plan.starts_first(case.service, case.others)
+        and is_dirty(case.service, case.task, case.node)
+    )
 
 
 def _is_drained_for_good(case: Situation) -> bool:

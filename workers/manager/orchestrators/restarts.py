@@ -31,7 +31,13 @@ from swarmd.store import (
     get_cluster,
 )
 from workers.manager import slots
-from workers.manager.orchestrators import new_task, recovery, restart_policy, start_order
+from workers.manager.orchestrators import (
+    new_task,
+    recovery,
+    restart_policy,
+    start_order,
+    update_plan,
+)
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.placement import affinity, exclusive, hosts
 from workers.manager.placement.dirty import is_dirty
@@ -66,6 +72,8 @@ def replace(tx: WriteTx, task: api.Task, service: api.Service, now: float, rng: 
     if (old := _still_to_replace(tx, task)) is not None:
         TaskLabel.REPLACES.write(replacement, old.id)
         replacement.desired_state = _READY
+    else:
+        _stop_outdated_peers(tx, task, service)
     restart_policy.mark(replacement, details)
     if (
         details.delay_seconds
@@ -75,6 +83,15 @@ def replace(tx: WriteTx, task: api.Task, service: api.Service, now: float, rng: 
     ):
         replacement.desired_state = _READY
     new_task.put(tx, replacement, service)
+
+
+def _stop_outdated_peers(tx: WriteTx, task: api.Task, service: api.Service) -> None:
+    """Stop the tasks that a start-first update left in the slot, if the order has changed since."""
+    peers = [] if services.is_job(service) else slots.desired(slots.of(tx, service, task))
+    if peers and not update_plan.starts_first(service, peers):
+        for peer in peers:
+            if is_dirty(service, peer, tx.nodes.get(peer.node_id)):
+                shut_down(tx, peer.id)
 
 
 def _still_to_replace(tx: ReadTx, task: api.Task) -> api.Task | None:

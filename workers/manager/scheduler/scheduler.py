@@ -223,11 +223,14 @@ class Scheduler:
                     yield decision
 
     def _should_explain(self, task: api.Task) -> bool:
-        """Return False for tasks of a removed service or a superseded spec."""
+        """Return False for tasks of a removed service.
+
+        Unlike in SwarmKit, a task of an older spec may stay, as in a canary or paused update.
+        Its move depends on the explanation.
+        """
         if not task.service_id or not task.HasField("spec_version"):
             return True
-        service = self._store.view().services.get(task.service_id)
-        return service is not None and service.spec_version.index <= task.spec_version.index
+        return self._store.view().services.get(task.service_id) is not None
 
     # --- cluster model
 
