@@ -69,6 +69,15 @@ async def follow_changes(
     await follow(control, moving, timeout_seconds)
 
 
+def _is_stopping(task_id: str, slot: Sequence[api.Task], node: api.Node | None) -> bool:
+    """Return whether the task was shut down, and its node is expected to report its exit."""
+    is_reachable = node is not None and not nodes.is_down(node)
+    return is_reachable and any(
+        task.id == task_id and tasks.is_assigned(task) and not tasks.is_wanted_job(task)
+        for task in slot
+    )
+
+
 @dataclass(slots=True)
 class _Move:
     """The last known state of one task's move."""
@@ -78,6 +87,7 @@ class _Move:
     line: str = ""
     changed_at: float = 0.0
     began_at: float = 0.0
+    is_stopping: bool = False
 
     def __post_init__(self) -> None:
         self.line = f"{printable(display_name(self.old))}: the manager has not responded"
@@ -155,6 +165,7 @@ class _Follower:
             outcome = moves.outcome(old, slot, source)
             if self.drained and move.is_hopeless(outcome, slot, time.monotonic()):
                 outcome = Outcome(State.CRASHED, outcome.error, outcome.successor)
+            move.is_stopping = _is_stopping(old.id, slot, source)
             self._record(move, outcome)
 
     def _record(self, move: _Move, outcome: Outcome) -> None:
@@ -171,10 +182,11 @@ class _Follower:
         new = outcome.successor
         place = f" on {self._hostname(new.node_id)}" if new is not None and new.node_id else ""
         source = self._hostname(move.old.node_id)
-        is_up = new is None or tasks.is_running(new)
+        stops = move.is_stopping or new is None or tasks.is_running(new)
+        arrival = f"starting{place}" if place else "waiting for a node"
         text = {
             State.WAITING: f"still on {source}, waiting for other tasks",
-            State.MOVING: f"stopping on {source}" if is_up else f"starting{place}",
+            State.MOVING: f"stopping on {source}" if stops else arrival,
             State.DONE: f"running{place}",
             State.STOPPED: "stopped" if move.succeeded else "stopped; restart condition is none",
             State.BLOCKED: "stopped, and cannot move",

@@ -259,10 +259,10 @@ def _print_notice(message: str) -> None:
 async def _describe_effect(control: Control, changed: api.Node, field: str) -> str:
     """Describe the effect of a change. Call this first, as a demotion may stop the manager."""
     tasks = await list_tasks(control, node_ids=[changed.id])
-    count = sum(task.desired_state <= api.TaskState.RUNNING for task in tasks)
+    wanted = [task for task in tasks if task.desired_state <= api.TaskState.RUNNING]
     others = [node for node in await list_all(control, "node") if node.id != changed.id]
     alone = not any(map(nodes.can_take_tasks, others))
-    return messages.describe_change(changed, field, count, alone=alone)
+    return messages.describe_change(changed, field, wanted, alone=alone)
 
 
 async def _update(

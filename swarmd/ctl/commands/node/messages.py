@@ -1,13 +1,17 @@
 """Messages that explain the effect of changing a node."""
 
+from collections.abc import Sequence
+
 from swarmd import api
+from swarmd.api import defaults
 from swarmd.api.display.words import counted
+from swarmd.api.tasks import is_pinned
 from swarmd.ctl.client.resolve import display_name
 
 _Availability = api.NodeSpec.Availability
 
 
-def describe_change(node: api.Node, field: str, task_count: int, *, alone: bool) -> str:
+def describe_change(node: api.Node, field: str, wanted: Sequence[api.Task], *, alone: bool) -> str:
     """Describe an availability or role change. `alone` means that no other node accepts tasks."""
     name = display_name(node)
     if field == "desired_role":
@@ -15,11 +19,11 @@ def describe_change(node: api.Node, field: str, task_count: int, *, alone: bool)
         return f"{name} is becoming a {role}: check its progress with swarmctl node ls"
     if node.spec.availability == _Availability.ACTIVE:
         return f"{name} is active: it accepts tasks again"
-    if not task_count:
+    if not wanted:
         state = "paused" if node.spec.availability == _Availability.PAUSE else "drained"
         command = f"swarmctl node activate {name}"
         return f"{name} is {state}: it has no tasks and accepts none until you run {command}"
-    tasks = counted(task_count, "task")
+    tasks = counted(len(wanted), "task")
     if node.spec.availability == _Availability.PAUSE:
         return f"{name} is paused: {tasks} will keep running, but no new tasks will be scheduled"
     if alone:
@@ -27,4 +31,13 @@ def describe_change(node: api.Node, field: str, task_count: int, *, alone: bool)
             f"{name} is drained: {tasks} will stop, and no other node is available."
             f" To undo this, run swarmctl node activate {name}"
         )
-    return f"{name} is drained: {tasks} will move to other nodes"
+    moving = sum(map(_can_move, wanted))
+    counts = {"will move to other nodes": moving, "cannot move and will stop": len(wanted) - moving}
+    effects = (f"{counted(count, 'task')} {effect}" for effect, count in counts.items() if count)
+    return f"{name} is drained: {'; '.join(effects)}"
+
+
+def _can_move(task: api.Task) -> bool:
+    """Return whether the task may run on another node. Only the scheduler knows if one fits."""
+    restarts = defaults.restart_condition(task.spec) != api.RestartPolicy.NONE
+    return task.slot > 0 and restarts and not is_pinned(task)

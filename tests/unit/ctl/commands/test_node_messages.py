@@ -8,6 +8,7 @@ from swarmd.ctl.commands.cluster import join_instructions
 from swarmd.ctl.commands.node.messages import describe_change
 
 Availability = api.NodeSpec.Availability
+REPLICA = api.Task(slot=1)
 
 
 def make_node(
@@ -22,36 +23,57 @@ def make_node(
 
 
 @pytest.mark.parametrize(
-    ("availability", "tasks", "alone", "expected"),
+    ("availability", "tasks", "expected"),
     [
-        (Availability.DRAIN, 2, False, "n3 is drained: 2 tasks will move to other nodes"),
-        (Availability.DRAIN, 1, False, "n3 is drained: 1 task will move to other nodes"),
+        (Availability.DRAIN, 2, "n3 is drained: 2 tasks will move to other nodes"),
+        (Availability.DRAIN, 1, "n3 is drained: 1 task will move to other nodes"),
         (
             Availability.PAUSE,
             1,
-            False,
             "n3 is paused: 1 task will keep running, but no new tasks will be scheduled",
         ),
-        (Availability.ACTIVE, 0, False, "n3 is active: it accepts tasks again"),
+        (Availability.ACTIVE, 0, "n3 is active: it accepts tasks again"),
     ],
 )
 def test_availability_change_is_described(
-    availability: Availability.ValueType, tasks: int, alone: bool, expected: str
+    availability: Availability.ValueType, tasks: int, expected: str
 ):
     changed = make_node(availability=availability)
-    assert expected == describe_change(changed, "availability", tasks, alone=alone)
+    assert expected == describe_change(changed, "availability", [REPLICA] * tasks, alone=False)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"slot": 0},
+        {"service_annotations": {"labels": {"swarmd.pin": "true"}}},
+        {"service_annotations": {"labels": {"swarmd.data-directory": "true"}}},
+        {"spec": {"placement": {"constraints": ["node.hostname==n3"]}}},
+        {"spec": {"restart": {"condition": "NONE"}}},
+    ],
+)
+def test_drain_counts_tasks_that_cannot_move(fields):
+    drained = make_node(availability=Availability.DRAIN)
+    stranded = api.Task(**{"slot": 1} | fields)
+    assert [
+        "n3 is drained: 1 task will move to other nodes; 1 task cannot move and will stop",
+        "n3 is drained: 1 task cannot move and will stop",
+    ] == [
+        describe_change(drained, "availability", tasks, alone=False)
+        for tasks in ([REPLICA, stranded], [stranded])
+    ]
 
 
 def test_draining_last_node_suggests_activate():
     message = describe_change(
-        make_node(availability=Availability.DRAIN), "availability", 2, alone=True
+        make_node(availability=Availability.DRAIN), "availability", [REPLICA], alone=True
     )
     assert message.endswith("To undo this, run swarmctl node activate n3")
 
 
 def test_draining_empty_node_suggests_activate():
     message = describe_change(
-        make_node(availability=Availability.DRAIN), "availability", 0, alone=False
+        make_node(availability=Availability.DRAIN), "availability", [], alone=False
     )
     assert "swarmctl node activate n3" in message
 
