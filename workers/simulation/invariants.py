@@ -202,8 +202,9 @@ def check_dependencies(cluster: ClusterModel, task: api.Task) -> Violations:
             or (other is not None and dependencies.is_restored(other))
             or cluster.was_migrated(task, name)
         )
+        common = {"migrated": is_migrated, "older release": cluster.predates_dependency(task, name)}
         for invariant, exemptions in checks.items():
-            applies = coverage.applies(invariant, {**exemptions, "migrated": is_migrated})
+            applies = coverage.applies(invariant, exemptions | common)
             if applies and not dependencies.is_met(condition, other, other_tasks):
                 yield invariant, f"{describe_task(task)} starts before {name} is {condition}"
 

@@ -179,7 +179,9 @@ class VirtualLoop(asyncio.AbstractEventLoop):
             self._run_ready()
 
     def _finish_generator(self, generator: AsyncGenerator[Any, Any]) -> None:
-        _ = self.create_task(_close(generator))
+        # The garbage collector can also call this after the run, when no task would start.
+        if asyncio._get_running_loop() is self:  # noqa: SLF001
+            _ = self.create_task(_close(generator))
 
 
 async def _close(generator: AsyncGenerator[Any, Any]) -> None:

@@ -68,6 +68,8 @@ class ClusterModel:
     resized_runs: set[tuple[str, int]] = field(default_factory=set)
     """The job runs during which the number of completions or the concurrency changed."""
     _migrated: set[tuple[str, str, object]] = field(default_factory=set)
+    _dependencies: dict[tuple[str, object], set[str]] = field(default_factory=dict)
+    """The dependencies that each release of a service had when it was last current."""
     allowed_releases: set[Release] = field(default_factory=set)
     """The releases of which a task was allowed to start, or was created by a rollback."""
     max_parallelism: dict[str, float] = field(default_factory=lambda: defaultdict(float))
@@ -108,21 +110,24 @@ class ClusterModel:
         """Return whether the task's release has been current while the job was complete."""
         return (job_name, task.service_id, release_of(task)[2:]) in self._migrated
 
+    def predates_dependency(self, task: api.Task, name: str) -> bool:
+        """Return whether only a later release than the task's has this dependency."""
+        own = self._dependencies.get((task.service_id, release_of(task)[2:]))
+        return own is not None and name not in own
+
     def _note_migrated(self) -> None:
         for service in self.services.values():
             for name in dependencies.awaited([service]):
                 job, job_tasks = self.find_service(name)
                 is_complete = dependencies.is_met(dependencies.Condition.COMPLETED, job, job_tasks)
                 if is_complete or (job is not None and dependencies.is_restored(job)):
-                    task = api.Task(
-                        spec=service.spec.task, service_annotations=service.spec.annotations
-                    )
-                    self._migrated.add((name, service.id, release_of(task)[2:]))
+                    self._migrated.add((name, service.id, _current_release(service)))
 
     def put_service(self, service: api.Service) -> None:
         self._note_migrated()
         old, spec = self.services.get(service.id, service), service.spec
         self.services[service.id] = service
+        self._dependencies[service.id, _current_release(service)] = set(dependencies.read(spec))
         if old.spec.replicated_job != spec.replicated_job:
             self.resized_runs.add((service.id, service.job_status.job_iteration.index))
         if spec.WhichOneof("mode") in ("global", "global_job"):
@@ -234,6 +239,11 @@ def release_of(task: api.Task) -> Release:
     settings = fixed_options(task.service_annotations, Scope.PROCESS)
     data = spec.SerializeToString(deterministic=True)
     return task.service_id, task.job_iteration.index, data, settings
+
+
+def _current_release(service: api.Service) -> tuple[bytes, str]:
+    task = api.Task(spec=service.spec.task, service_annotations=service.spec.annotations)
+    return release_of(task)[2:]
 
 
 def fixed_options(annotations: api.Annotations, *scopes: Scope) -> str:

@@ -162,7 +162,7 @@ class Scenario:
         hosts = {node.id: make_host(node) for node in nodes}
         jobs = migration_checks.JobProcesses(checker.cluster)
         for host in hosts.values():
-            host.engine.on_start = partial(_check_overlap, checker, hosts, jobs)
+            host.engine.on_start = partial(_check_overlap, checker, hosts, jobs, host)
         start_time = self._make_rng("moment").choice(START_TIMES)
         for clock in (manager.clock, *(host.clock for host in hosts.values())):
             clock.offset = start_time - START
@@ -280,11 +280,15 @@ class Scenario:
 
 
 def _check_overlap(
-    checker: Checker, hosts: dict[str, Host], jobs: migration_checks.JobProcesses, task: api.Task
+    checker: Checker,
+    hosts: dict[str, Host],
+    jobs: migration_checks.JobProcesses,
+    own: Host,
+    task: api.Task,
 ) -> None:
     engines = (host.engine for host in hosts.values())
     running = (engine.processes[task_id] for engine in engines for task_id in engine.running)
-    process = hosts[task.node_id].engine.processes[task.id]
+    process = own.engine.processes[task.id]  # a removed host that boots again is not in `hosts`
     for violation in (
         *node_loss.check_start(checker.cluster, task, running),
         *jobs.check_start(process),

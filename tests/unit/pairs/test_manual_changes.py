@@ -7,7 +7,7 @@ import pytest
 from swarmd import api
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
-from tests.unit.pairs.programs import FAILS, MODES, ONCE, simulate
+from tests.unit.pairs.programs import FAILS, MODES, ONCE, SLOW, simulate
 from workers.simulation.engine import GRACE_SECONDS, Behaviour
 
 
@@ -188,5 +188,27 @@ def test_update_follows_a_deployment_that_changed_the_scale():
             spec.task.container.env[:], spec.replicated.replicas = [f"RELEASE={release}"], replicas
             await cluster.deploy(spec)
             assert cluster.releases() == [release] * replicas
+
+    simulate(script)
+
+
+def test_waiting_task_ignores_a_migration_that_a_later_release_adds():
+    def add_migration(spec):
+        spec.annotations.labels["swarmd.depends-on"] = "migrate=completed"
+        spec.task.container.args.append("new")
+
+    async def script(cluster):
+        await cluster.add("web", Behaviour(stops_slowly=True))
+        await cluster.add("migrate", SLOW, mode="replicated_job", boot=False)
+        await cluster.control.RemoveService(
+            api.RemoveServiceRequest(service_id=cluster.web.id), None
+        )
+        await cluster.add("web")
+        (waiting,) = cluster.wanted()
+        assert waiting.desired_state == api.TaskState.READY
+        await cluster.update(add_migration)
+        await cluster.until(lambda: cluster.running_ids() == {waiting.id})
+        await cluster.until(lambda: any(task.spec.container.args for task in cluster.running()))
+        assert cluster.started_at["web"] >= cluster.started_at["migrate"] + SLOW.runs_for
 
     simulate(script)
