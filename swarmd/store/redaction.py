@@ -8,6 +8,7 @@ from google.protobuf.message import Message
 from swarmd import api, masking
 from swarmd.api import conditions
 from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.revisions_pb2 import StackHistory
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.settings import options
 
@@ -98,6 +99,11 @@ def _redact_deployment(deployment: Deployment) -> None:
         failure.output[:] = [REDACTED] if failure.output else []
 
 
+def _redact_stack_history(history: StackHistory) -> None:
+    """Hide the hashes of retired secrets, with which a weak value could be guessed."""
+    history.ClearField("retired_secrets")
+
+
 def _redact_container(container: api.ContainerSpec) -> None:
     container.env[:] = [f"{masking.variable_name(entry)}={REDACTED}" for entry in container.env]
     if container.pull_options.registry_auth:
@@ -125,5 +131,6 @@ _REDACTORS: Final[dict[type, Any]] = {
     Deployment: _redact_deployment,
     api.ContainerSpec: _redact_container,
     api.Volume: _redact_volume,
+    StackHistory: _redact_stack_history,
     Setting: _redact_setting,
 }

@@ -90,3 +90,17 @@ def superseded_warnings(service: api.Service, secrets: Collection[api.Secret]) -
                 f" `swarmctl secret update {base_name(used or later)} FILE`"
             )
     return warnings
+
+
+def held_warnings(service: api.Service, held: Iterable[api.TaskSpec]) -> list[str]:
+    """Name the secrets that tasks keep although the service's spec has replaced them."""
+    return sorted(
+        {
+            f"the previous release of {service.spec.annotations.name} keeps secret"
+            f" {old.secret_name}, which is superseded by {new.secret_name}"
+            for spec in held
+            for old in spec.container.secrets
+            for new in service.spec.task.container.secrets
+            if old.file.name == new.file.name and old.secret_id != new.secret_id
+        }
+    )

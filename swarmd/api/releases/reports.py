@@ -6,7 +6,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import services
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.releases import canaries
+from swarmd.api.releases import canaries, payload_versions
 from swarmd.api.releases.verdicts import MIN_UPTIME_HINT, Progress
 
 _Update = api.UpdateStatus.UpdateState
@@ -70,4 +70,7 @@ def describe_pause(service: api.Service, view: api.Service) -> str:
     if view.spec_version != service.spec_version:
         text += ", so new replicas run the previous version"
     text += f": resume it with `swarmctl service {resume} --force {name}`"
-    return f"{text}, or undo it with `swarmctl service rollback {name}`" if is_update else text
+    if not is_update:
+        return text
+    text += f", or undo it with `swarmctl service rollback {name}`"
+    return "; ".join((text, *payload_versions.held_warnings(service, [service.previous_spec.task])))

@@ -33,9 +33,9 @@ async def resolve(control: Control, kind: str, name_or_id: str) -> Any:
     raise NotFoundError(kind, name_or_id)
 
 
-async def list_all(control: Control, kind: str) -> list[Any]:
-    """List all objects of a kind."""
-    return await _list(control, kind)
+async def list_all(control: Control, kind: str, **filters: Any) -> list[Any]:
+    """List all objects of a kind that match the filters of its List call."""
+    return await _list(control, kind, **filters)
 
 
 async def local_node_id(control: Control) -> str:

@@ -12,6 +12,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api.labels import STACK
+from tests.integration.deployments.stacks import ctl, served, write_release
+from tests.support.cluster import wait
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -87,6 +89,21 @@ def test_operator_acts_under_its_own_name(node, users, services):
     assert "hunter2" in node.ctl("service", "inspect", "--format=json", "shop_web").stdout
     assert 403 == operator.request("/restart", id=services["bank"])[0]
     assert 403 == operator.request("/drain", id=node.report["node_id"])[0]
+
+
+def test_restarts_do_not_roll_out_a_failed_release(node, users, tmp_path):
+    operator = users[0].grant("operator", "--stack=late")
+    ctl(node, f"{write_release(tmp_path, 1)} late")
+    slow = write_release(tmp_path, 2, "until [ -e go ]; do sleep 0.1; done")
+    ctl(node, f"{slow} --timeout 2s late", 1)
+    (tmp_path / "go").touch()
+    wait(lambda: ctl(node, "service ps late_migrate").stdout.count("Complete") > 1, "the migration")
+    ctl(node, "stack restart late")
+    operator.output("service", "restart", "late_web")
+    assert (200, "{}\n") == log_in(operator).request("/restart", id="late_web")
+    wait(lambda: len(served(tmp_path)) > 3, "three restarts")
+    assert ["1"] * 4 == served(tmp_path)
+    ctl(node, "stack rm late")
 
 
 def test_revocation_ends_streams_and_later_requests(users, services):

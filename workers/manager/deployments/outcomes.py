@@ -4,11 +4,12 @@ from collections.abc import Iterable
 from random import Random
 from typing import Final
 
-from swarmd.api import times
+from swarmd import api
+from swarmd.api import tasks, times
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackRevision
-from swarmd.api.releases import deployments
-from swarmd.store import WriteTx
+from swarmd.api.releases import deployments, payload_versions
+from swarmd.store import WriteTx, by
 from workers.manager.control import restore
 from workers.manager.deployments import changes, halting, statuses, tracking
 from workers.manager.history import (
@@ -18,6 +19,7 @@ from workers.manager.history import (
     service_history,
     stack_history,
 )
+from workers.manager.orchestrators import start_order
 
 _MAX_WARNINGS: Final = 20
 
@@ -158,7 +160,16 @@ def _end(
             service = tx.services.get(member.service_id)
             if service and member.change and service.spec_version.index < member.spec_version:
                 _warn(deployment, secret_rotation.describe(tx, service, None))
+            elif service and member.change and service.spec.task.container.secrets:
+                _warn(deployment, _held_secrets(tx, service))
         _enter(tx, deployment, state, now)
+
+
+def _held_secrets(tx: WriteTx, service: api.Service) -> list[str]:
+    held = [task.spec for task in tx.tasks.find(by.service(service.id)) if tasks.is_wanted(task)]
+    if working := start_order.working_version(tx, service):
+        held.append(working.spec.task)
+    return payload_versions.held_warnings(service, held)
 
 
 def _warn(deployment: Deployment, warnings: Iterable[str]) -> None:

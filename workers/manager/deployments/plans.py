@@ -19,14 +19,13 @@ from swarmd.api.releases import canaries, deployments, payload_versions
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.control import names, payloads, restore
-from workers.manager.deployments import changes, outcomes, statuses
+from workers.manager.deployments import changes, outcomes, rotation_checks, statuses
 from workers.manager.history import secret_rotation, stack_history
 from workers.manager.orchestrators import manual_starts
 from workers.manager.placement import unfinished_updates
 
 _RETAINED_PER_SUBJECT: Final = 10
 _RETAINED: Final = 200
-_PAYLOAD_KINDS: Final = {Deployment.UPDATE_SECRET: "secret", Deployment.UPDATE_CONFIG: "config"}
 _UNSUCCESSFUL: Final = (Deployment.FAILED, Deployment.CANCELLED, Deployment.ROLLED_BACK)
 
 
@@ -92,7 +91,7 @@ class Plan:
             timeout_seconds=request.timeout_seconds,
             detached=request.detached,
         )
-        if kind := _PAYLOAD_KINDS.get(request.action):
+        if kind := rotation_checks.KINDS.get(request.action):
             self._plan_rotation(kind)
         else:
             self._lock([deployments.stack_lock(request.subject)])
@@ -305,23 +304,21 @@ class Plan:
         names.check_file_name(created.spec.annotations)
         payloads.check_size(kind, created.spec.data)
         deployment.created_id, deployment.created_name = created.id, created.spec.annotations.name
-        users = {}
+        users, version_ids = {}, [item.id for item in versions]
         for service in tx.services.find():
             spec = api.ServiceSpec()
             spec.CopyFrom(service.spec)
-            if payload_versions.update_references(
-                spec, kind, (item.id for item in versions), created
-            ):
+            if payload_versions.update_references(spec, kind, version_ids, created):
                 canaries.only_scales(service, spec)  # fail before any service is updated
                 users[spec.annotations.name], self.specs[spec.annotations.name] = service, spec
         self._lock([f"{kind} {deployment.subject}", *map(_lock_of, users.values())])
         for stack in deployments.stacks(deployment):
-            current = confirm_current(tx, stack, self.now).revisions[-1]
-            if stack_history.has_failed(current) and current.after_failure:
-                deployment.warnings.append(
-                    f"this update also continues revision {current.number} of {stack}, whose"
-                    f" deployment failed: `swarmctl stack rollback {stack}` undoes both"
-                )
+            confirm_current(tx, stack, self.now)
+        running = rotation_checks.running_stacks(tx, kind, version_ids)
+        for stack in sorted(running.union(deployments.stacks(deployment))):
+            history = stack_history.read_with_failures(tx, stack, self.now)
+            rotation_checks.check_release(tx, history, deployment, version_ids)
+        rotation_checks.check_migrations(tx, users, deployment, self.now)
         graph = {name: dependencies.read(service.spec) for name, service in users.items()}
         for name in dependencies.in_order(graph):
             self._add(users[name], Deployment.UPDATE)

@@ -73,11 +73,10 @@ def _is_complete(tx: ReadTx, service: api.Service) -> bool:
 
 def working_revision(tx: ReadTx, service: api.Service, job: api.Service) -> Revision | None:
     """Return the revision of a dependent that does not need the job's current run, if any."""
-    if number := job.migration.dependents.get(service.id):
+    # The job has no record if it is new, and an outdated one if an older manager has changed it.
+    known = [job.migration.dependents.get(service.id, 0), *_succeeded_numbers(tx, service)]
+    if number := max(known):
         return service_history.find(tx, service.id, number)
-    # The job is new, or an older manager has changed it.
-    if numbers := _succeeded_numbers(tx, service):
-        return service_history.find(tx, service.id, numbers[-1])
     name = job.spec.annotations.name
     earlier = (
         revision

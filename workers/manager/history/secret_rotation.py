@@ -13,6 +13,7 @@ from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.history import recording, service_history, stack_history
 
 _MAX_RETIRED: Final = 200
+_SALT_BYTES: Final = 16
 Secrets = Mapping[str, api.Secret]
 
 
@@ -77,7 +78,8 @@ def retire(tx: WriteTx, secret: api.Secret) -> None:
     stack = secret.spec.annotations.labels.get(labels.STACK)
     if not stack or recording.outdated_managers(tx):
         return
-    history, mark = stack_history.read(tx, stack), _mark(secret, _digest(secret))
+    salt = hashlib.sha256(secret.id.encode()).digest()[:_SALT_BYTES]  # IDs are random
+    history, mark = stack_history.read(tx, stack), _mark(salt, secret, _digest(secret))
     if history.revisions and mark not in history.retired_secrets:
         history.retired_secrets[:] = [*history.retired_secrets, mark][-_MAX_RETIRED:]
         recording.store_stack(tx, history)
@@ -96,7 +98,10 @@ def compare(tx: ReadTx, latest: api.Secret, digest: bytes) -> GetSecretMatchResp
         and hmac.compare_digest(_digest(item), digest)
     ]
     history = tx.stack_histories.get(stack_history.history_id(stack))
-    is_retired = history is not None and _mark(latest, digest) in history.retired_secrets
+    is_retired = history is not None and any(
+        hmac.compare_digest(mark, _mark(mark[:_SALT_BYTES], latest, digest))
+        for mark in history.retired_secrets
+    )
     is_rolled_back = any(_is_used(tx, item) for item in same) and not _is_used(tx, latest)
     return GetSecretMatchResponse(
         superseded=is_retired or bool(same), retired=is_retired and not is_rolled_back
@@ -111,5 +116,5 @@ def _digest(secret: api.Secret) -> bytes:
     return hashlib.sha256(secret.spec.data).digest()
 
 
-def _mark(secret: api.Secret, digest: bytes) -> bytes:
-    return hashlib.sha256(payload_versions.base_name(secret).encode() + digest).digest()
+def _mark(salt: bytes, secret: api.Secret, digest: bytes) -> bytes:
+    return salt + hmac.digest(salt, payload_versions.base_name(secret).encode() + digest, "sha256")

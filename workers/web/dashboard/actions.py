@@ -5,6 +5,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api.lifecycle import stopping
+from swarmd.rpc import restarts
 from swarmd.rpc.updates import update_object
 from workers.web.cluster import Cluster
 from workers.web.http.messages import HttpError
@@ -27,7 +28,14 @@ async def _restart(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> No
     def change(spec: api.ServiceSpec) -> None:
         spec.task.force_update += 1
 
-    await _update(cluster, object_id, change)
+    service = await cluster.find("service", object_id)
+    current = await restarts.tasks_to_replace(cluster.list, service)
+    if current is None:
+        await _update(cluster, object_id, change)
+    elif not current:
+        raise HttpError(409, "no replica is running: roll back the service, or deploy it again")
+    else:
+        await cluster.replace_tasks(current)
 
 
 async def _stop(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> None:

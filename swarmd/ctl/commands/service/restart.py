@@ -1,5 +1,6 @@
 """The `swarmctl service restart` command."""
 
+import functools
 from collections.abc import Sequence
 from typing import Final
 
@@ -7,20 +8,18 @@ import click
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.lifecycle import dependencies
-from swarmd.api.protos.maintenance_pb2 import ReplaceTasksRequest
+from swarmd.api.releases import payload_versions
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client import maintenance, replicas
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.resolve import list_named, list_tasks
+from swarmd.ctl.client.resolve import list_all
 from swarmd.ctl.client.updating import update_service
 from swarmd.ctl.commands.service.flags.definitions import wait_options
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.rollout import moves
 from swarmd.ctl.rollout.converge import converge
 from swarmd.errors import FailedPreconditionError
-
-_TASKS_PER_CALL: Final = 100
+from swarmd.rpc import restarts
 
 all_at_once_option: Final = click.option(
     "--all-at-once",
@@ -92,34 +91,27 @@ async def wait_restarted(
 async def restart_service(
     control: Control, service: api.Service, *, all_at_once: bool
 ) -> list[api.Task]:
-    """Restart a service. If an update would wait for a migration, replace and return its tasks."""
-    if not services.is_job(service) and await _awaits_migration(control, service):
-        current = list(filter(tasks.is_wanted, await list_tasks(control, service_ids=[service.id])))
-        if any(task.spec != service.spec.task for task in current):
-            click.echo(
-                f"Warning: {service.spec.annotations.name} gets a rolling restart with its previous"
-                " release, because the new one waits for a migration",
-                err=True,
-            )
-            await _replace(control, current)
-            return current
-    await _force_update(control, service, all_at_once=all_at_once)
-    return []
-
-
-async def _awaits_migration(control: Control, service: api.Service) -> bool:
-    names = dependencies.awaited([service])
-    for job in (await list_named(control, "service", names)).values() if names else ():
-        job_tasks = await list_tasks(control, service_ids=[job.id])
-        if not dependencies.is_met(dependencies.Condition.COMPLETED, job, job_tasks):
-            return True
-    return False
+    """Restart a service. If its latest release is held back, replace and return its tasks."""
+    current = await restarts.tasks_to_replace(functools.partial(list_all, control), service)
+    if current is None:
+        await _force_update(control, service, all_at_once=all_at_once)
+        return []
+    name = service.spec.annotations.name
+    effect = "gets a rolling restart of its running replicas, which keep their release"
+    click.echo(
+        f"Warning: {name} {effect if current else 'has no running replica to restart'}: its latest"
+        " update has failed or waits for a migration",
+        err=True,
+    )
+    for warning in payload_versions.held_warnings(service, (task.spec for task in current)):
+        click.echo(f"Warning: {warning}", err=True)
+    await _replace(control, current)
+    return current
 
 
 async def _replace(control: Control, old_tasks: Sequence[api.Task]) -> None:
-    for start in range(0, len(old_tasks), _TASKS_PER_CALL):
-        task_ids = [task.id for task in old_tasks[start : start + _TASKS_PER_CALL]]
-        await maintenance.call(control, "ReplaceTasks", ReplaceTasksRequest(task_ids=task_ids))
+    for request in restarts.requests(old_tasks):
+        await maintenance.call(control, "ReplaceTasks", request)
 
 
 async def _force_update(control: Control, service: api.Service, *, all_at_once: bool) -> None:

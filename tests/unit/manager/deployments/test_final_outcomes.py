@@ -6,6 +6,7 @@ from swarmd.api import labels, services
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment, RejectDeploymentRequest
 from swarmd.errors import InvalidArgumentError
+from swarmd.rpc import restarts
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import AFTER_MIGRATION, member, migration, release
 from tests.unit.manager.history.releases import client, version_of
@@ -103,6 +104,20 @@ async def test_update_that_has_reached_every_replica_can_still_roll_itself_back(
     await plane.crash(plane.service())
     await plane.wait(20)
     assert services.rollback_ended(plane.service())
+
+
+async def test_restart_leaves_out_the_replica_that_crashes_with_the_failed_release(plane):
+    async def list_tasks(*_, **__):
+        return plane.store.view().tasks.find()
+
+    await plane.run(member("web", 1, replicas=2))
+    plane.broken.add(("web", 2))
+    await plane.run(member("web", 2, replicas=2))
+    plane.broken.clear()
+    await plane.wait(20)
+    assert [1, 2] == sorted(plane.versions())
+    (task,) = await restarts.tasks_to_replace(list_tasks, plane.service())
+    assert 1 == version_of(task.spec)
 
 
 async def reject(plane):

@@ -57,9 +57,11 @@ async def test_rollback_lets_the_migration_of_an_earlier_deployment_finish(plane
 async def test_rotation_does_not_wait_for_a_migration_that_cannot_finish(plane, cause):
     web = with_secret(member("web", 1, AFTER_MIGRATION), await plane.add_secret("key"))
     await plane.run(migration(1), web)
-    (plane.broken if cause == "failed" else plane.slow).add(("migrate", 2))
+    plane.slow.add(("migrate", 2))
     await plane.apply(stopping.stopped(migration(2)) if cause == "stopped" else migration(2))
     deployment = await plane.begin(action=Deployment.UPDATE_SECRET, subject="key", data=b"two")
+    if cause == "failed":
+        await plane.report(plane.running(plane.service("migrate"))[0], State.FAILED)
     deployment = await plane.finish(deployment, 620)
     failure = "web: no progress for 10 minutes: waits until migrate has completed"
     expected = (Deployment.RUNNING, "") if cause == "slow" else (Deployment.FAILED, failure)

@@ -8,9 +8,11 @@ from swarmd import api
 from swarmd.api import labels
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import GetSecretMatchRequest
-from swarmd.api.releases import revisions
+from swarmd.api.releases import reports, revisions
+from swarmd.errors import FailedPreconditionError
+from swarmd.store.redaction import redact
 from tests.unit.manager.control_plane import State
-from tests.unit.manager.deployments.stacks import member, with_secret
+from tests.unit.manager.deployments.stacks import member, migration, release, report, with_secret
 from tests.unit.manager.history.releases import client
 
 
@@ -91,3 +93,61 @@ async def test_deliberate_returns_are_named(plane, key):
     await rotate(plane)
     assert "from secret key.2 to key" in revisions.rollback_warnings(plane.service())[0]
     assert "value of a superseded version" in (await rotate(plane, b"one")).warnings[0]
+
+
+def shop(version, secret):
+    job, web = release(version, replicas=1)
+    return job, with_secret(web, secret)
+
+
+@pytest.mark.parametrize("failure", ["migration", "timeout", "drops the secret"])
+async def test_rotation_is_refused_until_a_failed_release_is_rolled_back(plane, key, failure):
+    await plane.run(*shop(2, key))
+    (plane.slow if failure == "timeout" else plane.broken).add(("migrate", 3))
+    specs = release(3, replicas=1) if failure == "drops the secret" else shop(3, key)
+    await plane.run(*specs, timeout_seconds=6)
+    for task in plane.running(plane.service("migrate")):
+        await plane.report(task, State.COMPLETE)
+    with pytest.raises(FailedPreconditionError, match="`swarmctl stack rollback shop`"):
+        await rotate(plane)
+    await plane.run(action=Deployment.ROLLBACK)
+    await rotate(plane)
+    assert (2, "key.2") == live(plane)
+
+
+async def test_rotation_can_complete_a_failed_rotation_of_another_secret(plane, key):
+    spec, cert = with_secret(member("web", 2), key), await create(plane, "cert", b"one")
+    file = {"name": "cert", "uid": "0", "gid": "0"}
+    spec.task.container.secrets.add(secret_id=cert.id, secret_name="cert", file=file)
+    await plane.run(spec)
+    plane.broken.add(("web", 2))
+    failed = await plane.run(action=Deployment.UPDATE_SECRET, subject="cert", data=b"two")
+    plane.broken.clear()
+    assert (Deployment.FAILED, Deployment.SUCCEEDED) == (failed.state, (await rotate(plane)).state)
+
+
+async def test_rotation_is_refused_if_a_schedule_would_keep_the_old_secret(plane, key):
+    await plane.run(migration(1), with_secret(report(1), key))
+    plane.broken.add(("migrate", 1))
+    again = migration(1)
+    again.task.force_update = 1
+    await plane.run(again, with_secret(report(1), key))
+    with pytest.raises(FailedPreconditionError, match="`swarmctl service run migrate`"):
+        await rotate(plane)
+
+
+async def test_rotation_that_fails_its_migration_names_the_secret_that_stays(plane, key):
+    await plane.run(*(with_secret(spec, key) for spec in (*release(2), report(2))))
+    plane.broken.add(("migrate", 2))
+    warnings = "".join((await rotate(plane)).warnings)
+    for name in ("web", "report"):
+        assert f"{name} keeps secret key, which is superseded by key.2" in warnings
+    assert "superseded by key.2" in reports.describe_pause(plane.service(), plane.service())
+
+
+async def test_retired_values_are_salted_and_redacted(plane, key):
+    for _ in range(2):
+        await rotate(plane, b"one")
+    (history,) = plane.store.view().stack_histories.find()
+    assert 2 == len({mark[-32:] for mark in history.retired_secrets})
+    assert not redact(history).retired_secrets
