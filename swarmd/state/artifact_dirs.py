@@ -28,6 +28,8 @@ class ArtifactDirs:
         self.releases = self.root / "releases"
         self.current = self.root / "current"
         self.data = self.root / "data"
+        self.data_mounts = state / "worker" / "data-mounts-v1"
+        """For each data directory on a separate disk, a file with the disk's mount point."""
         self.uploads = state / "uploads" / "v1"
         """A manager's uploads, named after their digests. The last component is the format."""
 

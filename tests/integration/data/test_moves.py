@@ -283,3 +283,34 @@ def test_sandboxed_job_uses_the_data_of_a_sandboxed_service(one, two):
     )
 
     wait_starts(two, "boxed", "two", "job")
+
+
+def test_replica_does_not_start_empty_without_its_disk(one):
+    with tmpfs_mounts() as tmpfs:
+        disk, path = tmpfs("size=1m,mode=755"), directory(one, "absent")
+        path.parent.parent.mkdir(parents=True, exist_ok=True)
+        path.parent.symlink_to(disk)
+        create(one, "absent", on="one")
+        ctl(one, "service", "stop", "absent")
+    disk.mkdir(0o755)
+    try:
+        ctl(one, "service", "start", "--detach", "absent")
+
+        wait_error(one, "absent", f"{disk}, which is not mounted")
+        assert not path.exists()
+
+        ctl(one, "service", "stop", "absent")
+        ctl(one, "data", "move", "--empty", "absent.1", "one")
+        ctl(one, "service", "start", "--detach", "absent")
+        wait_starts(one, "absent", "one")
+    finally:
+        shutil.rmtree(disk)
+
+
+def test_global_service_has_a_directory_on_each_node(one, two):
+    create(one, "each", "--mode=global")
+
+    wait(lambda: listed(one, "each") == {"one": "current", "two": "current"})
+
+    assert "is global" in refusal(one, "data", "move", "each.0", "two")
+    assert "service stop each" in refusal(one, "data", "rm", "each.0", "two")

@@ -73,6 +73,16 @@ def test_replica_returns_to_its_volume(cluster, tmp_path):
     ctl(manager, "node", "activate", "two")
     assert [b"row"] == files()
 
+    job = ("--name=backup", "--mode=replicated-job", "--restart-condition=none", "--data-from=db")
+    ctl(manager, "service", "create", *job, flags[1], IMAGE, "ls", "/data/row")
+    ctl(manager, "service", "rm", "backup", "db")
+    wait(lambda: not manager.tasks(), "the removal", SECONDS)
+    ctl(manager, "node", "pause", "two")
+    ctl(manager, "service", "create", "--detach", *flags, IMAGE, "sleep", "1000")
+    wait(is_waiting, "the new service to wait for the volume", SECONDS)
+    ctl(manager, "node", "activate", "two")
+    assert [b"row"] == files()
+
     notice = "its data (rows) stays behind on two"
     assert notice not in ctl(manager, "explain", "db")
     assert notice in ctl(manager, "plan", "--drain", "two")

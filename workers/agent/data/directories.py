@@ -14,7 +14,7 @@ from typing import Final
 
 from swarmd.api.runtime import replica_data
 from swarmd.state.artifact_dirs import ArtifactDirs, make_traversable
-from swarmd.state.state_dir import PRIVATE_DIR, PRIVATE_FILE, fsync_path
+from swarmd.state.state_dir import PRIVATE_DIR, PRIVATE_FILE, fsync_path, replace_file
 from swarmd.system.trees import remove_tree
 
 _LOST_AND_FOUND: Final = "lost+found"
@@ -30,6 +30,7 @@ class Directory:
         self.stale = self.path.with_suffix(".stale")
         self.partial = self.path.with_suffix(".partial")
         self._dirs = dirs
+        self._mount = dirs.data_mounts / replica
 
     def has_data(self) -> bool:
         return not self.partial.exists() and self._has_entries()
@@ -49,7 +50,28 @@ class Directory:
                 f" data with `swarmctl data ls`, then run `swarmctl data move --no-copy"
                 f" {self.replica} NODE`"
             )
+        if not self._has_entries() and (mount := self._recorded_mount()) and not mount.is_mount():
+            return (
+                f"the data of {self.replica} is on {mount}, which is not mounted: mount it, or to"
+                " start without it, stop the service and run `swarmctl data move --empty"
+                f" {self.replica} NODE`"
+            )
         return ""
+
+    def record_mount(self) -> None:
+        """Remember a separate disk, so that the replica does not start empty without it."""
+        path = self.path.resolve()
+        mount = next(filter(Path.is_mount, (path, *path.parents)))
+        separate = None if self._mount.is_relative_to(mount) else mount
+        with contextlib.suppress(OSError):  # A task must start even if the state's disk is full.
+            if separate != self._recorded_mount():
+                self._mount.unlink(missing_ok=True)
+                if separate:
+                    self._mount.parent.mkdir(PRIVATE_DIR, exist_ok=True)
+                    replace_file(self._mount, os.fsencode(separate))
+
+    def _recorded_mount(self) -> Path | None:
+        return Path(os.fsdecode(self._mount.read_bytes())) if self._mount.exists() else None
 
     def free_bytes(self) -> int:
         usage = os.statvfs(next(filter(Path.exists, (self.path, *self.path.parents))))
@@ -63,6 +85,7 @@ class Directory:
         self.path.resolve().mkdir(PRIVATE_DIR, exist_ok=True)
         os.chown(self.path, os.getuid(), os.getgid())
         self.path.chmod(PRIVATE_DIR)
+        self.record_mount()
         self.unmark(self.stale)
 
     def mark(self, marker: Path) -> None:
@@ -82,6 +105,7 @@ class Directory:
             raise OSError(errno.ENOTEMPTY, "some files are left; check for mounts, and try again")
         self.unmark(self.stale)
         self.unmark(self.partial)
+        self.record_mount()
 
     def discard_partial(self) -> None:
         if self.partial.exists():

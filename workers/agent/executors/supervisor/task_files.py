@@ -158,6 +158,7 @@ class TaskFiles:
             if options.of_task(self._task).data_from and not data.is_new():
                 return
             make_traversable(data.path.parent)
+            data.record_mount()
             path = os.path.realpath(data.path)
         directories.provide("data-directory", path, owner, PRIVATE_DIR)
 
