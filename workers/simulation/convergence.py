@@ -184,6 +184,9 @@ def _check_job(
     completed = {task.slot for task in current if task.status.state == model.COMPLETE}
     abandoned = {task.slot for task in current if _may_be_final(service, task)} - completed
     waiting = {task.slot for task in current if _is_blocked(cluster, task)}
+    if _has_unmet_dependency(cluster, service):
+        # A task that ends while it waits for a dependency is replaced once that is met.
+        waiting |= {task.slot for task in current if task.desired_state == model.READY} - abandoned
     is_saturated = spec.max_concurrent <= len(waiting)
     accounted = len(completed) + len(abandoned) + len(waiting)
     if accounted < spec.total_completions and not is_saturated:

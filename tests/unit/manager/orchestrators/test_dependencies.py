@@ -176,3 +176,20 @@ async def test_task_starts_when_dependency_label_is_removed():
         assert [] == cluster.running(web)
         await cluster.change(web, lambda updated: updated.spec.annotations.labels.clear())
         assert 1 == len(cluster.running(web))
+
+
+@pytest.mark.parametrize("state", [State.ORPHANED, State.REJECTED])
+async def test_job_task_that_ends_while_it_waits_is_replaced_once_the_condition_is_met(state):
+    async with Cluster() as cluster:
+        cluster.behaviour = states_by_service(db=State.STARTING)
+        load = job("load", total=2)
+        load.spec.annotations.labels["swarmd.depends-on"] = "db=healthy"
+        load.spec.task.restart.condition = api.RestartPolicy.ON_FAILURE
+        await cluster.create(service("db"), load)
+        await cluster.start_leader()
+        await cluster.report(cluster.tasks(load)[0], state)
+        await cluster.advance(60)
+        assert [state, State.READY] == [task.status.state for task in cluster.tasks(load)]
+        cluster.behaviour = states_by_service(load=State.COMPLETE)
+        await cluster.advance(60)
+        assert [State.COMPLETE] * 2 == [task.status.state for task in cluster.desired(load)]
