@@ -372,7 +372,7 @@ class WriteTx(ReadTx):
         outdated = kinds.unaware(kind, managers)
         if outdated:
             hosts = ", ".join(sorted(node.description.hostname or node.id for node in outdated))
-            name = kind.replace(".", "'s ")
+            name = "data inventory" if kind == "data" else kind.replace(".", "'s ")
             raise FailedPreconditionError(
                 f"a {name} needs swarmd {kinds.SINCE[kind]} on every manager: upgrade {hosts}"
             )
