@@ -11,6 +11,7 @@ from functools import partial
 
 from swarmd.api import tasks
 from swarmd.api.runtime import replica_data
+from swarmd.api.settings import options
 from swarmd.state.artifact_dirs import ArtifactDirs
 from workers.agent.data.directories import Directory
 from workers.simulation import coverage
@@ -91,8 +92,9 @@ class DataChecks:
         )
 
     def _write(self, host: Host, process: Process) -> None:
-        if not (replica := replica_data.used_by(process.task)):
+        if not options.of_task(process.task).data_directory:
             return
+        replica = replica_data.name_of(process.task)
         path = _directory(host, replica).path
         if process.is_running:
             self._check_start(host, replica, f"{process} starts on {host.name}")

@@ -4,7 +4,7 @@ from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import stopping
+from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.releases import canaries
 from swarmd.api.settings.options import Scope
 from workers.manager.placement.dirty import is_dirty
@@ -83,7 +83,17 @@ def check_start(cluster: ClusterModel, task: api.Task) -> Violations:
     started = api.ServiceSpec(annotations=task.service_annotations, task=task.spec)
     current = api.ServiceSpec(annotations=service.spec.annotations, task=service.spec.task)
     is_stale = _definition(started, Scope.PROCESS) != _definition(current, Scope.PROCESS)
-    if coverage.applies("run-spec", {"retry": is_retry}) and is_stale:
+    newest = api.Task(
+        service_id=service.id, spec=current.task, service_annotations=current.annotations
+    )
+    is_fallback = any(
+        cluster.was_migrated(task, name) and not cluster.was_migrated(newest, name)
+        for name in dependencies.awaited([service])
+    )
+    if (
+        coverage.applies("run-spec", {"retry": is_retry, "spec is not migrated": is_fallback})
+        and is_stale
+    ):
         yield "run-spec", f"{describe_task(task)} starts with an earlier spec"
 
 

@@ -96,6 +96,7 @@ def test_every_service_option_has_a_flag(swarm: Swarm):
     for name in ("db", "migrate", "web"):
         swarm(f"docker service create --name {name} --schedule @daily host true")
     swarm("docker service create --name plain host true")
+    swarm("docker service create --name job --mode replicated-job --detach host true")
     resolved_by_client = ("artifact", "artifact_secret")  # see test_artifacts.py
     stored_as_given = [item for item in OPTIONS.values() if item.name not in resolved_by_client]
     for option in stored_as_given:
@@ -103,8 +104,10 @@ def test_every_service_option_has_a_flag(swarm: Swarm):
         value = option.example == switch[True] if switch else shlex.quote(option.example)
         # These options conflict with a schedule, a node-loss policy or another health check.
         name = "plain" if option.name in ("node_loss_delay", "run_at_boot", "health_tcp") else "web"
+        name = "job" if option.name in ("data_from", "skip_on_rollback") else name
         swarm(f"docker service update {option.flag}={value} {name}")
     labels = {**swarm.inspect("web")["Spec.Labels"], **swarm.inspect("plain")["Spec.Labels"]}
+    labels |= swarm.inspect("job")["Spec.Labels"]
     assert {option.label: option.example for option in stored_as_given} == labels
 
 

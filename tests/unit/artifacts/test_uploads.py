@@ -133,7 +133,7 @@ async def test_warning_about_an_unreachable_manager_waits_a_minute(uploads, stor
         raise UnavailableError("down")
 
     def warnings():
-        state = ClusterState(2, clock.now(), None, None, uploads_at_risk=server.survey.at_risk)
+        state = ClusterState(clock.now(), None, None, uploads_at_risk=server.survey.at_risk)
         return [warning.sentence for warning in build_warnings(state, clock.now())]
 
     clock = FakeClock()

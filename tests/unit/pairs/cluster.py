@@ -64,7 +64,7 @@ class Cluster(Scenario):
         return record
 
     async def _create_prerequisites(self):
-        if self.option.name == "depends_on":
+        if self.option.name in ("depends_on", "data_from"):
             db = {"annotations": {"name": "db"}, "replicated": {"replicas": 1}}
             await self.create(api.ServiceSpec(**db, task=HOST_TASK))
         elif self.option.name in ("artifact_secret", "artifact_setup_secrets"):

@@ -16,6 +16,10 @@ REPLICAS = 3
 SECRET = OPTIONS["artifact_secret"].example
 
 
+def needs_job(option):
+    return option.scope is Scope.SCHEDULE or option.name == "data_from"
+
+
 def set_option(spec, option):
     options.set_option(spec, option, _VALUES.get(option.name, option.example))
     targets = {"artifact_secret": option.label, "artifact_setup_secrets": option.example}
@@ -31,7 +35,7 @@ def spec_without(option):
     container.image = "app" if option.name in _NEEDS_CONTAINER else "host"
     container.command.append("serve")
     container.env.append("RELEASE=1")
-    if option.scope is Scope.SCHEDULE:
+    if needs_job(option):
         spec.replicated_job.total_completions = spec.replicated_job.max_concurrent = 1
         spec.task.restart.condition = api.RestartPolicy.NONE
         options.set_option(spec, OPTIONS["schedule"], "*/20 * * * * *")
@@ -44,6 +48,8 @@ def spec_without(option):
         container.user = "nobody"
     if option.name == "listen":
         spec.endpoint.ports.add(published_port=8080, target_port=80)
+    if option.name == "node_loss_lease":
+        set_option(spec, OPTIONS["node_loss"])
     required = option
     while required.requires:
         required = OPTIONS[required.requires]

@@ -15,7 +15,7 @@ from swarmd.api.lifecycle import dependencies
 from swarmd.api.lifecycle.stopping import started, stopped
 from swarmd.api.releases import canaries
 from swarmd.api.settings import options, service_warnings
-from swarmd.api.settings.options import OPTIONS, Scope
+from swarmd.api.settings.options import OPTIONS
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from tests.unit.pairs import samples
 from tests.unit.pairs.cluster import HOST_TASK, Cluster, release_of, to_release
@@ -33,7 +33,8 @@ FEATURES = (
     "node_loss",
     "leader_change",
 )
-PAIRS = [(name, feature) for name in OPTIONS for feature in FEATURES]
+# No script has a job without a schedule. The tests of migrations cover that option.
+PAIRS = [(name, feature) for name in OPTIONS if name != "skip_on_rollback" for feature in FEATURES]
 SAMPLE = PAIRS[::5]  # for CI: each option with one or two features, in rotation
 RUN_SECONDS = 22  # every schedule is due within this time
 
@@ -61,7 +62,7 @@ def test_remaining_pair(name, feature):
 
 def run_pair(name, feature):
     option = OPTIONS[name]
-    scripts = JobScripts if option.scope is Scope.SCHEDULE else ServiceScripts
+    scripts = JobScripts if samples.needs_job(option) else ServiceScripts
     cluster = Cluster(option, lambda cluster: getattr(scripts(cluster), feature)())
     assert cluster.run().violation is None
 
@@ -272,12 +273,12 @@ class JobScripts(Scripts):
         cluster = self.cluster
         await self.fail_migration()
         await cluster.update(to_release("2"))
-        await cluster.until(lambda: runs.is_running(cluster.web))
+        assert "1" == release_of(await self.next_run())
         await cluster.update(cluster.set_option, to_release("3"))
-        await self.expect(None)
+        await self.expect("1")
         await cluster.update(to_release("3"), name="migrate")
-        await cluster.until(cluster.running)
-        assert ["3"] == cluster.releases()
+        await cluster.settle()
+        await self.expect("3")
 
     async def paused_update(self):
         """The counterpart of a paused update is a failed run."""

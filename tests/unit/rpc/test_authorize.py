@@ -151,6 +151,7 @@ def test_workers_can_call_only_agent_methods():
     assert allowed == {
         "Artifacts": "Download",
         "ArtifactRetention": "ListRetained",
+        "Data": "ReportData",
         "Discovery": "Follow",
         "Dispatcher": "Assignments Heartbeat Session Tasks UpdateTaskStatus UpdateVolumeStatus",
         "LogBroker": "ListenSubscriptions PublishLogs",

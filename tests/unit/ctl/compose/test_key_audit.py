@@ -150,7 +150,11 @@ def test_every_service_option_has_a_key():
     examples["artifact"] = "/srv/app"  # a relative path would be resolved
     web = {"image": "host", "deploy": {"mode": "global-job"}, "x-swarmd": examples}
     secrets = {examples["artifact_secret"]: {"external": True}}
-    spec = stack(json.dumps({"services": {"web": web}, "secrets": secrets})).services["st_web"]
+    with pytest.raises(ComposeError, match="data_from: db is not a service of this file"):
+        stack(json.dumps({"services": {"web": web}, "secrets": secrets}))
+    services = {"web": web, "db": {"image": "postgres"}}
+    spec = stack(json.dumps({"services": services, "secrets": secrets})).services["st_web"]
+    examples["data_from"] = "st_db.1"
     assert examples == {name: spec.annotations.labels[OPTIONS[name].label] for name in OPTIONS}
 
 
