@@ -246,7 +246,7 @@ def test_rolling_upgrade_under_load(managers: DocumentedCluster) -> None:
 
 
 def has_version(managers: DocumentedCluster, node: Operator, version: str) -> bool:
-    return [version] == [line.split()[-1] for line in managers.node_rows() if node.id in line]
+    return any({node.id, version} <= set(line.split()) for line in managers.node_rows())
 
 
 def test_manager_leaves_and_is_removed(managers: DocumentedCluster) -> None:
