@@ -131,7 +131,7 @@ def test_step_8_rolls_back_a_broken_release(cloud, node1):
     status, output = node1.run(f"cd shop; {deploy}")
     assert (status, "AttributeError" in output) == (1, True), output
     assert releases(cloud) == {2}
-    assert '{"release":2,"schema":"2","shipped":"1"}' in node1.check(roll_back)
+    assert '{"release":2,"schema":"3","shipped":"1"}' in node1.check(roll_back)
 
 
 def test_upgrade_keeps_tasks(servers):

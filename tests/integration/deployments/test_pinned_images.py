@@ -93,16 +93,17 @@ def test_tag_is_resolved_again_only_with_image_flag(node: RealNode, registry: Ap
 def test_stack_deploy_updates_only_if_digest_changed(
     node: RealNode, registry: AppRegistry, tmp_path: Path
 ):
-    (tmp_path / "c.yml").write_text(f"services: {{web: {{image: '{registry.app}'}}}}")
+    # No node runs containers. With a replica, the deployment would fail and stop the service.
+    web = f"{{image: '{registry.app}', deploy: {{replicas: 0}}}}"
+    (tmp_path / "c.yml").write_text(f"services: {{web: {web}}}")
     deploy = ("stack", "deploy", "--detach", "-c", str(tmp_path / "c.yml"))
 
     def redeploy(*flags):
-        return ctl(node, *deploy, "--timeout=100ms", "--lock-timeout=60", *flags)
+        return ctl(node, *deploy, "--lock-timeout=60", *flags)
 
     old = registry.push(OLD)
     ctl(node, *deploy, "st")
     assert old == service_image(node, "st_web")
-    # No node runs containers, so the first deployment is blocked and yields to this one.
     assert redeploy("st").stdout.startswith("Unchanged service st_web ")
     new = registry.push(NEW)
     for mode in ("changed", "never"):
