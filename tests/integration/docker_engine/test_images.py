@@ -14,7 +14,8 @@ from workers.agent.executors.docker import pulled_images
 
 pytestmark = pytest.mark.timeout(240)
 
-CASES = ["own", "digest", "two tags", "retained", "pulled before", "tagged", "container", "base"]
+REMOVED = ["own", "digest", "two tags"]
+CASES = [*REMOVED, "retained", "pulled before", "tagged", "renamed", "container", "base"]
 
 
 @pytest.mark.parametrize(("port", "case"), list(enumerate(CASES, 5100)))
@@ -31,6 +32,9 @@ async def test_only_own_unused_images_are_removed(dockerd, state_dir, monkeypatc
         image_id = client.inspect_image(image)["Id"]
         if case == "tagged":
             client.tag(image, "mine")
+        elif case == "renamed":
+            client.tag(image, "renamed")
+            client.remove_image(image)
         elif case == "container":
             client.create_container(image)
         elif case == "base":
@@ -44,7 +48,7 @@ async def test_only_own_unused_images_are_removed(dockerd, state_dir, monkeypatc
             assert image_id in client.images(quiet=True)
             monkeypatch.setattr(pulled_images, "GRACE_SECONDS", 0)
             await engine.executor.images.remove_unused(find_unused)
-        assert (case in CASES[:3]) == (image_id not in client.images(quiet=True))
+        assert (case in REMOVED) == (image_id not in client.images(quiet=True))
 
 
 def test_mistyped_image_and_a_full_disk():
