@@ -115,9 +115,10 @@ def _check_breakers(objects: Objects) -> Iterator[str]:
 
 
 def _check_pins(objects: Objects) -> Iterator[str]:
-    # A pin to a removed node is valid: the replica waits until it is unpinned.
+    # A pin to a removed node is valid: the replica waits until it is unpinned. One with local data
+    # outlives its service.
     for pin in objects["pin"].values():
-        if pin.service_id not in objects["service"]:
+        if pin.service_id not in objects["service"] and not pin.local_data:
             yield f"pin {pin.id} belongs to a service that does not exist"
 
 

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -9,6 +10,8 @@ import sys
 import pytest
 
 from swarmd.api import conditions
+from swarmd.security import key_file
+from swarmd.state.state_dir import StateDir
 from tests.support.cluster import RealNode, wait
 from tests.support.networks import NetNode, lan
 from tests.support.paths import ROOT
@@ -82,6 +85,28 @@ def test_tasks_restart_without_quorum_after_crash_or_reboot(tmp_path):
 
         managers.wait_healthy()
         wait(lambda: survivor.task_processes().keys() <= set(survivor.running().values()))
+
+
+@pytest.mark.skipif(bool(skip_reason()), reason=skip_reason() or "")
+def test_locked_manager_without_quorum_starts_its_tasks_once_unlocked(tmp_path):
+    with manager_cluster(2) as managers:
+        survivor, other = managers.nodes
+        (secret := tmp_path / "secret").write_text("password")
+        assert survivor.ctl("secret", "create", "key", str(secret)).returncode == 0
+        service = create(survivor, "--mode=global", "--secret=key", "host", "sleep", "1000")
+        survivor.wait_running(service, 2)
+        assert survivor.ctl("cluster", "update", "--autolock").returncode == 0
+        key = re.search(r"SWMKEY-\S+", survivor.ctl("cluster", "unlock-key").stdout)[0]
+        wait(lambda: key_file.is_encrypted(StateDir(survivor.state_dir).node_key), "the lock")
+        other.kill_all()
+        survivor.kill_all()
+
+        survivor.spawn()
+        wait(lambda: "swarmd unlock" in survivor.ctl("node", "ls").stderr, "the locked node")
+        assert survivor.task_processes() == {}
+        assert survivor.swarmd("unlock", stdin=key).returncode == 0
+
+        wait(survivor.task_processes, "the task to resume")
 
 
 def test_previous_release_accepts_local_restarts_and_shutdowns(tmp_path):

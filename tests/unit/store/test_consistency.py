@@ -115,3 +115,7 @@ def test_pin_needs_its_service_but_not_its_node() -> None:
     pin = Pin(id="db-1", service_id=service.id, node_id="removed")
     assert check(service, pin) == []
     assert check(pin) == ["pin db-1 belongs to a service that does not exist"]
+
+
+def test_pin_with_local_data_may_outlive_its_service() -> None:
+    assert check(Pin(id="db-1", service_id="removed", local_data=["rows"])) == []
