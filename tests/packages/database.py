@@ -112,7 +112,8 @@ def test_partition_during_a_migration(cloud, servers):
 
     shop.write_release(servers[0].tree / "app", 3)
     servers[0].check(DEPLOY.replace("deploy", "deploy --detach"))
-    wait(migrating, "the migration")
+    # Alembic exits if the partition begins before it has connected to the database.
+    wait(lambda: any(s.run(shop.IS_AT_GATE)[0] == 0 for s in servers), "the migration")
     (isolated,) = migrating()
     name, other = isolated.tree.name, next(s for s in servers if s is not isolated)
     assert name in placement(other, "shop_web")
@@ -120,7 +121,7 @@ def test_partition_during_a_migration(cloud, servers):
     with cloud.disconnected(isolated):
         other.wait(f"swarmctl node ls | grep '{name} .*Down'")
         wait(lambda: name not in placement(other, "shop_web"), "the replacement of other tasks")
-        assert migrating() == [isolated]
+        assert migrating() == [isolated], isolated.run("journalctl -n 10 -u swarmd")[1]
     for server in servers:
         server.wait(HAS_THREE_MANAGERS)
         server.check(f"touch {shop.GATE}")

@@ -3,7 +3,8 @@
 from pathlib import Path
 
 GATE = "/srv/finish-migration"
-"""Migration 3 waits until this file exists on its host."""
+"""Migration 3 waits, inside its transaction, until this file exists on its host."""
+IS_AT_GATE = f"pgrep -f 'unti[l] .*{GATE}'"
 _ENV = """
 import sqlalchemy
 from alembic import context
@@ -15,7 +16,7 @@ with sqlalchemy.create_engine("postgresql://").begin() as connection:
 _MIGRATIONS = (
     'op.execute("CREATE TABLE orders (id integer PRIMARY KEY)")',
     'op.execute("ALTER TABLE orders ADD note text")',
-    f"""while not os.path.exists("{GATE}"): time.sleep(0.1)
+    f"""os.system("until [ -e {GATE} ]; do sleep 0.1; done")
     op.execute("ALTER TABLE orders ADD price integer")""",
 )
 _APP = """
@@ -41,6 +42,6 @@ def write_release(directory: Path, release: int, *, is_broken: bool = False) -> 
     for number, body in enumerate(_MIGRATIONS[:release], 1):
         previous = str(number - 1) if number > 1 else None
         (directory / f"db/versions/r{number}.py").write_text(
-            f"import os, time\nfrom alembic import op\nrevision = '{number}'\n"
+            f"import os\nfrom alembic import op\nrevision = '{number}'\n"
             f"down_revision = {previous!r}\ndef upgrade():\n    {body}\n"
         )
