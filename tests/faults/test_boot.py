@@ -5,6 +5,7 @@ import signal
 import subprocess
 import uuid
 
+import psutil
 import pytest
 
 from tests.support.cluster import wait
@@ -56,8 +57,9 @@ def test_programs_return_after_a_boot_and_on_request(tmp_path):
             return result.stdout + result.stderr
 
         def crash():
-            wait(node.running, "web to run")
-            (pid,) = node.running().values()
+            web = ctl("service", "inspect", "--format={{.ID}}", "app_web").strip()
+            (pid,) = node.wait_running(web, 1).values()
+            wait(lambda: psutil.Process(pid).name() == "sleep", "web to write its line")
             os.kill(pid, signal.SIGKILL)
             wait(lambda: not node.running(), "the crash")
 
