@@ -61,6 +61,9 @@ SINCE: Final[dict[str, str]] = {
     "service.lifecycle": "0.5.0",
     "service.migration": "0.5.0",
     "service.health": "0.5.0",
+    "service.private-network": "0.5.0",
+    "service.artifact-writable": "0.5.0",
+    "grant.limits": "0.5.0",
 }
 """The first release that can read each kind of object, by the kind's name in the store."""
 

@@ -181,6 +181,13 @@ def _exit_codes(text: str) -> frozenset[int]:
         raise ValueError("must be a list of exit codes from 0 to 255, such as 0,2") from error
 
 
+def _ports(text: str) -> frozenset[int]:
+    try:
+        return frozenset(map(integer(1, 65535).parse, _items(text)))
+    except ValueError as error:
+        raise ValueError("must be a list of ports from 1 to 65535, such as 25,5432") from error
+
+
 def _relative_paths(text: str) -> tuple[str, ...]:
     paths = tuple(path.rstrip("/") for path in _items(text))
     for path in paths:
@@ -259,6 +266,7 @@ BYTES: Final = OptionType("SIZE", sizes.read_size)
 TIME_ZONE: Final = OptionType("ZONE", calendars.read_zone)
 NAMES: Final = OptionType("NAME", _names, is_list=True)
 EXIT_CODES: Final = OptionType("CODE", _exit_codes, is_list=True)
+PORTS: Final = OptionType("PORT", _ports, is_list=True)
 RELATIVE_PATHS: Final = OptionType("NAME", _relative_paths, is_list=True)
 FILES: Final = OptionType("[-]PATH", _files, is_list=True)
 SUBPATHS: Final = OptionType("[-]PATH", _subpaths, is_list=True)

@@ -37,6 +37,7 @@ _ARTIFACTS: Final = "service.artifact"
 _SETUP: Final = "service.artifact-setup"
 _DIRECTORIES: Final = "service.directories"
 SANDBOX_FEATURE: Final = "service.sandbox"
+PRIVATE_NETWORK_FEATURE: Final = "service.private-network"
 LIFECYCLE_FEATURE: Final = "service.lifecycle"
 _HEALTH: Final = "service.health"
 _MAX_QUOTED_CHARS: Final = 200
@@ -359,6 +360,28 @@ class ServiceOptions:
         example="false",
         if_invalid=True,
     )
+    private_network: bool = _option(
+        "swarmd.private-network",
+        option_types.BOOLEAN,
+        Scope.PROCESS,
+        "Give each task its own addresses, ports and loopback interface, as a container has",
+        default="false",
+        example="true",
+        rejects_task=True,
+        if_invalid=True,
+        feature=PRIVATE_NETWORK_FEATURE,
+    )
+    host_port: frozenset[int] = _option(
+        "swarmd.host-port",
+        option_types.PORTS,
+        Scope.PROCESS,
+        "TCP ports of the node that a task with a private network can reach at localhost",
+        unset=frozenset(),
+        example="5432",
+        requires="private_network",
+        rejects_task=True,
+        feature=PRIVATE_NETWORK_FEATURE,
+    )
     auto_port: bool = _option(
         labels.PORT,
         option_types.AUTO,
@@ -385,6 +408,17 @@ class ServiceOptions:
         unset="",
         example="download-token",
         requires="artifact",
+    )
+    artifact_writable: tuple[str, ...] = _option(
+        "swarmd.artifact-writable",
+        option_types.RELATIVE_PATHS,
+        Scope.PROCESS,
+        "Directories inside the artifact that a task can write to",
+        unset=(),
+        example="tmp",
+        requires="artifact",
+        rejects_task=True,
+        feature="service.artifact-writable",
     )
     artifact_setup: str = _option(
         "swarmd.artifact-setup",
