@@ -61,6 +61,7 @@ SINCE: Final[dict[str, str]] = {
     "service.lifecycle": "0.5.0",
     "service.migration": "0.5.0",
     "service.health": "0.5.0",
+    "service.socket": "0.5.0",
     "service.private-network": "0.5.0",
     "service.artifact-writable": "0.5.0",
     "grant.limits": "0.5.0",

@@ -8,7 +8,7 @@ from typing import Final, Generic, TypeVar
 
 from swarmd.api import sizes, times
 from swarmd.api.jobs import calendars
-from swarmd.api.networking import listening
+from swarmd.api.networking import listening, sockets
 from swarmd.api.releases import artifact_sources
 from swarmd.api.runtime import signals
 
@@ -210,6 +210,12 @@ def _subpaths(text: str) -> tuple[str, ...]:
     return paths
 
 
+def _owner(text: str) -> tuple[str, str]:
+    if not (match := re.fullmatch(r"([-.\w@$]{0,255})(?::([-.\w@$]{1,255}))?", text)):
+        raise ValueError("must be USER, USER:GROUP or :GROUP")
+    return match[1], match[2] or ""
+
+
 def _check_port(text: str) -> int:
     try:
         return 0 if text == "auto" else integer(1, 65535).parse(text)
@@ -275,3 +281,5 @@ CHECK_PORT: Final = OptionType("PORT|auto", _check_port)
 CHECK_PATH: Final = OptionType("[PORT]/PATH", _check_path)
 HOST_HEADER: Final = OptionType("HOST", _host_header)
 BIND_ADDRESSES: Final = OptionType("PORT/PROTOCOL=ADDRESS", listening.parse, is_list=True)
+SOCKETS: Final = OptionType("IP:PORT|PATH", sockets.parse_list, is_list=True)
+OWNER: Final = OptionType("[USER][:GROUP]", _owner)

@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from swarmd import api, masking
 from swarmd.api import labels
-from swarmd.api.networking import listening
+from swarmd.api.networking import listening, sockets
 from swarmd.api.releases.artifact_sources import Source, is_inner_directory
 from swarmd.api.runtime import images
 from swarmd.api.settings import kinds, option_types
@@ -40,6 +40,7 @@ SANDBOX_FEATURE: Final = "service.sandbox"
 PRIVATE_NETWORK_FEATURE: Final = "service.private-network"
 LIFECYCLE_FEATURE: Final = "service.lifecycle"
 _HEALTH: Final = "service.health"
+_SOCKET: Final = "service.socket"
 _MAX_QUOTED_CHARS: Final = 200
 # The agent applies these to containers as well as host processes.
 _MONITORING: Final = ("restart_memory", "health_http", "health_tcp", "health_host", "health_action")
@@ -389,6 +390,49 @@ class ServiceOptions:
         "Give each task a free port in $PORT, so that a node can run several replicas",
         unset=False,
         example="auto",
+    )
+    socket: tuple[sockets.Address, ...] = _option(
+        "swarmd.socket",
+        option_types.SOCKETS,
+        Scope.PROCESS,
+        "Listening sockets that the node keeps open and passes to each task with LISTEN_FDS",
+        unset=(),
+        example="/run/shop/web.sock",
+        rejects_task=True,
+        feature=_SOCKET,
+    )
+    socket_owner: tuple[str, str] = _option(
+        "swarmd.socket-owner",
+        option_types.OWNER,
+        Scope.PROCESS,
+        "Owner and group of the Unix sockets, instead of the task's",
+        unset=("", ""),
+        example=":www-data",
+        requires="socket",
+        rejects_task=True,
+        feature=_SOCKET,
+    )
+    socket_mode: int = _option(
+        "swarmd.socket-mode",
+        option_types.octal(0o777),
+        Scope.PROCESS,
+        "Permissions of the Unix sockets; a client needs write permission",
+        default="660",
+        example="600",
+        requires="socket",
+        rejects_task=True,
+        feature=_SOCKET,
+    )
+    socket_stdin: bool = _option(
+        "swarmd.socket-stdin",
+        option_types.BOOLEAN,
+        Scope.PROCESS,
+        "Pass the only socket as standard input instead, as FastCGI programs expect",
+        default="false",
+        example="true",
+        requires="socket",
+        rejects_task=True,
+        feature=_SOCKET,
     )
     artifact: Source | None = _option(
         "swarmd.artifact",
