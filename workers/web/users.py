@@ -8,6 +8,7 @@ from typing import Any, Final, cast
 
 from grpc import aio
 
+from swarmd.api.grants import role_of
 from swarmd.api.protos.access_pb2 import (
     GetIdentityRequest,
     Grant,
@@ -95,7 +96,7 @@ async def identify(host: Host, uid: int) -> UserHost:
     identity = await call_with_retry(
         partial(access.GetIdentity, timeout=_RPC_TIMEOUT), GetIdentityRequest()
     )
-    roles = [grant.role for grant in identity.grants]
+    roles = [role_of(grant) for grant in identity.grants]
     user.highest_role = (
         Grant.ADMIN if identity.has_control_socket else max(roles, default=Grant.NONE)
     )

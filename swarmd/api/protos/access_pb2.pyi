@@ -67,6 +67,69 @@ class Grant(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class Limits(_message.Message):
+        """Further rules for a deployer. Stored since release 0.5.0."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        FORMAT_FIELD_NUMBER: _builtins.int
+        PRIVATE_NETWORK_FIELD_NUMBER: _builtins.int
+        HOST_PORTS_FIELD_NUMBER: _builtins.int
+        READ_ONLY_PATHS_FIELD_NUMBER: _builtins.int
+        WRITABLE_PATHS_FIELD_NUMBER: _builtins.int
+        NETWORKS_FIELD_NUMBER: _builtins.int
+        SECRETS_FIELD_NUMBER: _builtins.int
+        CONFIGS_FIELD_NUMBER: _builtins.int
+        MAX_MEMORY_BYTES_FIELD_NUMBER: _builtins.int
+        MAX_NANO_CPUS_FIELD_NUMBER: _builtins.int
+        MAX_REPLICAS_FIELD_NUMBER: _builtins.int
+        format: _builtins.int
+        """1. A grant with another format gives only the role in its role field."""
+        private_network: _builtins.bool
+        """Host processes need a private network, and containers an overlay network."""
+        max_memory_bytes: _builtins.int
+        """For each task. 0 means no cap."""
+        max_nano_cpus: _builtins.int
+        max_replicas: _builtins.int
+        """For all services in the grant's stacks together. 0 means no cap."""
+        @_builtins.property
+        def host_ports(self) -> _containers.RepeatedCompositeFieldContainer[Global___Grant.PortRange]:
+            """The ports that services may name in the option swarmd.host-port."""
+
+        @_builtins.property
+        def read_only_paths(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+        @_builtins.property
+        def writable_paths(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+        @_builtins.property
+        def networks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+            """The names of objects outside the grant's stacks that services may use."""
+
+        @_builtins.property
+        def secrets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+        @_builtins.property
+        def configs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+        def __init__(
+            self,
+            *,
+            format: _builtins.int = ...,
+            private_network: _builtins.bool = ...,
+            host_ports: _abc.Iterable[Global___Grant.PortRange] | None = ...,
+            read_only_paths: _abc.Iterable[_builtins.str] | None = ...,
+            writable_paths: _abc.Iterable[_builtins.str] | None = ...,
+            networks: _abc.Iterable[_builtins.str] | None = ...,
+            secrets: _abc.Iterable[_builtins.str] | None = ...,
+            configs: _abc.Iterable[_builtins.str] | None = ...,
+            max_memory_bytes: _builtins.int = ...,
+            max_nano_cpus: _builtins.int = ...,
+            max_replicas: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "format", b"format", "host_ports", b"host_ports", "max_memory_bytes", b"max_memory_bytes", "max_nano_cpus", b"max_nano_cpus", "max_replicas", b"max_replicas", "networks", b"networks", "private_network", b"private_network", "read_only_paths", b"read_only_paths", "secrets", b"secrets", "writable_paths", b"writable_paths"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ID_FIELD_NUMBER: _builtins.int
     META_FIELD_NUMBER: _builtins.int
     USER_FIELD_NUMBER: _builtins.int
@@ -75,13 +138,15 @@ class Grant(_message.Message):
     STACK_FIELD_NUMBER: _builtins.int
     RUN_AS_FIELD_NUMBER: _builtins.int
     PORTS_FIELD_NUMBER: _builtins.int
+    LIMITS_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     user: _builtins.str
     """Exactly one of user and group is set."""
     group: _builtins.str
     role: Global___Grant.Role.ValueType
+    """A deployer's grant with limits is stored with VIEWER, which is all that release 0.4.0 allows it."""
     stack: _builtins.str
-    """Empty for the whole cluster."""
+    """A name, a prefix that is followed by "*", or empty for the whole cluster."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property
@@ -92,6 +157,8 @@ class Grant(_message.Message):
     def ports(self) -> _containers.RepeatedCompositeFieldContainer[Global___Grant.PortRange]:
         """DEPLOYER: the ports that services may publish, instead of the default ones."""
 
+    @_builtins.property
+    def limits(self) -> Global___Grant.Limits: ...
     def __init__(
         self,
         *,
@@ -103,10 +170,11 @@ class Grant(_message.Message):
         stack: _builtins.str = ...,
         run_as: _abc.Iterable[_builtins.str] | None = ...,
         ports: _abc.Iterable[Global___Grant.PortRange] | None = ...,
+        limits: Global___Grant.Limits | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["meta", b"meta"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["limits", b"limits", "meta", b"meta"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "id", b"id", "meta", b"meta", "ports", b"ports", "role", b"role", "run_as", b"run_as", "stack", b"stack", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "id", b"id", "limits", b"limits", "meta", b"meta", "ports", b"ports", "role", b"role", "run_as", b"run_as", "stack", b"stack", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -7,6 +7,8 @@ from typing import Any, Final
 
 import click
 
+from swarmd.api import NodeRole
+from swarmd.api import grants as rules
 from swarmd.api.protos.access_pb2 import (
     CreateGrantsRequest,
     GetIdentityRequest,
@@ -14,12 +16,16 @@ from swarmd.api.protos.access_pb2 import (
     ListGrantsRequest,
     RemoveGrantsRequest,
 )
+from swarmd.api.settings import kinds
+from swarmd.api.sizes import read_size
 from swarmd.ctl.click_extensions import AliasedGroup, SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.older_releases import call_or_explain
+from swarmd.ctl.client.resolve import list_all
 from swarmd.ctl.output.formats import list_format_option, render_template, show_list
 from swarmd.ctl.output.render import echo_untrusted, quiet_option, show_details, to_json
 from swarmd.ctl.output.table import printable_text
+from swarmd.ctl.values import parse_nano_cpus
 
 _ROLES: Final = ("viewer", "operator", "deployer", "admin")
 _COLUMNS: Final = {
@@ -30,7 +36,19 @@ _COLUMNS: Final = {
     "Stack": "STACK",
     "RunAs": "RUN AS",
     "Ports": "PORTS",
+    "Limits": "LIMITS",
+    "PrivateNetwork": "PRIVATE NETWORK",
+    "HostPorts": "HOST PORTS",
+    "ReadOnlyPaths": "READ-ONLY PATHS",
+    "WritablePaths": "WRITABLE PATHS",
+    "Networks": "NETWORKS",
+    "Secrets": "SECRETS",
+    "Configs": "CONFIGS",
+    "MaxMemory": "MAX MEMORY",
+    "MaxCPU": "MAX CPU",
+    "MaxReplicas": "MAX REPLICAS",
 }
+_DEFAULT_COLUMNS: Final = ("User", "Group", "Role", "Stack", "RunAs", "Ports")
 _PORT_RANGE: Final = re.compile(r"(\d{1,5})(?:-(\d{1,5}))?", re.ASCII)
 _MAX_PORT: Final = 65535
 _call: Final = partial(
@@ -62,28 +80,84 @@ def _check_stacks(_: click.Context, __: click.Parameter, names: tuple[str, ...])
 _stack_option: Final = partial(
     click.option, "--stack", "stacks", metavar="STACK", multiple=True, callback=_check_stacks
 )
+_ports_option: Final = partial(
+    click.option,
+    metavar="PORT[-PORT]",
+    multiple=True,
+    callback=lambda _ctx, _param, texts: [_parse_ports(text) for text in texts],
+)
+_paths_option: Final = partial(
+    click.option,
+    metavar="PATH",
+    multiple=True,
+    callback=lambda _ctx, _param, texts: [text.rstrip("/") or text for text in texts],
+)
+_names_option: Final = partial(click.option, metavar="NAME", multiple=True)
+
+
+def _parse_cap(_: click.Context, option: click.Parameter, text: str | None) -> int:
+    """Reject 0, which could mean either nothing or no limit."""
+    if text is None:
+        return 0
+    try:
+        is_cpu = option.name == "max_nano_cpus"
+        amount = parse_nano_cpus(text, "--max-cpu") if is_cpu else read_size(text)
+    except ValueError as error:
+        raise click.BadParameter(f"{text!r} is {error}") from error
+    if amount <= 0:
+        raise click.BadParameter("must be greater than 0: omit the option to set no cap")
+    return amount
 
 
 @role.command(
     examples="""
     swarmctl role grant viewer --group developers
     swarmctl role grant operator --user anna --stack shop --stack blog
-    swarmctl role grant deployer --user ci --stack shop --run-as shop --port 8080-8089
+    swarmctl role grant deployer --user ci --stack shop --run-as shop --private-network
+    swarmctl role grant deployer --user ci --stack 'pr-*' --run-as preview --max-replicas 20
     """
 )
 @click.argument("name", metavar="ROLE", type=click.Choice(_ROLES))
 @_subject_options
-@_stack_option(help="Limit the role to this stack (default: the whole cluster)")
+@_stack_option(
+    help="Limit the role to this stack, or to a prefix such as pr-* (default: the whole cluster)"
+)
 @click.option(
     "--run-as", metavar="USER", multiple=True, help="Unix user as which a deployer may run tasks"
 )
+@_ports_option("--port", "ports", help="Ports that a deployer may publish")
 @click.option(
-    "--port",
-    "ports",
-    metavar="PORT[-PORT]",
-    multiple=True,
-    callback=lambda _ctx, _param, texts: [_parse_ports(text) for text in texts],
-    help="Ports that a deployer may publish",
+    "--private-network", is_flag=True, help="Require a private network for a deployer's tasks"
+)
+@_ports_option(
+    "--host-port", "host_ports", help="Ports of the node that a private network may reach"
+)
+@_paths_option("--read-only-path", "read_only_paths", help="Path that a deployer's tasks may read")
+@_paths_option(
+    "--writable-path", "writable_paths", help="Path that a deployer's tasks may write to"
+)
+@_names_option("--network", "networks", help="Network outside the stack that a deployer may use")
+@_names_option("--secret", "secrets", help="Secret outside the stack that a deployer may use")
+@_names_option("--config", "configs", help="Config outside the stack that a deployer may use")
+@click.option(
+    "--max-memory",
+    "max_memory_bytes",
+    metavar="SIZE",
+    callback=_parse_cap,
+    help="Maximum and default memory limit of each task (e.g. 512m)",
+)
+@click.option(
+    "--max-cpu",
+    "max_nano_cpus",
+    metavar="CPUS",
+    callback=_parse_cap,
+    help="Maximum and default CPU limit of each task (e.g. 0.5)",
+)
+@click.option(
+    "--max-replicas",
+    type=click.IntRange(1, 2**32),
+    metavar="NUMBER",
+    help="Maximum replicas of all services in the stack, or in all stacks with the prefix",
 )
 @with_control
 async def grant(
@@ -95,6 +169,7 @@ async def grant(
     stacks: tuple[str, ...],
     run_as: tuple[str, ...],
     ports: list[Grant.PortRange],
+    **limit_values: Any,
 ) -> None:
     """Grant a role to a user or group
 
@@ -113,8 +188,26 @@ async def grant(
         Grant(user=user, group=group, role=level, stack=stack, run_as=run_as, ports=ports)
         for stack in stacks or ("",)
     ]
+    limits = Grant.Limits(**limit_values)
+    if flags := rules.format_limits(limits):
+        if level != Grant.DEPLOYER:
+            raise click.UsageError(f"{flags.split()[0]} applies only to the deployer role")
+        if not run_as:  # release 0.4.0 would store it as a viewer's grant
+            raise click.UsageError("a deployer needs --run-as, the Unix user of its tasks")
+        for item in grants:
+            rules.set_limits(item, limits)
+    if flags or any(stack.endswith(rules.WILDCARD) for stack in stacks):
+        await _check_managers(control)
     response = await _call(control.access.CreateGrants(CreateGrantsRequest(grants=grants)))
     _report("Granted", "to", response)
+
+
+async def _check_managers(control: Control) -> None:
+    """Explain what an older leader would report as an invalid argument."""
+    managers = [node for node in await list_all(control, "node") if node.role == NodeRole.MANAGER]
+    described = [node for node in managers if node.description.hostname]
+    if outdated := [node for node in described if not kinds.reads(node, rules.LIMITS_FEATURE)]:
+        raise rules.outdated_error(outdated)
 
 
 @role.command(examples="swarmctl role ls --format '{{.User}}{{.Group}}: {{.Role}}'")
@@ -125,12 +218,13 @@ async def ls(control: Control, quiet: bool, output_format: str) -> None:
     """List granted roles"""
     response = await _call(control.access.ListGrants(ListGrantsRequest()))
     grants = sorted(response.grants, key=lambda item: (item.group, item.user, item.stack))
+    has_limits = any(item.HasField("limits") for item in grants)
     show_list(
         output_format,
         _COLUMNS,
         [_fields(item) for item in grants],
         objects=grants,
-        default_columns=[name for name in _COLUMNS if name != "ID"],
+        default_columns=(*_DEFAULT_COLUMNS, "Limits") if has_limits else _DEFAULT_COLUMNS,
         quiet=quiet,
     )
     _warn(response)
@@ -195,18 +289,26 @@ def _parse_ports(text: str) -> Grant.PortRange:
 
 
 def _fields(item: Grant) -> dict[str, str]:
-    ports = (
-        str(span.first) if span.first == span.last else f"{span.first}-{span.last}"
-        for span in item.ports
-    )
+    limits = item.limits
     return {
         "ID": item.id,
         "User": item.user,
         "Group": item.group,
-        "Role": Grant.Role.Name(item.role).lower(),
+        "Role": Grant.Role.Name(rules.role_of(item)).lower(),
         "Stack": item.stack or "*",
         "RunAs": ",".join(item.run_as),
-        "Ports": ",".join(ports),
+        "Ports": rules.format_ports(item.ports),
+        "Limits": rules.format_limits(limits),
+        "PrivateNetwork": str(limits.private_network).lower(),
+        "HostPorts": rules.format_ports(limits.host_ports),
+        "ReadOnlyPaths": ",".join(limits.read_only_paths),
+        "WritablePaths": ",".join(limits.writable_paths),
+        "Networks": ",".join(limits.networks),
+        "Secrets": ",".join(limits.secrets),
+        "Configs": ",".join(limits.configs),
+        "MaxMemory": rules.format_memory(size) if (size := limits.max_memory_bytes) else "",
+        "MaxCPU": rules.format_cpu(limits.max_nano_cpus) if limits.max_nano_cpus else "",
+        "MaxReplicas": str(limits.max_replicas or ""),
     }
 
 
@@ -218,6 +320,7 @@ def _describe(item: Grant) -> str:
 def _describe_details(item: Grant) -> str:
     fields = _fields(item)
     details = {"group": item.group, "run as": fields["RunAs"], "ports": fields["Ports"]}
+    details["with"] = fields["Limits"]
     text = ", ".join(f"{name} {value}" for name, value in details.items() if value)
     return f" ({text})" if text else ""
 

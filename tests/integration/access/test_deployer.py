@@ -118,8 +118,7 @@ def test_container_runs_as_the_granted_user_id():
         user = User(node, NAMES[0]).grant("deployer", "--stack=shop", "--run-as=1234")
         create = ("service", "create", "--detach", "--no-resolve-image", "--name=shop_box", IN_SHOP)
         create += ("--user=1234:1234", "--mount=type=volume,source=shop_data,target=/data")
-        assert "no-new-privileges" in refusal(user, *create, IMAGE, *SLEEP)
-        service_id = user.output(*create, "--security-opt=no-new-privileges", IMAGE, *SLEEP).strip()
+        service_id = user.output(*create, IMAGE, *SLEEP).strip()
         node.wait_running(service_id, 1)
         status = user.output("exec", "shop_box", "cat", "/proc/self/status")
         for line in ("Uid:\t1234\t1234", "Gid:\t1234\t1234", "NoNewPrivs:\t1", f"CapEff:\t{0:016}"):

@@ -6,6 +6,7 @@ root. The fields of a message are checked even if the field that contains it is 
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 from google.protobuf.descriptor import FieldDescriptor
@@ -14,7 +15,8 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from swarmd.api import labels
 from swarmd.api.settings import options
-from workers.manager.access import ports, rules
+from workers.manager.access import paths, ports, rules
+from workers.manager.access.permissions import check_all, check_each
 from workers.manager.access.scope import Scope
 
 _RESERVED_PREFIXES: Final = (options.PREFIX, "com.docker.")
@@ -45,12 +47,15 @@ def _admin_only(names: str) -> dict[str, Rule]:
 
 def check_labels(scope: Scope, texts: Mapping[str, str]) -> None:
     """Check the labels that swarmd or Docker interprets, wherever they are stored."""
-    for label, text in sorted(texts.items()):
-        if option := options.BY_LABEL.get(label):
-            if text:
-                _apply(scope, OPTIONS.get(option.name), option.flag, text)
-        elif label in LABELS or label.startswith(_RESERVED_PREFIXES):
-            _apply(scope, LABELS.get(label), f"the label {label}", text)
+    check_each(sorted(texts), lambda label: _check_label(scope, label, texts[label]))
+
+
+def _check_label(scope: Scope, label: str, text: str) -> None:
+    if option := options.BY_LABEL.get(label):
+        if text:
+            _apply(scope, OPTIONS.get(option.name), option.flag, text)
+    elif label in LABELS or label.startswith(_RESERVED_PREFIXES):
+        _apply(scope, LABELS.get(label), f"the label {label}", text)
 
 
 FIELDS: Final[Mapping[str, Mapping[str, Rule]]] = {
@@ -172,9 +177,10 @@ OPTIONS: Final[Mapping[str, Rule]] = {
     **_allowed("health_http health_host health_tcp health_action watchdog"),
     **_allowed("log_retention log_retention_size listen prefer_local auto_port"),
     **_allowed("umask exit_codes stop_as_group notify notify_timeout wait_for_children"),
-    **_allowed("sandbox hidden_path private_tmp private_devices"),
+    **_allowed("sandbox hidden_path private_tmp private_devices private_network"),
     # The directory is named after the service, and the secret must also be one of the service's.
     **_allowed("data_directory shared_data artifact_secret"),
+    "artifact_writable": allow,  # the paths are relative, and stay inside the task's release
     # These commands run in the task's sandbox. Sandboxes share a build only within a stack.
     **_allowed("reload_command stop_command"),
     **_allowed("artifact_setup artifact_setup_env artifact_setup_secrets artifact_setup_cpus"),
@@ -185,8 +191,14 @@ OPTIONS: Final[Mapping[str, Rule]] = {
     "depends_on": rules.check_dependencies,
     "isolate": rules.check_isolate,
     "nice": rules.check_nice,
+    "host_port": ports.check_host_ports,
+    "read_only_path": paths.check_read_only,
+    "writable_path": paths.check_writable,
+    "socket": rules.check_sockets,
+    "socket_owner": rules.check_socket_owner,
+    **_allowed("socket_mode socket_stdin"),
     # Root reads, exposes or changes the owner of the paths in these.
-    **_admin_only("node_env_file writable_path read_only_path docker_socket data_from"),
+    **_admin_only("node_env_file docker_socket data_from"),
     **_admin_only("runtime_directory runtime_directory_mode state_directory state_directory_mode"),
     **_admin_only("logs_directory logs_directory_mode cache_directory cache_directory_mode"),
 }
@@ -204,20 +216,24 @@ LABELS: Final[Mapping[str, Rule]] = {
 
 
 def check(scope: Scope, message: Message) -> None:
-    """Raise RefusedError for the first field that a deployer may not set to its value."""
+    """Raise one RefusedError for all fields that a deployer may not set to their values."""
     kind = message.DESCRIPTOR.name
     if len(UnknownFieldSet(message)):
         raise scope.refuse(f"an unknown field in {kind}")
-    for field, value in message.ListFields():
-        rule = FIELDS.get(kind, {}).get(field.name)
-        if isinstance(value, Message) and not value.ByteSize():
-            continue  # Docker clients send empty messages
-        if field.enum_type and value not in field.enum_type.values_by_number:
-            raise scope.refuse(f"an unknown value of {kind}.{field.name}")
-        if callable(rule):
-            for child in _children(field, value):
-                check(scope, child)
-        _apply(scope, rule, field.name, value)
+    check_each(message.ListFields(), lambda item: _check_field(scope, kind, *item))
+
+
+def _check_field(scope: Scope, kind: str, field: FieldDescriptor, value: Any) -> None:
+    rule = FIELDS.get(kind, {}).get(field.name)
+    if isinstance(value, Message) and not value.ByteSize():
+        return  # Docker clients send empty messages
+    if field.enum_type and value not in field.enum_type.values_by_number:
+        raise scope.refuse(f"an unknown value of {kind}.{field.name}")
+    children = _children(field, value) if callable(rule) else []
+    check_all(
+        *(partial(check, scope, child) for child in children),
+        partial(_apply, scope, rule, field.name, value),
+    )
 
 
 def _children(field: FieldDescriptor, value: Any) -> list[Message]:

@@ -10,6 +10,7 @@ from typing import Any, Final
 from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message_factory import GetMessageClass
 
+from swarmd.api.protos.exec_pb2 import RunOneOffRequest
 from swarmd.errors import NotFoundError, PermissionDeniedError
 from swarmd.rpc.authorize import CallContext
 from swarmd.rpc.forward import REPLICATION_POLL_SECONDS, REPLICATION_POLLS, requires_leader
@@ -32,6 +33,7 @@ class Gate:
         self._store = store
         self._audit = audit
         self._filter_thread = asyncio.Lock()  # leaves the other threads to the store
+        self._capacity = asyncio.Lock()  # held from a check of --max-replicas until the change
 
     def wrap(self, method: MethodDescriptor, implementation: ServicerMethod) -> ServicerMethod:
         """Return a method of the same kind that applies the caller's roles."""
@@ -39,6 +41,30 @@ class Gate:
         return partial(wrapper, method, implementation)
 
     async def _unary(
+        self,
+        method: MethodDescriptor,
+        implementation: ServicerMethod,
+        argument: Any,
+        context: CallContext,
+    ) -> Any:
+        serve = partial(self._serve, method, implementation, argument, context)
+        if not (methods.get_rule(method).is_change and self._is_capped(context)):
+            return await serve()
+
+        async def serve_alone() -> Any:
+            async with self._capacity:
+                return await serve()
+
+        # A change continues if its client disconnects, so the lock must too.
+        return await asyncio.shield(serve_alone())
+
+    def _is_capped(self, context: CallContext) -> bool:
+        if context.caller.account is None:
+            return False
+        held = Permissions(context.caller.account, self._store.view().grants.find()).grants
+        return any(grant.limits.max_replicas for grant in held)
+
+    async def _serve(
         self,
         method: MethodDescriptor,
         implementation: ServicerMethod,
@@ -59,11 +85,14 @@ class Gate:
         argument: Any,
         context: CallContext,
     ) -> AsyncIterator[Any]:
-        async with self._recording_refusals(context):
+        async with self._recording_refusals(context), contextlib.AsyncExitStack() as creation:
+            if isinstance(argument, RunOneOffRequest) and self._is_capped(context):
+                await creation.enter_async_context(self._capacity)
             request, argument, limits = await self._admit(method, argument, context)
             await self._record(self._describe_change(method, request), None, context)
             async with contextlib.aclosing(implementation(argument, context)) as responses:
                 async for response in responses:
+                    await creation.aclose()
                     if (visible := await self._filter(response, limits)) is not None:
                         yield visible
 

@@ -1,8 +1,12 @@
 """Validate and describe grants."""
 
 import re
+from pathlib import PurePosixPath
 from typing import Final
 
+from google.protobuf.unknown_fields import UnknownFieldSet
+
+from swarmd.api.grants import LIMITS_FORMAT, WILDCARD, format_limits, role_of, set_limits
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.errors import InvalidArgumentError
 from workers.manager.access.permissions import describe_scope, role_name
@@ -10,7 +14,10 @@ from workers.manager.access.permissions import describe_scope, role_name
 _SUBJECT: Final = re.compile(r"[^\s:](?:[^:]{0,254}[^\s:])?")  # directory services allow spaces
 _NUMBER: Final = re.compile(r"(UID )?[0-9]+")  # the second form stands for a user without a name
 _RUN_AS: Final = re.compile(r"[A-Za-z0-9_][\w.@-]{0,63}", re.ASCII)
-_STACK: Final = re.compile(r"[A-Za-z0-9][\w-]{0,62}", re.ASCII)
+_STACK: Final = re.compile(r"[A-Za-z0-9][\w-]{0,62}\*?", re.ASCII)
+_OBJECT: Final = re.compile(r"[A-Za-z0-9][\w.-]{0,254}", re.ASCII)
+_MIN_MEMORY_BYTES: Final = 6 << 20  # Docker Engine's minimum
+_MIN_NANO_CPUS: Final = 10_000_000
 _MAX_PORT: Final = 65_535
 _MAX_UID: Final = 2**31 - 1  # larger values can wrap to 0
 
@@ -26,12 +33,28 @@ def describe_subject(grant: Grant) -> str:
 
 def describe(grant: Grant) -> str:
     """Return a phrase that includes every setting of the grant."""
-    text = f"{role_name(grant.role)} of {describe_scope(grant.stack)} for {describe_subject(grant)}"
+    role = role_name(role_of(grant))
+    text = f"{role} of {describe_scope(grant.stack)} for {describe_subject(grant)}"
     if grant.run_as:
         text += f", as {' or '.join(grant.run_as)}"
     if grant.ports:
         text += f", with ports {' and '.join(f'{item.first}-{item.last}' for item in grant.ports)}"
+    if limits := format_limits(grant.limits):
+        text += f", with {limits}"
     return text
+
+
+def normalize(grant: Grant) -> None:
+    """Give a valid grant the form in which it is stored."""
+    if role_of(grant) == Grant.DEPLOYER and format_limits(grant.limits):
+        set_limits(grant, Grant.Limits.FromString(grant.limits.SerializeToString()))
+    else:
+        grant.role = role_of(grant)
+        grant.ClearField("limits")
+
+
+def needs_new_managers(grant: Grant) -> bool:
+    return grant.HasField("limits") or grant.stack.endswith(WILDCARD)
 
 
 def validate_subject(grant: Grant) -> None:
@@ -51,15 +74,21 @@ def validate(grant: Grant) -> None:
         raise InvalidArgumentError("root is always an admin, and a role cannot limit it")
     if grant.stack and not _STACK.fullmatch(grant.stack):
         raise InvalidArgumentError(
-            f"invalid stack name {grant.stack[:80]!r}: use letters, digits, - and _"
+            f"invalid stack name {grant.stack[:80]!r}: use letters, digits, - and _, and end a"
+            " prefix with *"
         )
     if grant.role == Grant.ADMIN and grant.stack:
         raise InvalidArgumentError(
             "an admin can become root on every node, so the role cannot be limited to a stack:"
             " grant deployer instead, or omit --stack"
         )
-    if grant.role == Grant.DEPLOYER:
+    if grant.limits.format not in (0, LIMITS_FORMAT) or len(UnknownFieldSet(grant.limits)):
+        raise InvalidArgumentError("the grant has limits of a newer release: upgrade the managers")
+    if role_of(grant) == Grant.DEPLOYER:
         _validate_deployer(grant)
+        _validate_limits(grant.limits)
+    elif limits := format_limits(grant.limits):
+        raise InvalidArgumentError(f"{limits.split()[0]} applies only to the deployer role")
     elif grant.run_as or grant.ports:
         raise InvalidArgumentError("--run-as and --port apply only to the deployer role")
 
@@ -78,8 +107,40 @@ def _validate_deployer(grant: Grant) -> None:
             raise InvalidArgumentError(f"invalid --run-as {name[:80]!r}: use a user's name or ID")
         if name == "root" or (name.isdecimal() and not 0 < int(name) <= _MAX_UID):
             raise root_error(name)
-    for item in grant.ports:
-        if not 1 <= item.first <= item.last <= _MAX_PORT:
+    for flag, ranges in (("--port", grant.ports), ("--host-port", grant.limits.host_ports)):
+        for item in ranges:
+            if not 1 <= item.first <= item.last <= _MAX_PORT:
+                raise InvalidArgumentError(
+                    f"invalid {flag} {item.first}-{item.last}: use an ascending range from 1 to"
+                    " 65535"
+                )
+
+
+def _validate_limits(limits: Grant.Limits) -> None:
+    for path in (*limits.read_only_paths, *limits.writable_paths):
+        _validate_path(path)
+        # Docker Engine would follow a link that the deployer has put in its place.
+        if outer := set(limits.writable_paths) & set(map(str, PurePosixPath(path).parents)):
             raise InvalidArgumentError(
-                f"invalid --port {item.first}-{item.last}: use an ascending range from 1 to 65535"
+                f"invalid path {path!r}: it is inside the writable path {min(outer)}, where a"
+                " deployer could replace it: grant only one of them"
             )
+    for name in (*limits.networks, *limits.secrets, *limits.configs):
+        if not _OBJECT.fullmatch(name):
+            raise InvalidArgumentError(
+                f"invalid name {name[:80]!r}: use the full name of a network, secret or config"
+            )
+    if limits.max_memory_bytes and limits.max_memory_bytes < _MIN_MEMORY_BYTES:
+        raise InvalidArgumentError("invalid --max-memory: use at least 6m")
+    if limits.max_nano_cpus and limits.max_nano_cpus < _MIN_NANO_CPUS:
+        raise InvalidArgumentError("invalid --max-cpu: use at least 0.01")
+
+
+def _validate_path(path: str) -> None:
+    first, *names = path.split("/")
+    is_plain = path.isprintable() and path == path.strip() and not {",", "{", "*"} & set(path)
+    if first or not names or {"", ".", ".."} & set(names) or not is_plain:
+        raise InvalidArgumentError(
+            f'invalid path {path[:200]!r}: use an absolute path other than /, without "..",'
+            " commas, wildcards or templates"
+        )

@@ -54,6 +54,7 @@ def _protections(spec: api.ServiceSpec) -> set[str]:
         "--security-opt no-new-privileges": container.privileges.no_new_privileges,
         "--private-tmp": values.private_tmp,
         "--private-devices": values.private_devices,
+        "--private-network": values.private_network,
     }
     return {
         *(flag for flag, is_set in flags.items() if is_set),

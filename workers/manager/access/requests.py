@@ -4,13 +4,15 @@ An ID that matches no object passes, and the handler reports it. IDs are random,
 name an object before it exists.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Final
 
 from google.protobuf.descriptor import MethodDescriptor
 
 from swarmd import api
+from swarmd.api import grants
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.exec_pb2 import ExecRequest
@@ -21,12 +23,12 @@ from swarmd.errors import NotFoundError, OutOfSequenceError
 from swarmd.rpc import task_stats
 from swarmd.rpc.node_calls import decode
 from swarmd.store import ReadTx, by
-from workers.manager.access import operations, specs, targets
-from workers.manager.access.permissions import Permissions, RefusedError, Role, stack_of
-from workers.manager.history import service_history
+from workers.manager.access import operations, replicas, specs, targets
+from workers.manager.access.permissions import Permissions, RefusedError, Role, check_all, stack_of
+from workers.manager.access.scope import is_shared
+from workers.manager.history import service_history, stack_history
 
 _SPEC_CHECKS: Final[dict[type, Callable[[ReadTx, Permissions, Any, Any], None]]] = {
-    api.ServiceSpec: specs.check_service,
     api.SecretSpec: specs.check_secret,
     api.ConfigSpec: specs.check_config,
     api.NetworkSpec: specs.check_network,
@@ -87,7 +89,16 @@ def write_object(request: Request) -> None:
     request.require_for_objects(Grant.DEPLOYER)
     request.permissions.require_anywhere(Grant.DEPLOYER, request.action)
     _check_version(request.message, current)
-    _SPEC_CHECKS[type(spec)](request.tx, request.permissions, spec, current)
+    if isinstance(spec, api.ServiceSpec):
+        check_all(partial(_deploy, request, spec, current), partial(_check_replicas, request, spec))
+    else:
+        _SPEC_CHECKS[type(spec)](request.tx, request.permissions, spec, current)
+
+
+def read_payload(request: Request) -> None:
+    for payload in targets.find(request.tx, request.message):
+        if not is_shared(payload, request.permissions.grants):
+            request.require(Grant.VIEWER, targets.stack(payload))
 
 
 def _check_version(message: Any, current: Any) -> None:
@@ -110,16 +121,31 @@ def update_service(request: Request) -> None:
     request.require(Grant.OPERATOR, targets.stack(current))
     _check_version(message, current)
     if message.rollback != api.UpdateServiceRequest.Rollback.PREVIOUS:
-        _check_service(request, message.spec, current)
+        check_all(
+            partial(_check_service, request, message.spec, current),
+            partial(_check_replicas, request, message.spec),
+        )
     elif current.HasField("previous_spec"):
         request.require(Grant.OPERATOR, stack_of(current.previous_spec.annotations))
+
+
+def _deploy(request: Request, spec: api.ServiceSpec, current: api.Service | None) -> None:
+    """Add the defaults of the deployer's grants to a spec, unless the result is refused."""
+    held = request.permissions.grants_for(Grant.DEPLOYER, stack_of(spec.annotations))
+    completed = grants.with_defaults(spec, current.spec if current else api.ServiceSpec(), held)
+    specs.check_service(request.tx, request.permissions, completed, current)
+    spec.CopyFrom(completed)
+
+
+def _check_replicas(request: Request, spec: api.ServiceSpec) -> None:
+    replicas.check(request.tx, request.permissions, [spec])
 
 
 def _check_service(request: Request, spec: api.ServiceSpec, current: api.Service | None) -> None:
     """Accept a deployer's spec, or an operation on a service that anyone may have deployed."""
     try:
         request.require(Grant.DEPLOYER, stack_of(spec.annotations))
-        specs.check_service(request.tx, request.permissions, spec, current)
+        _deploy(request, spec, current)
     except RefusedError:
         if current is None or not request.permissions.has(Grant.OPERATOR, targets.stack(current)):
             raise
@@ -129,16 +155,22 @@ def _check_service(request: Request, spec: api.ServiceSpec, current: api.Service
         spec.CopyFrom(result)
 
 
-def _check_services(request: Request) -> None:
-    for spec in request.message.specs:
+def _check_services(request: Request, removed_ids: Collection[str]) -> None:
+    def check(spec: api.ServiceSpec) -> None:
         existing = request.tx.services.find(by.name(spec.annotations.name))
         request.require(Grant.DEPLOYER, stack_of(spec.annotations))
         _check_service(request, spec, next(iter(existing), None))
 
+    changed = request.message.specs
+    check_all(
+        *(partial(check, spec) for spec in changed),
+        partial(replicas.check, request.tx, request.permissions, changed, removed_ids),
+    )
+
 
 def preview(request: Request) -> None:
     request.require_for_objects(Grant.DEPLOYER)
-    _check_services(request)
+    _check_services(request, set(request.message.removed_service_ids))
 
 
 def restore_service(request: Request) -> None:
@@ -154,7 +186,11 @@ def start_deployment(request: Request) -> None:
         request.require(Grant.OPERATOR, subject)
     elif action == Deployment.DEPLOY:
         request.require(Grant.DEPLOYER, subject)
-        _check_services(request)
+        names = {spec.annotations.name for spec in request.message.specs}
+        pruned = stack_history.list_services(request.tx, subject) if request.message.prune else []
+        _check_services(
+            request, {item.id for item in pruned if item.spec.annotations.name not in names}
+        )
     elif action == Deployment.UPDATE_SECRET:
         _check_rotation(request, request.tx.secrets.find(), by.referenced_secret)
     elif action == Deployment.UPDATE_CONFIG:
@@ -202,6 +238,7 @@ def run_one_off(request: Request) -> None:
     for service in targets.find(request.tx, request.message):
         request.require(Grant.DEPLOYER, targets.stack(service))
         specs.check_one_off(request.tx, request.permissions, service)
+        replicas.check_one_off(request.tx, request.permissions, service)
 
 
 def call_node(request: Request) -> None:

@@ -28,6 +28,7 @@ from swarmd.store import ReadTx, by
 from swarmd.store.redaction import REDACTED, redact, redact_text
 from workers.manager.access import audit, targets
 from workers.manager.access.permissions import Permissions
+from workers.manager.access.scope import is_shared
 from workers.manager.history import service_history
 
 _BATCHES: Final = {
@@ -86,6 +87,14 @@ class Filter:
     def stack_object(self, obj: Any) -> bool:
         return self._redact(obj, {targets.stack(obj)})
 
+    def shareable(self, obj: Any) -> bool:
+        """Show an object that a grant shares as a viewer sees it, so that clients find its ID."""
+        if self.stack_object(obj):
+            return True
+        if is_visible := is_shared(obj, self._permissions.grants):
+            obj.CopyFrom(redact(obj))
+        return is_visible
+
     def task(self, task: api.Task) -> bool:
         """Redact each distinct spec only once, because a service can have thousands of tasks."""
         stack = targets.stack(task)
@@ -101,7 +110,7 @@ class Filter:
 
     def network(self, network: api.Network) -> bool:
         if targets.stack(network):
-            return self.stack_object(network)
+            return self.shareable(network)
         network.CopyFrom(redact(network))  # such as the ingress network, which all stacks use
         return True
 
@@ -201,9 +210,8 @@ class Filter:
 
 
 _HANDLERS: Final[dict[Any, Callable[[Filter, Any], bool]]] = {
-    **dict.fromkeys(
-        (api.Service, api.Secret, api.Config, api.Volume, Revision), Filter.stack_object
-    ),
+    **dict.fromkeys((api.Service, api.Volume, Revision), Filter.stack_object),
+    **dict.fromkeys((api.Secret, api.Config), Filter.shareable),
     **dict.fromkeys((api.Extension, api.Resource, AlertTarget), Filter.admin_only),
     api.Cluster: Filter.cluster,
     api.LogMessage: Filter.log_message,

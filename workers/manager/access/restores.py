@@ -1,14 +1,16 @@
 """The limits of a rollback by a user who is not an admin."""
 
 from dataclasses import replace
+from functools import partial
 
 from swarmd import api
+from swarmd.api.grants import select
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.settings import options
 from swarmd.security.identity import UnixAccount
 from swarmd.store import ReadTx
-from workers.manager.access import ports, privileges, specs
-from workers.manager.access.permissions import Permissions, RefusedError, stack_of
+from workers.manager.access import limits, ports, privileges, replicas, specs
+from workers.manager.access.permissions import Permissions, check_all, stack_of
 from workers.manager.access.scope import Scope
 
 
@@ -23,38 +25,45 @@ def check(
         return
     stack, kept = stack_of(spec.annotations), current or api.ServiceSpec()
     action = f"restore a privileged revision of {spec.annotations.name}"
-    scope = Scope(tx, _permissions(tx, origin, stack), stack, action, spec, spec, is_running=True)
-    privileges.check_none_added(scope, current)
-    ports.check_ports(replace(scope, stored=kept), spec.endpoint.ports)
-    specs.check_volume_users(scope, specs.mount_sources(spec) - specs.mount_sources(kept))
+    own = Permissions(UnixAccount(origin.author), ())
+    own.grants = list(filter(None, map(tx.grants.get, origin.grant_ids)))
+    scope = Scope(tx, _as_deployer(tx, own, stack), stack, action, spec, spec, is_running=True)
+    volumes = specs.mount_sources(spec) - specs.mount_sources(kept)
+    check_all(
+        partial(privileges.check_none_added, scope, current),
+        partial(limits.check, scope, current),
+        partial(ports.check_ports, replace(scope, stored=kept), spec.endpoint.ports),
+        partial(specs.check_volume_users, scope, volumes),
+        partial(replicas.check, tx, own, [spec]),
+    )
     if _keeps_files(spec):
-        _check_files(tx, spec, origin)
+        _check_files(tx, spec, own)
 
 
-def _permissions(tx: ReadTx, origin: api.Service.Origin, stack: str) -> Permissions:
+def _as_deployer(tx: ReadTx, own: Permissions, stack: str) -> Permissions:
     """Return what the user may restore, in the form of deployer grants.
 
-    An operator's grant names no users or ports, so those of the stack's deployers apply.
+    An operator's grant names no users, ports or limits, so those of the stack's deployers apply.
     """
+    if own.has(Grant.DEPLOYER, stack):
+        return own
+    no_ports = Grant(ports=[Grant.PortRange(first=1, last=0)])
+    reach = "" if own.has(Grant.OPERATOR, "") else stack
+    result = Permissions(UnixAccount(own.user), ())
+    result.grants = own.grants + [
+        Grant(
+            role=Grant.DEPLOYER,
+            stack=reach,
+            run_as=item.run_as,
+            ports=item.ports,
+            limits=item.limits,
+        )
+        for item in select(tx.grants.find(), Grant.DEPLOYER, stack) or [no_ports]
+    ]
+    return result
 
-    def covers(grant: Grant) -> bool:
-        return grant.role == Grant.DEPLOYER and grant.stack in ("", stack)
 
-    grants = list(filter(None, map(tx.grants.get, origin.grant_ids)))
-    if not any(map(covers, grants)):
-        no_ports = Grant(ports=[Grant.PortRange(first=1, last=0)])
-        is_cluster_wide = any(grant.role == Grant.OPERATOR and not grant.stack for grant in grants)
-        reach = "" if is_cluster_wide else stack
-        grants += [
-            Grant(role=Grant.DEPLOYER, stack=reach, run_as=grant.run_as, ports=grant.ports)
-            for grant in (no_ports, *filter(covers, tx.grants.find()))
-        ]
-    permissions = Permissions(UnixAccount(origin.author), ())
-    permissions.grants = grants
-    return permissions
-
-
-def _check_files(tx: ReadTx, spec: api.ServiceSpec, origin: api.Service.Origin) -> None:
+def _check_files(tx: ReadTx, spec: api.ServiceSpec, caller: Permissions) -> None:
     """Keep a privileged task from running on files that a deployer may have written."""
     everyone = (
         Permissions(UnixAccount(grant.user, frozenset({grant.group})), [grant])
@@ -62,11 +71,8 @@ def _check_files(tx: ReadTx, spec: api.ServiceSpec, origin: api.Service.Origin) 
     )
     deployers = [user for user in everyone if user.has(Grant.DEPLOYER, stack_of(spec.annotations))]
     if deployers and not any(specs.is_deployable(tx, user, spec) for user in deployers):
-        raise RefusedError(
-            f"permission denied: {origin.author} cannot restore a privileged revision of"
-            f" {spec.annotations.name}, whose data a deployer may have changed: requires the admin"
-            " role"
-        )
+        action = f"restore a privileged revision of {spec.annotations.name}"
+        raise caller.refuse(action, "the admin role", ", whose data a deployer may have changed")
 
 
 def _keeps_files(spec: api.ServiceSpec) -> bool:

@@ -3,15 +3,19 @@
 import ipaddress
 import socket
 from collections.abc import Collection, Iterable
+from functools import partial
 from typing import Any, Final
 from urllib.parse import urlsplit
 
 from swarmd import api
 from swarmd.api import labels, networks
+from swarmd.api.networking.sockets import UnixAddress
 from swarmd.api.releases import artifacts
 from swarmd.api.runtime import images, log_drivers
 from swarmd.api.settings import options
 from swarmd.store import by
+from workers.manager.access import paths, ports
+from workers.manager.access.permissions import check_all, check_each, raise_all
 from workers.manager.access.scope import Scope
 
 _PRIVATE_MOUNT_POINTS: Final = ("/tmp", "/var/tmp", "/dev/shm")  # noqa: S108 - mount points
@@ -59,21 +63,31 @@ def check_user(scope: Scope, text: str) -> None:
 
 
 def check_mounts(scope: Scope, mounts: Iterable[api.Mount]) -> None:
-    """Allow tmpfs mounts, and a container's volumes."""
+    """Allow tmpfs mounts, and a container's volumes and granted paths."""
+    check_each(mounts, lambda mount: _check_mount(scope, mount))
+
+
+def _check_mount(scope: Scope, mount: api.Mount) -> None:
     is_process = images.is_host(scope.service.task.container.image)
-    for mount in mounts:
-        if mount.type == api.Mount.TMPFS:
-            # Root creates a process's mount points, and loads its own code below them for exec.
-            if is_process and mount.target not in _PRIVATE_MOUNT_POINTS:
-                targets = ", ".join(_PRIVATE_MOUNT_POINTS)
-                raise scope.refuse(
-                    f"a tmpfs on {mount.target}", f"one of the targets {targets}, or the admin role"
-                )
-        elif mount.type != api.Mount.VOLUME or is_process:
-            kind = api.Mount.Type.Name(mount.type).lower()
-            raise scope.refuse(f"the {kind} mount of {mount.source}")
-        elif mount.source:
-            _check_volume(scope, mount.source)
+    if mount.type == api.Mount.TMPFS:
+        # Root creates a process's mount points, and loads its own code below them for exec.
+        if is_process and mount.target not in _PRIVATE_MOUNT_POINTS:
+            targets = ", ".join(_PRIVATE_MOUNT_POINTS)
+            raise scope.refuse(
+                f"a tmpfs on {mount.target}", f"one of the targets {targets}, or the admin role"
+            )
+    elif mount.type == api.Mount.BIND:
+        setting = f"the bind mount of {mount.source}"
+        if is_process:
+            missing = "a granted --read-only-path or --writable-path instead, or the admin role"
+            raise scope.refuse(setting, missing)
+        paths.require(scope, setting, mount.source, is_writable=not mount.readonly)
+    elif mount.type != api.Mount.VOLUME or is_process:
+        is_known = mount.type in api.Mount.Type.values()
+        kind = api.Mount.Type.Name(mount.type).lower() if is_known else "unknown"
+        raise scope.refuse(f"the {kind} mount of {mount.source}")
+    elif mount.source:
+        _check_volume(scope, mount.source)
 
 
 def _check_volume(scope: Scope, name: str) -> None:
@@ -114,16 +128,14 @@ def _check_driver(
 ) -> None:
     if driver.name not in names:
         raise scope.refuse(f"the {kind} driver {driver.name}")
-    for key in sorted(driver.options):
-        if key not in keys:
-            raise scope.refuse(f"the {kind} driver option {key}")
+    refused = sorted(key for key in driver.options if key not in keys)
+    raise_all(scope.refuse(f"the {kind} driver option {key}") for key in refused)
 
 
 def check_ulimits(scope: Scope, ulimits: Iterable[api.ContainerSpec.Ulimit]) -> None:
     """Refuse limits that stand for a capability, such as real-time priority."""
-    for ulimit in ulimits:
-        if ulimit.name not in _ULIMITS:
-            raise scope.refuse(f"--ulimit {ulimit.name}")
+    refused = (ulimit.name for ulimit in ulimits if ulimit.name not in _ULIMITS)
+    raise_all(scope.refuse(f"--ulimit {name}") for name in refused)
 
 
 def check_oom_score(scope: Scope, score: int) -> None:
@@ -137,19 +149,23 @@ def check_file_mode(scope: Scope, mode: int) -> None:
 
 
 def check_secrets(scope: Scope, references: Iterable[api.SecretReference]) -> None:
-    for reference in references:
+    def check(reference: api.SecretReference) -> None:
         secret = scope.tx.secrets.get(reference.secret_id)
         _check_reference(scope, f"secret {reference.secret_name}", secret)
 
+    check_each(references, check)
+
 
 def check_configs(scope: Scope, references: Iterable[api.ConfigReference]) -> None:
-    for reference in references:
+    def check(reference: api.ConfigReference) -> None:
         config = scope.tx.configs.get(reference.config_id)
         _check_reference(scope, f"config {reference.config_name}", config)
 
+    check_each(references, check)
+
 
 def check_attachment(scope: Scope, target: str) -> None:
-    """Allow only the overlay networks of the deployer's stacks."""
+    """Allow only the overlay networks of the deployer's stacks, and those in its grants."""
     table = scope.tx.networks
     network = table.get(target) or next(iter(table.find(by.name(target))), None)
     setting = f"network {network.spec.annotations.name if network else target}"
@@ -168,7 +184,7 @@ def _check_reference(scope: Scope, setting: str, target: Any) -> None:
     A running task may still have one that was removed, so its stack is unknown.
     """
     if target is not None:
-        scope.require_object(setting, target.spec.annotations)
+        scope.require_usable(setting, target)
     elif scope.is_running:
         raise scope.refuse(f"the removed {setting}")
 
@@ -189,14 +205,34 @@ def check_isolate(scope: Scope, _text: str) -> None:
         raise scope.refuse("--isolate=false")
 
 
+def check_sockets(scope: Scope, text: str) -> None:
+    """Treat a TCP socket as a published port, and require a granted path for a Unix socket."""
+    addresses = scope.parse(options.OPTIONS["socket"], text)
+    files = (item.path for item in addresses if isinstance(item, UnixAddress))
+    check_all(
+        partial(ports.check_ports, scope, ()),
+        *(partial(paths.check_socket, scope, path) for path in files),
+    )
+
+
+def check_socket_owner(scope: Scope, text: str) -> None:
+    """Allow any group, such as a proxy's, because it only gains access to the deployer's task."""
+    user, _ = scope.parse(options.OPTIONS["socket_owner"], text)
+    if user and not any(user in grant.run_as for grant in scope.grants):
+        raise scope.refuse(f"--socket-owner {text}", "only a :GROUP, or a user from --run-as")
+
+
 def check_dependencies(scope: Scope, _text: str) -> None:
     """Allow the deployer's services, including those that the same deployment creates."""
     kept = options.of_service(scope.stored).depends_on
-    for name in sorted(scope.options.depends_on.keys() - kept.keys()):
+
+    def check(name: str) -> None:
         if services := scope.tx.services.find(by.name(name)):
             scope.require_object(f"--depends-on {name}", services[0].spec.annotations)
         else:
             scope.require_name(f"--depends-on {name}", name)
+
+    check_each(sorted(scope.options.depends_on.keys() - kept.keys()), check)
 
 
 def check_artifact(scope: Scope, _text: str) -> None:

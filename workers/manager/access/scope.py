@@ -1,11 +1,15 @@
 """The stack in which a deployer acts, and which names and objects belong to other stacks."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
+from typing import Any
 
 from swarmd import api
+from swarmd.api.grants import WILDCARD
 from swarmd.api.protos.access_pb2 import Grant
+from swarmd.api.releases.payload_versions import base_name
 from swarmd.api.settings import options
+from swarmd.api.settings.options import InvalidOptionError, Option
 from swarmd.store import ReadTx
 from workers.manager.access.permissions import Permissions, RefusedError, stack_of
 from workers.manager.history import retained_specs
@@ -37,16 +41,34 @@ class Scope:
 
     def refuse(self, setting: str, missing: str = "the admin role") -> RefusedError:
         if self.is_running:  # advice on how to change the spec does not apply
-            return self.permissions.refuse(f"{self.action}, which has {setting}", "the admin role")
-        return self.permissions.refuse(f"{self.action} with {setting}", missing)
+            return self.permissions.refuse(self.action, "the admin role", f", which has {setting}")
+        return self.permissions.refuse(self.action, missing, f" with {setting}")
+
+    def parse(self, option: Option, text: str) -> Any:
+        """Return the value of an option's label, even if another label overrides it."""
+        try:
+            return option.parse(text)
+        except InvalidOptionError as error:
+            raise self.refuse(f"an invalid {option.flag}", f"a valid value ({error})") from error
 
     def can_deploy(self, stack: str) -> bool:
         return self.permissions.has(Grant.DEPLOYER, stack)
 
-    def require_object(self, setting: str, annotations: api.Annotations) -> None:
+    def require_object(self, setting: str, annotations: api.Annotations, other: str = "") -> None:
         """Refuse an object of another stack, without revealing which one."""
-        if not self.can_deploy(stack_of(annotations)):
-            raise self.refuse(setting, "the deployer role for the stack that it belongs to")
+        stack = stack_of(annotations)
+        if not self.can_deploy(stack):
+            owner = "the whole cluster, because it belongs to no stack"
+            if stack:
+                owner = "the stack that it belongs to"
+            raise self.refuse(setting, f"{other}the deployer role for {owner}")
+
+    def require_usable(self, setting: str, obj: Any) -> None:
+        """Refuse a network, secret or config that is neither the deployer's nor shared with it."""
+        if not is_shared(obj, self.grants):
+            flag = f"--{type(obj).__name__.lower()}"
+            other = f"a grant that lists it in {flag}, or "
+            self.require_object(setting, obj.spec.annotations, other)
 
     def require_name(self, setting: str, name: str) -> None:
         """Refuse a name without the stack's prefix, or with the longer prefix of another stack."""
@@ -54,7 +76,7 @@ class Scope:
             return  # only a deployer of all stacks gets here
         if not name.startswith(f"{self.stack}_"):
             raise self.refuse(setting, f"a name that starts with {self.stack}_, or the admin role")
-        for other in set(self._known_stacks()):
+        for other in sorted({_expand(known, name) for known in self._known_stacks()}):
             is_closer = len(other) >= len(self.stack)
             if is_closer and name.lower().startswith(f"{other.lower()}_"):
                 self.permissions.require(Grant.DEPLOYER, other, f"{self.action} with {setting}")
@@ -70,3 +92,19 @@ class Scope:
         yield from (grant.stack for grant in tx.grants.find())
         for table in (tx.services, tx.networks, tx.secrets, tx.configs):
             yield from (stack_of(item.spec.annotations) for item in table.find())
+
+
+def is_shared(obj: Any, grants: Iterable[Grant]) -> bool:
+    """Return whether one of the grants names this network, secret or config."""
+    if isinstance(obj, api.Network):
+        return any(obj.spec.annotations.name in grant.limits.networks for grant in grants)
+    kind = "secrets" if isinstance(obj, api.Secret) else "configs"
+    return any(base_name(obj) in getattr(grant.limits, kind) for grant in grants)
+
+
+def _expand(stack: str, name: str) -> str:
+    """Replace a prefix with the shortest of its stacks that an object's name could belong to."""
+    if not stack.endswith(WILDCARD):
+        return stack
+    prefix = stack.removesuffix(WILDCARD)
+    return prefix + name[len(prefix) :].partition("_")[0]

@@ -1,23 +1,22 @@
 """The Access gRPC service, which stores grants."""
 
 import asyncio
-import contextlib
-import grp
-import pwd
-from collections.abc import AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncIterator
 from functools import partial
 from random import Random
 from typing import Any
 
-from swarmd import ids
+from swarmd import api, ids
+from swarmd.api.grants import LIMITS_FEATURE, outdated_error
 from swarmd.api.protos import access_pb2 as pb
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.access_pb2_grpc import AccessServicer
 from swarmd.api.protos.exec_pb2 import LastCommand
+from swarmd.api.settings import kinds
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc.authorize import get_caller
-from swarmd.store import Store, WriteTx
-from workers.manager.access import audit, grants
+from swarmd.store import ReadTx, Store, WriteTx, by
+from workers.manager.access import audit, grant_warnings, grants
 from workers.manager.access.permissions import Permissions
 from workers.manager.control.service_writes import get_origin
 
@@ -37,10 +36,14 @@ class AccessApi(AccessServicer):
     ) -> pb.GrantsResponse:
         for grant in request.grants:
             grants.validate(grant)
-        warnings = await asyncio.to_thread(lambda: sorted(set(_check_names(request.grants))))
+            grants.normalize(grant)
+        found = grant_warnings.find(self._store.view(), request.grants)
+        warnings = await asyncio.to_thread(lambda: sorted(set(found)))
 
         def create(tx: WriteTx, grant: Grant) -> Grant:
             tx.check_readable("grant")
+            if grants.needs_new_managers(grant):
+                _check_managers(tx)
             for old in tx.grants.find():
                 if grants.key(old) == grants.key(grant):
                     if grants.describe(old) == grants.describe(grant):
@@ -107,17 +110,6 @@ def _record(tx: WriteTx, context: Any, action: str) -> None:
     audit.write(tx, LastCommand(what=audit.REQUESTED, why=why, node_id=context.caller.node_id))
 
 
-def _check_names(requested: Iterable[Grant]) -> Iterator[str]:
-    """Yield warnings about names that this host does not know. Blocks."""
-    for grant in requested:
-        try:
-            pwd.getpwnam(grant.user) if grant.user else grp.getgrnam(grant.group)
-        except KeyError:
-            yield (
-                f"{grants.describe_subject(grant)} does not exist on the leader: create it on each"
-                " manager that it connects to"
-            )
-        for name in grant.run_as:
-            with contextlib.suppress(KeyError):
-                if pwd.getpwnam(name).pw_uid == 0:
-                    raise grants.root_error(name)
+def _check_managers(tx: ReadTx) -> None:
+    if outdated := kinds.unaware(LIMITS_FEATURE, tx.nodes.find(by.role(api.NodeRole.MANAGER))):
+        raise outdated_error(outdated)

@@ -1,6 +1,7 @@
 """Check what a user who is not an admin deploys or runs. Each function raises RefusedError."""
 
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from swarmd import api
@@ -10,9 +11,15 @@ from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.releases import artifact_sources, canaries, payload_versions
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, by
-from workers.manager.access import fields, rules
-from workers.manager.access.permissions import Permissions, RefusedError, stack_of
-from workers.manager.access.scope import Scope
+from workers.manager.access import fields, limits, rules
+from workers.manager.access.permissions import (
+    Permissions,
+    RefusedError,
+    check_all,
+    check_each,
+    stack_of,
+)
+from workers.manager.access.scope import Scope, is_shared
 
 _UNFINISHED: Final = (api.UpdateStatus.UPDATING, api.UpdateStatus.PAUSED)
 
@@ -24,12 +31,21 @@ def check_service(
     name, stack = spec.annotations.name, stack_of(spec.annotations)
     stored = api.ServiceSpec() if current is None else current.spec
     scope = Scope(tx, permissions, stack, f"deploy service {name}", spec, stored)
-    if _check_identity(scope, spec, current):
-        scope.require_unclaimed("this name", lambda other: other.annotations.name == name)
-    _check_service_fields(scope)
-    for running in _running_specs(current) if current else ():
-        _check_existing(tx, permissions, "change", running)
-    check_volume_users(scope, mount_sources(spec))
+    is_new = _check_stack(scope, spec, current)
+
+    def check_name() -> None:
+        if is_new:
+            scope.require_name("this name", name)
+            scope.require_unclaimed("this name", lambda other: other.annotations.name == name)
+
+    running = running_specs(current) if current else []
+    check_all(
+        check_name,
+        partial(_check_service_fields, scope),
+        partial(limits.check, scope),
+        *(partial(_check_existing, tx, permissions, "change", item) for item in running),
+        partial(check_volume_users, scope, mount_sources(spec)),
+    )
 
 
 def is_deployable(tx: ReadTx, permissions: Permissions, spec: api.ServiceSpec) -> bool:
@@ -58,19 +74,19 @@ def check_network(
 ) -> None:
     action = f"create network {spec.annotations.name}"
     scope = Scope(tx, permissions, stack_of(spec.annotations), action)
-    _check_identity(scope, spec, current)
-    fields.check(scope, spec)
+    _check_object(scope, spec, current)
 
 
 def check_exec(tx: ReadTx, permissions: Permissions, task: api.Task, request: ExecRequest) -> None:
     """Check exec or cp against the task's own spec, which may be older than its service's."""
     spec = api.ServiceSpec(annotations=task.service_annotations, task=task.spec)
     scope = _check_existing(tx, permissions, "run a command in", spec)
+    limits.check(scope)
     fields.check(replace(scope, is_running=False), request)
 
 
 def check_one_off(tx: ReadTx, permissions: Permissions, service: api.Service) -> None:
-    _check_existing(tx, permissions, "run a command in", service.spec)
+    limits.check(_check_existing(tx, permissions, "run a command in", service.spec))
 
 
 def check_artifact_source(tx: ReadTx, permissions: Permissions, url: str, secret_id: str) -> None:
@@ -83,10 +99,11 @@ def check_artifact_source(tx: ReadTx, permissions: Permissions, url: str, secret
     if secret_id:
         if (secret := tx.secrets.get(secret_id)) is None:
             raise NotFoundError("secret", secret_id)
-        scope.require_object(f"secret {secret_id}", secret.spec.annotations)
+        if not is_shared(secret, permissions.grants):
+            scope.require_usable(f"secret {secret_id}", secret)
 
 
-def _running_specs(service: api.Service) -> list[api.ServiceSpec]:
+def running_specs(service: api.Service) -> list[api.ServiceSpec]:
     """Return the specs that tasks may have, or to which a failed update may return."""
     is_updating = canaries.is_active(service) or service.update_status.state in _UNFINISHED
     has_previous = is_updating and service.HasField("previous_spec")
@@ -94,22 +111,31 @@ def _running_specs(service: api.Service) -> list[api.ServiceSpec]:
 
 
 def mount_sources(spec: api.ServiceSpec) -> set[str]:
-    return {mount.source for mount in spec.task.container.mounts} - {""}
+    """Return the names of the volumes. Granted paths are meant to be shared."""
+    mounts = spec.task.container.mounts
+    return {mount.source for mount in mounts if mount.type != api.Mount.BIND} - {""}
 
 
 def check_volume_users(scope: Scope, volumes: set[str]) -> None:
     """Refuse a volume that a privileged service also mounts."""
-    for service in scope.tx.services.find() if volumes else ():
-        for spec in _running_specs(service):
-            shared = volumes & mount_sources(spec)
-            if shared and not is_deployable(scope.tx, scope.permissions, spec):
-                raise scope.refuse(f"volume {min(shared)}, which a privileged service uses")
+
+    def check(volume: str) -> None:
+        for service in scope.tx.services.find():
+            for spec in running_specs(service):
+                is_user = volume in mount_sources(spec)
+                if is_user and not is_deployable(scope.tx, scope.permissions, spec):
+                    raise scope.refuse(f"volume {volume}, which a privileged service uses")
+
+    check_each(sorted(volumes), check)
 
 
 def _check_service_fields(scope: Scope) -> None:
-    rules.check_user(scope, scope.service.task.container.user)
-    rules.check_confined(scope, scope.service.task.container)
-    fields.check(scope, scope.service)
+    container = scope.service.task.container
+    check_all(
+        partial(rules.check_user, scope, container.user),
+        partial(rules.check_confined, scope, container),
+        partial(fields.check, scope, scope.service),
+    )
 
 
 def _check_existing(
@@ -123,8 +149,15 @@ def _check_existing(
     return scope
 
 
-def _check_identity(scope: Scope, spec: Any, current: Any) -> bool:
-    """Check an object's stack and name, and return whether either is new."""
+def _check_object(scope: Scope, spec: Any, current: Any) -> None:
+    checks = [partial(fields.check, scope, spec)]
+    if _check_stack(scope, spec, current):
+        checks.insert(0, partial(scope.require_name, "this name", spec.annotations.name))
+    check_all(*checks)
+
+
+def _check_stack(scope: Scope, spec: Any, current: Any) -> bool:
+    """Check an object's stack, and return whether its stack or name is new."""
     if current is not None:
         old = current.spec.annotations
         scope.permissions.require(Grant.DEPLOYER, stack_of(old), scope.action)
@@ -134,7 +167,6 @@ def _check_identity(scope: Scope, spec: Any, current: Any) -> bool:
         missing = f"--label {labels.STACK}=STACK, or the deployer role for the whole cluster"
         raise scope.permissions.refuse(f"{scope.action} outside a stack", missing)
     scope.permissions.require(Grant.DEPLOYER, scope.stack, scope.action)
-    scope.require_name("this name", spec.annotations.name)
     return True
 
 
@@ -144,8 +176,7 @@ def _check_payload(
     """Check a secret or config. A new version reaches the services that use an earlier one."""
     name = spec.annotations.name
     scope = Scope(tx, permissions, stack_of(spec.annotations), f"write {kind} {name}")
-    _check_identity(scope, spec, current)
-    fields.check(scope, spec)
+    _check_object(scope, spec, current)
     base = spec.annotations.labels.get(labels.VERSION_OF, name)
     if current is not None and base == payload_versions.base_name(current):
         return

@@ -47,7 +47,7 @@ NGINX = {"sandbox": "", "user": "", "image": "nginx:1"}
         ("ci", spec(groups=["adm", "disk"]), spec(groups=["adm"]), ""),
         ("ci", spec(groups=["adm"]), spec(groups=["adm", "disk"]), "--group"),
         ("ci", bind(readonly=True), bind(readonly=False), "the bind mount of /srv"),
-        ("ci", spec(), service(writable_path="/etc").spec, "--writable-path"),
+        ("ci", spec(), service(writable_path="/etc").spec, "--writable-path /etc"),
         ("ci", spec(read_only=True), spec(), ""),
         ("operator", None, spec(user="mail"), ""),
         ("operator", spec(), ROOT, "the default user, root"),
