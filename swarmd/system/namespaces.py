@@ -4,10 +4,12 @@ A mount is first created detached and then attached to a descriptor, so no path 
 The module runs inside supervisord and must use only the standard library.
 """
 
+import contextlib
 import ctypes
 import errno
 import os
 import struct
+from collections.abc import Iterator
 from typing import Final
 
 from swarmd.system.libc import LIBC, check
@@ -15,6 +17,8 @@ from swarmd.system.libc import LIBC, check
 MOUNT: Final = 0x20000
 IPC: Final = 0x8000000
 PID: Final = 0x20000000
+NETWORK: Final = 0x40000000
+OWN_NETWORK: Final = "/proc/thread-self/ns/net"
 READ_ONLY: Final = 1
 NO_SUID: Final = 2
 NO_DEVICES: Final = 4
@@ -50,7 +54,12 @@ def enter(pid: int, kind: int) -> None:
     Any user can create namespaces inside a user namespace, and then controls every path in them,
     including /etc and the programs in /usr/bin. Those are refused.
     """
-    namespace = os.open(f"/proc/{pid}/ns/{_NAMES[kind]}", os.O_RDONLY)
+    enter_path(f"/proc/{pid}/ns/{_NAMES[kind]}", kind)
+
+
+def enter_path(path: str, kind: int) -> None:
+    """Like `enter`, for the namespace that a file refers to."""
+    namespace = os.open(path, os.O_RDONLY)
     try:
         owner = check(LIBC.ioctl(namespace, _NS_GET_USERNS))
         is_trusted = _is_current(owner, "user")
@@ -61,6 +70,21 @@ def enter(pid: int, kind: int) -> None:
         check(LIBC.setns(namespace, kind))
     finally:
         os.close(namespace)
+
+
+@contextlib.contextmanager
+def restoring_network() -> Iterator[None]:
+    """Return this thread to its current network namespace after the block."""
+    own = os.open(OWN_NETWORK, os.O_RDONLY)
+    try:
+        check(LIBC.setns(own, NETWORK))  # Leave only if it is possible to return.
+        try:
+            yield
+        finally:
+            if LIBC.setns(own, NETWORK):
+                os.abort()  # This process must not continue in a task's network.
+    finally:
+        os.close(own)
 
 
 def _is_current(namespace: int, name: str) -> bool:

@@ -10,6 +10,8 @@ from swarmd.api.settings import options
 from swarmd.api.settings.options import ServiceOptions
 
 MARKER: Final = api.ContainerSpec.Isolation.ISOLATION_PROCESS
+_UNMARKED: Final = api.ContainerSpec.Isolation.ISOLATION_DEFAULT
+_NETWORK_MARKER: Final = api.ContainerSpec.Isolation.ISOLATION_HYPERV
 _PLUGIN: Final = "Confinement"
 _REASON_PLUGIN: Final = "NoConfinement"
 
@@ -43,21 +45,29 @@ def mark(spec: api.ServiceSpec, old: api.ServiceSpec | None = None) -> None:
 
     Releases before 0.4.0 ignore unknown labels, but reject a host process with an isolation mode.
     They therefore cannot start the service unconfined, even after the whole cluster is rolled back.
+    A private network has another mode, because 0.4.0 accepts the first one for a sandbox.
     """
-    container = spec.task.container
-    if _needs_marker(spec):
-        container.isolation = container.isolation or MARKER
-    elif old is not None and _needs_marker(old) and container.isolation == MARKER:
+    container, marker = spec.task.container, _marker_of(spec)
+    if old is not None and container.isolation == _marker_of(old):
         container.ClearField("isolation")
+    if marker and container.isolation in (_UNMARKED, MARKER):
+        container.isolation = marker
 
 
-def _needs_marker(spec: api.ServiceSpec) -> bool:
-    return images.is_host(spec.task.container.image) and _has_options(options.of_service(spec))
+def _marker_of(spec: api.ServiceSpec) -> api.ContainerSpec.Isolation:
+    is_process = images.is_host(spec.task.container.image)
+    return _marker(options.of_service(spec)) if is_process else _UNMARKED
+
+
+def _marker(values: ServiceOptions) -> api.ContainerSpec.Isolation:
+    if values.private_network:
+        return _NETWORK_MARKER
+    return MARKER if _has_options(values) else _UNMARKED
 
 
 def is_marked(container: api.ContainerSpec, values: ServiceOptions) -> bool:
     """Return whether the isolation mode is the one that `mark` sets."""
-    return container.isolation == MARKER and _has_options(values)
+    return container.isolation == _marker(values)
 
 
 def describe(description: api.NodeDescription, levels: list[Level], reason: str) -> None:

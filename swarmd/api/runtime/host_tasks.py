@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import labels, sizes
+from swarmd.api.networking.private_networks import shares_host_network
 from swarmd.api.releases.artifact_sources import is_inner_directory
 from swarmd.api.runtime import capabilities, confinement, host_mounts, images, log_drivers, signals
 from swarmd.api.settings import options
@@ -74,6 +75,8 @@ def check_spec(
     check(spec, container, spec.log_driver, values)
     if not networked:
         _check_needs_no_network(spec, ports)
+    if values.private_network:
+        _check_private_network(ports, networked=networked)
     if values.auto_port:
         _check_auto_port(ports, networked=networked)
     if not (container.command or container.args):
@@ -135,6 +138,17 @@ def _check_needs_no_network(spec: api.TaskSpec, ports: Iterable[api.PortConfig])
             )
 
 
+def _check_private_network(ports: Sequence[api.PortConfig], *, networked: bool) -> None:
+    if not networked:
+        raise InvalidArgumentError(f"private-network: {_NO_NETWORKS}")
+    for port in ports:
+        if port.publish_mode == _HOST and not port.published_port:
+            raise InvalidArgumentError(
+                f"ports: host-mode port {port.target_port} of a private network needs a published"
+                " port: add one, or use mode ingress"
+            )
+
+
 def _check_auto_port(ports: Sequence[api.PortConfig], *, networked: bool) -> None:
     if len({port.target_port for port in ports}) > 1:
         raise InvalidArgumentError(f"ports: {labels.PORT} gives a process one port, not several")
@@ -152,19 +166,23 @@ def _check_auto_port(ports: Sequence[api.PortConfig], *, networked: bool) -> Non
 
 
 def has_chosen_port(task: api.Task) -> bool:
-    """Return whether the node assigns the task a dynamic port, so that replicas can share it."""
-    return options.of_task(task).auto_port
+    """Return whether the node assigns the task a dynamic port, so that replicas can share it.
+
+    In a private network, the target port is always free.
+    """
+    values = options.of_task(task)
+    return values.auto_port and not (values.private_network and task.endpoint.ports)
 
 
 def taken_ports(task: api.Task) -> Iterator[tuple[int, int]]:
     """Yield the protocol and number of each node port that a process or container occupies.
 
-    A host process occupies its target port even if clients connect through the routing mesh.
+    On the host's network, a process occupies its target port even if it uses the routing mesh.
     """
     ports = task.endpoint.ports
     if not ports:
         return
-    is_process = images.is_host(task.spec.container.image)
+    is_process = shares_host_network(task)
     if is_process and has_chosen_port(task):
         return
     for port in ports:

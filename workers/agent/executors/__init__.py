@@ -45,6 +45,7 @@ class AttachedNetwork:
     """This node's IP address on the network."""
     mtu: int
     is_internal: bool = False
+    is_ingress: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,6 +14,7 @@ from workers.agent.networks.ingress import ipv6_proxy, virtual_ips
 from workers.agent.networks.ingress import ruleset as mesh
 from workers.agent.networks.ingress.plan import Attachment, Peer, Plan, PublishedPort
 from workers.agent.networks.isolation import bound_ports, processes, ruleset
+from workers.agent.networks.isolation.private_tasks import PrivateTasks
 from workers.agent.networks.isolation.process_table import is_old_host
 from workers.agent.networks.overlay import firewall
 from workers.agent.networks.overlay.desired import HostNetwork
@@ -42,7 +43,8 @@ def _tables() -> Iterator[Table | None]:
     network = HostNetwork("sample", "sample", sample.VXLAN_ID, address, is_ingress=True)
     found = () if is_old_host() else processes.sample()
     interfaces = frozenset({sample.BRIDGE})
-    policy = ruleset.Policy((network,), frozenset({sample.PEER}), "", interfaces, found)
+    private = PrivateTasks(frozenset(), frozenset(), frozenset(), frozenset())
+    policy = ruleset.Policy((network,), frozenset({sample.PEER}), "", interfaces, found, private)
     yield ruleset.build_table(policy)
     yield ruleset.build_bridge_table(policy)
     yield bound_ports.build_table({process.task_id: () for process in found}, found)

@@ -13,6 +13,7 @@ from swarmd import api
 from swarmd.api import conditions, tasks
 from swarmd.api.conditions import StopReason
 from swarmd.api.networking import endpoints
+from swarmd.api.networking.private_networks import is_private, shares_host_network
 from swarmd.api.protos.discovery_pb2 import FoundNetwork, FoundNode, FoundService, FoundTask
 
 LocalTask = tuple[api.Task, api.TaskStatus]
@@ -41,7 +42,9 @@ class RoutingView(Records):
     withdrawn: frozenset[str] = frozenset()
     """The local tasks that are stopping or gone, although the managers still list them."""
     processes: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
-    """The addresses of each local host process that has not exited, by task and network ID."""
+    """The addresses of each live local process on the host's network, by task and network ID."""
+    private: frozenset[str] = frozenset()
+    """The local host processes that have a private network."""
     unready: frozenset[TaskPort] = frozenset()
     """The published TCP ports that local tasks have not opened yet."""
     dynamic_ports: Mapping[tuple[str, int], int] = field(default_factory=dict)
@@ -94,8 +97,9 @@ def compute(
         processes={
             task.id: endpoints.addresses(task.networks)
             for task, status in local
-            if tasks.is_host_process(task) and status.state <= api.TaskState.RUNNING
+            if shares_host_network(task) and status.state <= api.TaskState.RUNNING
         },
+        private=frozenset(task.id for task, _ in local if is_private(task)),
     )
 
 

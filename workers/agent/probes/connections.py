@@ -1,6 +1,6 @@
 """Open a TCP connection to a task, and to nothing else.
 
-A container with its own network is contacted inside its network namespace. On the host's network,
+A task with its own network is contacted inside its network namespace. On the host's network,
 the listener must belong to one of the task's processes. The kernel then confirms that no NAT rule
 has redirected the connection, before any data is sent.
 """
@@ -16,13 +16,12 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.api.lifecycle.health_checks import PACKET_MARK
-from swarmd.system import libc
+from swarmd.system import libc, namespaces
 from workers.agent.executors.docker.processes import network_namespace
 from workers.agent.executors.health import Processes
 from workers.agent.probes import ownership
 from workers.agent.probes.sockets import Address, SocketTable, TcpSocket, family_of
 
-_CLONE_NEWNET: Final = 0x40000000
 _LOOPBACK: Final = {"0.0.0.0": ("127.0.0.1",), "::": ("127.0.0.1", "::1")}  # noqa: S104
 _ATTEMPTS_PER_LISTENER: Final = 20
 _MAX_CACHED_TASKS: Final = 4096
@@ -114,16 +113,8 @@ def _new_socket(address: str) -> socket.socket:
 
 
 @contextlib.contextmanager
-def _inside(container: Processes) -> Iterator[None]:
-    """Move this thread to a container's network namespace. The block must not await."""
-    with ExitStack() as stack:
-        own = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
-        stack.callback(os.close, own)
-        libc.check(libc.LIBC.setns(own, _CLONE_NEWNET))  # Leave only if it is possible to return.
-        other = stack.enter_context(network_namespace(container.pid, container.container_id))
-        libc.check(libc.LIBC.setns(other, _CLONE_NEWNET))
-        try:
-            yield
-        finally:
-            if libc.LIBC.setns(own, _CLONE_NEWNET):
-                os.abort()  # The agent must not continue in a task's network.
+def _inside(task: Processes) -> Iterator[None]:
+    """Move this thread to a task's network namespace. The block must not await."""
+    with namespaces.restoring_network(), network_namespace(task.pid, task.container_id) as other:
+        libc.check(libc.LIBC.setns(other, namespaces.NETWORK))
+        yield

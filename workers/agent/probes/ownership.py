@@ -34,7 +34,7 @@ def own_sockets(task: Processes, sockets: Collection[TcpSocket]) -> frozenset[Tc
 
 def has_exclusive_resource(task: Processes) -> bool:
     """Return whether the task may have a server address or lock that its replacement needs."""
-    if task.has_own_network:
+    if task.has_own_network and task.container_id:  # A host process still shares files.
         return False
     try:
         return not task.pid or any(_is_exclusive(pid, task.port) for pid in _list_pids(task))

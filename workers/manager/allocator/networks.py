@@ -17,6 +17,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import networks, tasks
 from swarmd.api.conditions import TaskCondition
+from swarmd.api.networking import private_networks
 from swarmd.errors import SwarmError
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.ipam import drivers, subnets
@@ -88,7 +89,8 @@ def allocate_attachments(
 
     Raises NetworkUnavailableError or NoAddressError, in which case no address is used up.
     """
-    attachments = [*_ingress_attachments(tx, service), *_requested_attachments(tx, task, service)]
+    ingress = list(_ingress_attachments(tx, service)) or _private_ingress(tx, task, service)
+    attachments = [*ingress, *_requested_attachments(tx, task, service)]
     for attachment in attachments:
         if networks.spans_nodes(attachment.network):
             requested = attachment.addresses[0] if attachment.addresses else ""
@@ -179,6 +181,29 @@ def _ingress_attachments(
                 " mode=host to publish it on the nodes that run the tasks)",
             )
         yield api.NetworkAttachment(network=network)
+
+
+def _private_ingress(
+    tx: ReadTx, task: api.Task, service: api.Service | None
+) -> list[api.NetworkAttachment]:
+    current = service.spec if service is not None else api.ServiceSpec()
+    spec = api.ServiceSpec(
+        annotations=task.service_annotations,
+        task=task.spec,
+        endpoint=current.endpoint,
+        networks=current.networks,
+    )
+    if not private_networks.uses_ingress(spec):
+        return []
+    network = drivers.choose_ingress(tx, api.Service(spec=spec))
+    if network is None:
+        raise NetworkUnavailableError(
+            "this private network needs an ingress network: run"
+            " `swarmctl network create --ingress ingress`"
+        )
+    if not networks.spans_nodes(network):
+        raise _unavailable_error(tx, network)
+    return [api.NetworkAttachment(network=network)]
 
 
 def _requested_attachments(

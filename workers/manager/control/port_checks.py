@@ -3,6 +3,7 @@
 from typing import Final
 
 from swarmd import api
+from swarmd.api.networking import private_networks
 from swarmd.errors import InvalidArgumentError
 from swarmd.store import ReadTx
 
@@ -48,8 +49,9 @@ def check_conflicts(tx: ReadTx, spec: api.EndpointSpec, own_id: str = "") -> Non
 
 
 def needs_ingress(spec: api.ServiceSpec) -> bool:
-    """Return whether the service publishes a port on the routing mesh."""
-    return any(port.publish_mode == _INGRESS for port in spec.endpoint.ports)
+    """Return whether the service publishes a port on the routing mesh, or is routed through it."""
+    is_published = any(port.publish_mode == _INGRESS for port in spec.endpoint.ports)
+    return is_published or private_networks.uses_ingress(spec)
 
 
 def _published_ports(

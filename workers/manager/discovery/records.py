@@ -8,7 +8,13 @@ from typing import Any
 
 from swarmd import api
 from swarmd.api import labels, networks, tasks
-from swarmd.api.networking import addresses, endpoints, listening, network_addresses
+from swarmd.api.networking import (
+    addresses,
+    endpoints,
+    listening,
+    network_addresses,
+    private_networks,
+)
 from swarmd.api.protos.discovery_pb2 import FoundNetwork, FoundNode, FoundService, FoundTask
 from swarmd.api.settings import options
 from swarmd.rpc.sockets import split_host_port
@@ -113,7 +119,7 @@ def _service_networks(tx: ReadTx, service: api.Service) -> Iterator[FoundService
         vip.network_id: network_addresses.virtual_ip(vip).partition("/")[0]
         for vip in service.endpoint.virtual_ips
     }
-    if networks.has_ingress_port(spec):
+    if networks.has_ingress_port(spec) or private_networks.uses_ingress(spec):
         ingress = drivers.choose_ingress(tx, service)
         if ingress is not None and _uses_swarmd_driver(ingress):
             yield FoundService.Network(id=ingress.id, virtual_ip=vips.get(ingress.id, ""))

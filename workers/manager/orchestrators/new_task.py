@@ -11,6 +11,7 @@ from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import breakers, dependencies
+from swarmd.api.networking import private_networks
 from swarmd.api.releases import canaries
 from swarmd.store import ReadTx, WriteTx, get_cluster
 from workers.manager import slots
@@ -141,7 +142,8 @@ def put(tx: WriteTx, task: api.Task, service: api.Service) -> api.Task:
     affinity.recall(tx, task)
     stored = tx.tasks.create(task)
     # A task that keeps an older version may have ports or networks that the service has dropped.
-    if services.needs_allocation(service) or task.spec.networks or task.endpoint.spec.ports:
+    has_addresses = task.spec.networks or private_networks.is_private(task)
+    if services.needs_allocation(service) or has_addresses or task.endpoint.spec.ports:
         return stored
     pending = tx.tasks.copy(stored.id)
     pending.status.state = api.TaskState.PENDING

@@ -151,7 +151,14 @@ class SupervisorController:
         status = await self._require_status()
         cgroup = status.cgroups[0].rpartition("/")[0] if status.cgroups else ""
         markers = instance_id(self._link.url), self._task.id
-        return health.Processes(status.pid, status.started_at, cgroup, self._network.port, markers)
+        return health.Processes(
+            status.pid,
+            status.started_at,
+            cgroup,
+            self._network.port,
+            markers,
+            has_own_network=self._network.is_private,
+        )
 
     async def shutdown(self) -> None:
         """Send the stop signal, then SIGKILL after the grace period; wait for all processes."""
@@ -215,7 +222,7 @@ class SupervisorController:
         )
 
     async def port_status(self) -> api.PortStatus | None:
-        return program.port_status(self._task, self._network.port)
+        return self._network.port_status()
 
     async def logs(self, options: api.LogSubscriptionOptions) -> AsyncIterator[api.LogMessage]:
         context = api.LogContext(

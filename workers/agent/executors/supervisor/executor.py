@@ -164,7 +164,9 @@ class SupervisorExecutor:
             self._ports,
             self._dns_clients,
             self._dynamic_ports,
+            networks=dependencies.networks,
             create_cgroup=self._host.create_cgroup,
+            wait_for_dns=self._host.wait_for_dns,
             update_filter=dependencies.update_filter,
         )
         planner = Planner(

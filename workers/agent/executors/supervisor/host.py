@@ -9,7 +9,7 @@ from swarmd.clock import Clock
 from swarmd.config import NodeConfig
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
-from workers.agent.executors import Dependencies
+from workers.agent.executors import Dependencies, dns_server
 from workers.agent.executors.path_calls import TaskCalls
 from workers.agent.executors.supervisor import (
     checks,
@@ -58,6 +58,9 @@ class ProcessHost:
 
     async def maintain_resolvers(self, link: Link, dirs: TaskDirs, clock: Clock) -> None:
         await task_network.maintain_resolvers(link, dirs, clock)
+
+    async def wait_for_dns(self, address: str) -> None:
+        await dns_server.wait_until_ready(address)
 
     async def follow_paths(
         self, describe: Callable[[], Awaitable[Child]], calls: TaskCalls, clock: Clock

@@ -8,15 +8,15 @@ from pathlib import Path
 from swarmd import api
 from swarmd.api import labels, networks
 from swarmd.api.networking.endpoints import is_managed
-from swarmd.api.scheduling.engines import EngineKind, engine_of
+from swarmd.api.networking.private_networks import shares_host_network
 from swarmd.api.settings import options
 from workers.agent.executors.supervisor import cgroup
 
 
 def is_isolated(task: api.Task) -> bool:
-    """Return whether the task is a host process that is restricted to its networks."""
+    """Return whether the task shares the host's network, but is restricted to its own."""
     network_ids = attached_network_ids(task)
-    if not network_ids or engine_of(task) is not EngineKind.SUPERVISOR:
+    if not network_ids or not shares_host_network(task):
         return False
     if (isolate := options.of_task(task).isolate) is not None:
         return isolate

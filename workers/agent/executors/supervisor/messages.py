@@ -126,6 +126,7 @@ class ProgramSettings:
     sandbox: bool = False  # use Landlock, and PID and IPC namespaces
     stop_command: str = ""
     watchdog: float = 0.0  # the longest time between two WATCHDOG=1; 0 disables it
+    network_setup: str = ""  # a script that configures a new network namespace, whose path is $1
 
     def to_dict(self) -> dict[str, Any]:
         """Return the non-default fields, plus `limits`, which the 0.1.0 plugin requires."""
@@ -232,6 +233,7 @@ _ADDED_SETTINGS: Final = frozenset(  # Settings introduced after 0.1.0.
         *("stop_as_group", "umask", "nice", "capability_add", "capability_drop", "notify"),
         *("notify_timeout", "runtime_directories", "runtime_directory_mode", "wait_for_children"),
         *("log_targets", "path_rules", "sandbox", "stop_command", "watchdog"),
+        "network_setup",
     }
 )
 FIRST_PLUGIN: Final = PluginInfo(  # This version has no `getPlugin` method.

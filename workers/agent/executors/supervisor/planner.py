@@ -117,6 +117,9 @@ class Planner:
             container, context = inputs, lookup.TaskContext(account)
             environment = program.environment(self._task, container, context, settings.credentials)
             settings = replace(settings, environment=environment)
+        if self._network.is_private:  # The host's name server may be on its loopback interface.
+            settings = replace(settings, mounts=await self._calls.run(self._network.mounts, 0))
+            await self._isolate()
         await files.prepare(settings, partial(self._credentials.write, container, account))
 
     async def plan(self) -> Plan:
@@ -151,12 +154,14 @@ class Planner:
         has_mounts = program.has_volumes(plan.container) or self._network.uses_service_dns
 
         def describe() -> Child:
-            return self._system.in_task(
+            child = self._system.in_task(
                 plan.settings,
                 status,
                 supervisord=client.url,
                 has_mounts=has_mounts and not host.uid,
             )
+            is_private = self._network.is_private
+            return replace(child, network=f"/proc/{status.pid}/ns/net") if is_private else child
 
         return await self._calls.run(describe, seconds=seconds)
 
@@ -189,6 +194,9 @@ class Planner:
         assert self._link.info is not None
         return self._link.info
 
+    async def _isolate(self) -> None:
+        await self._network.isolate((await self._link.wait_connected()).url)
+
     def _resolve(self, host: HostInfo) -> Plan:
         """Resolve the spec against this host, except for its command and mounts. Blocks."""
         self._network.allocate_port()
@@ -198,6 +206,8 @@ class Planner:
             self._sandbox_host.prepare(level)
         context = self._system.look_up(container, options.of_task(self._task), host)
         settings = self._settings(container, context, host.unavailable)
+        if self._network.is_private:
+            settings = replace(settings, network_setup=self._network.setup_script(host.uid))
         self._system.prepare_directories(container, options.of_task(self._task), settings)
         if targets := self._log_targets(self._task):
             settings = replace(settings, log_targets=targets)

@@ -1,25 +1,28 @@
-"""Per-task networking for host processes: an allocated port, name resolution and isolation."""
+"""Per-task networking for host processes: its port, name resolution and isolation."""
 
 import asyncio
 import contextlib
 import os
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import cached_property
 from typing import Final
 
 from swarmd import api
+from swarmd.api.networking import endpoints, private_networks
 from swarmd.api.runtime import host_tasks
 from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.state.dns_clients import DnsClients
-from swarmd.state.dns_scope import dns_client_for
+from swarmd.state.dns_clients import DnsClient, DnsClients
+from swarmd.state.dns_scope import container_dns_client, dns_client_for
 from swarmd.state.dynamic_ports import DynamicPorts
 from swarmd.state.task_dirs import TaskDirs
 from swarmd.system.path_events import watch_files
-from workers.agent.executors.errors import TemporaryError
-from workers.agent.executors.supervisor import resolver
+from workers.agent.executors import AttachedNetwork
+from workers.agent.executors.errors import RejectedError, TemporaryError
+from workers.agent.executors.supervisor import private_network, program, resolver
 from workers.agent.executors.supervisor.isolation import is_isolated
 from workers.agent.executors.supervisor.leftovers import instance_id
 from workers.agent.executors.supervisor.link import Link
@@ -42,22 +45,34 @@ class TaskNetwork:
         dns_clients: DnsClients,
         dynamic_ports: DynamicPorts,
         *,
+        networks: Sequence[AttachedNetwork],
         create_cgroup: Callable[[str, str], None],
+        wait_for_dns: Callable[[str], Awaitable[None]],
         update_filter: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         self._update_filter = update_filter
         self._create_cgroup = create_cgroup
+        self._wait_for_dns = wait_for_dns
+        self._networks = networks  # known only if this controller prepares the task
         self._task = task
         self._dirs = dirs
         self._ports = ports
         self._dns_clients = dns_clients
         self._dynamic_ports = dynamic_ports
-        self._dns_client = dns_client_for(task)
+        self.is_private = private_networks.is_private(task)
+        self._dns_client = container_dns_client(task) if self.is_private else dns_client_for(task)
 
     @cached_property
     def port(self) -> int:
-        """The allocated port, or 0 if there is none."""
-        return self._ports.get(self._task.id) if host_tasks.has_chosen_port(self._task) else 0
+        """The value of $PORT, or 0 if there is none."""
+        if host_tasks.has_chosen_port(self._task):
+            return self._ports.get(self._task.id)
+        targets = (port.target_port for port in self._task.endpoint.ports)
+        return next(targets, 0) if options.of_task(self._task).auto_port else 0
+
+    def port_status(self) -> api.PortStatus | None:
+        """Return the node's ports that lead to the task, if its spec does not show them."""
+        return None if self.is_private else program.port_status(self._task, self.port)
 
     @property
     def uses_service_dns(self) -> bool:
@@ -69,6 +84,15 @@ class TaskNetwork:
             self.port = self._ports.allocate(self._task.id)
             self._record_port(self.port)
 
+    def setup_script(self, supervisor_uid: int) -> str:
+        """Return the script for the task's private network, or raise RejectedError."""
+        if supervisor_uid:
+            raise RejectedError("private-network: supervisord must run as root")
+        if not self._networks or len(self._networks) < len(self._task.networks):
+            raise RejectedError("private-network: all networks must be swarmd overlay networks")
+        host_ports = options.of_task(self._task).host_port
+        return private_network.setup_script(self._networks, self._task.endpoint.ports, host_ports)
+
     def mounts(self, supervisor_uid: int) -> list[tuple[str, str, bool]]:
         """Return the resolver mounts. If they are unavailable, log a warning and return none."""
         if self._dns_client is None:
@@ -76,9 +100,7 @@ class TaskNetwork:
         reason: object = "mounting resolv.conf requires supervisord to run as root"
         if not supervisor_uid:
             try:
-                directory = self._dirs.disk.tasks / self._task.id
-                address = self._dns_clients.register_process(directory, self._dns_client)
-                return resolver.write(self._dirs, self._task.id, address)
+                return resolver.write(self._dirs, self._task.id, self._register(self._dns_client))
             except OSError as error:
                 reason = error
         extra = fields(task=self._task.id, reason=reason)
@@ -91,7 +113,11 @@ class TaskNetwork:
 
     async def isolate(self, supervisord_url: str) -> None:
         """Restrict the task to its networks and bind addresses, or raise TemporaryError."""
-        if self._update_filter and (self._task.endpoint.ports or is_isolated(self._task)):
+        if self._update_filter and self.is_private:
+            await self._update_filter()
+            if self._networks:
+                await self._wait_for_dns(self._networks[0].gateway)
+        elif self._update_filter and (self._task.endpoint.ports or is_isolated(self._task)):
             instance = instance_id(supervisord_url)
             await asyncio.to_thread(self._create_cgroup, instance, self._task.id)
             await self._update_filter()
@@ -102,6 +128,15 @@ class TaskNetwork:
             self._ports.release(self._task.id)
             with contextlib.suppress(OSError):
                 self._dynamic_ports.remove(self._task.id)
+
+    def _register(self, client: DnsClient) -> str:
+        """Identify the task to the DNS server, and return the address that it must query."""
+        directory = self._dirs.disk.tasks / self._task.id
+        if not self.is_private:
+            return self._dns_clients.register_process(directory, client)
+        addresses = list(endpoints.addresses(self._task.networks).values())
+        self._dns_clients.register(directory, client, addresses)
+        return self._networks[0].gateway
 
     def _record_port(self, port: int) -> None:
         mappings = {

@@ -7,9 +7,9 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from swarmd import api
-from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.networking import listening
+from swarmd.api.networking.private_networks import shares_host_network
 from swarmd.clock import Clock
 from swarmd.concurrency import Watched
 from workers.agent.networks.host import NetworkHost
@@ -50,7 +50,7 @@ def check_port(
 ) -> str | None:
     """Return why a port is unreachable, "" if it is reachable, or None if it is not open yet."""
     number, is_direct = port.target_port, False
-    if tasks.is_host_process(task):
+    if shares_host_network(task):
         chosen = {item.target_port: item.published_port for item in task.status.port_status.ports}
         number = chosen.get(number, number)
         is_direct = port.publish_mode == api.PortConfig.HOST or port.published_port == number

@@ -55,7 +55,7 @@ class PublishedPort:
     remote_nodes: tuple[tuple[str, int], ...] = ()
     """The ingress address and task count of each other node that runs the service."""
     is_process: bool = False
-    """Whether the local tasks are host processes."""
+    """Whether the local tasks share the host's network."""
     listen: tuple[str, ...] | None = None
     """The local addresses on which the port is open, or None for all addresses."""
     prefer_local: bool = False
@@ -180,13 +180,15 @@ def port_owners(view: RoutingView) -> dict[PortKey, str]:
 
 
 def _ingress_ports(view: RoutingView) -> Iterator[tuple[FoundService, api.PortConfig]]:
+    """Yield the mesh's ports. It also forwards the host-mode ports of private networks."""
     network = ingress_id(view)
+    private = {view.tasks[key].service_id for key in view.private if key in view.tasks}
     return (
         (service, port)
         for service in view.services.values()
         if any(attachment.id == network for attachment in service.networks)
         for port in service.ports
-        if port.publish_mode == INGRESS and port.published_port
+        if port.published_port and (port.publish_mode == INGRESS or service.id in private)
     )
 
 
@@ -219,6 +221,8 @@ def _plan_port(  # noqa: PLR0917
 ) -> PublishedPort:
     bind_address = listening.bind_address(service.listen, port)
     eligible = [task for task in view.service_tasks(service.id) if network in task.addresses]
+    if port.publish_mode != INGRESS:
+        eligible = [task for task in eligible if task.id in view.private]
     unready = view.unready if port.protocol == api.PortConfig.TCP else frozenset()
     local_tasks = [
         task

@@ -12,9 +12,9 @@ from typing import Final
 from swarmd import api
 from swarmd.api import labels
 from swarmd.api.networking import addresses, listening
+from swarmd.api.networking.private_networks import shares_host_network
 from swarmd.api.protos.discovery_pb2 import FoundService
 from swarmd.api.runtime import host_tasks
-from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from workers.agent.executors.supervisor.port_allocator import PORT_RANGE
@@ -37,7 +37,7 @@ _INPUT_RULES: Final = (
 
 def task_rules(task: api.Task, service: FoundService | None) -> tuple[str, ...]:
     """Return the rules for new connections to a task, or none if it has no restricted port."""
-    if not task.endpoint.ports or engine_of(task) is not EngineKind.SUPERVISOR:
+    if not task.endpoint.ports or not shares_host_network(task):
         return ()
     allowed, rejected = [], []
     for port in task.endpoint.ports:

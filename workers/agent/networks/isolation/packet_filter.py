@@ -11,7 +11,7 @@ from swarmd.logs import fields, get_logger
 from swarmd.system.commands import CommandError, run_async
 from workers.agent.executors.supervisor.isolation import is_isolated
 from workers.agent.networks.ingress import rollback
-from workers.agent.networks.isolation import ruleset
+from workers.agent.networks.isolation import private_tasks, ruleset
 from workers.agent.networks.isolation.forwarding import Forwarding
 from workers.agent.networks.isolation.process_table import ProcessTable
 from workers.agent.networks.isolation.ruleset import Policy
@@ -42,6 +42,8 @@ class PacketFilter:
                 isolated, lambda found: ruleset.build_table(replace(policy, processes=found))
             )
             await asyncio.to_thread(self._forwarding.enable, interfaces)
+            if policy.private and policy.private.bridges:
+                await asyncio.to_thread(private_tasks.route_to_loopback, policy.private.bridges)
         else:
             await asyncio.to_thread(self._forwarding.restore)
             await self._table.apply(None)

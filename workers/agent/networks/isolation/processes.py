@@ -76,11 +76,12 @@ def _describe(task: api.Task, path: Path, mount: Path) -> Process:
         cgroup_id=path.stat().st_ino,
         networks=attached_network_ids(task),
         ingress_address=next(ingress_addresses, ""),
-        host_ports=frozenset(_host_ports(task)),
+        host_ports=frozenset(host_ports(task)),
     )
 
 
-def _host_ports(task: api.Task) -> Iterator[tuple[str, str]]:
+def host_ports(task: api.Task) -> Iterator[tuple[str, str]]:
+    """Yield the protocol and number or range of each port that is published in host mode."""
     for port in task.endpoint.ports:
         if port.publish_mode == api.PortConfig.PublishMode.HOST:
             protocol = api.PortConfig.Protocol.Name(port.protocol).lower()

@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd.api.protos.discovery_pb2 import FoundNode
+from workers.agent.networks.isolation import private_tasks
+from workers.agent.networks.isolation.private_tasks import PrivateTasks
 from workers.agent.networks.isolation.processes import Process
 from workers.agent.networks.overlay.desired import HostNetwork
 from workers.common.nftables.tables import Chain, Table
@@ -34,6 +36,7 @@ class Policy:
     restricted_interfaces: frozenset[str] = frozenset()
     """The interfaces that forward packets only because swarmd needs it."""
     processes: tuple[Process, ...] = ()
+    private: PrivateTasks | None = None
 
 
 def node_sources(nodes: Collection[FoundNode]) -> frozenset[str]:
@@ -58,7 +61,10 @@ def build_table(policy: Policy) -> Table:
         for direction, rules in (("to", _inbound_rules), ("from", _outbound_rules)):
             name = f"sw-{direction}-{process.cgroup_id}"
             chains[name] = Chain(tuple(rules(process, policy, marks)))
-    return Table(NAME, chains=chains, family="inet")
+    sets = private_tasks.build_sets(policy.private) if policy.private else {}
+    if policy.private:
+        chains |= private_tasks.build_chains(policy.private, policy.networks)
+    return Table(NAME, sets, chains, "inet")
 
 
 def build_bridge_table(policy: Policy) -> Table | None:
@@ -132,6 +138,10 @@ def _vxlan_rules(policy: Policy) -> Iterator[str]:
 def _prerouting_rules(policy: Policy) -> Iterator[str]:
     """Accept a network's addresses only from its own bridge. This runs before destination NAT."""
     yield ESTABLISHED
+    for field in ("saddr", "daddr"):  # a bridge keeps route_localnet after its last such task
+        yield f'iifname "sw*" ip {field} 127.0.0.0/8 drop'
+    if policy.private:
+        yield private_tasks.PREROUTING_RULE
     yield f"ip daddr != {_subnets(policy.networks)} accept"
     yield 'iifname "lo" accept'
     yield f"ip daddr {_node_addresses(policy)} accept"  # these serve the published ports
@@ -145,6 +155,8 @@ def _forward_rules(policy: Policy) -> Iterator[str]:
     # Masquerading would give a container's packets the address of this node.
     for source in (bridges, '"docker0"'):
         yield f"iifname {source} oifname != {bridges} udp dport {policy.networks[0].port} drop"
+    if policy.private:
+        yield private_tasks.FORWARD_RULE
     if policy.restricted_interfaces:
         yield f"iifname {bridges} accept"
         yield f"oifname {bridges} ct status dnat accept"
@@ -157,6 +169,8 @@ def _forward_rules(policy: Policy) -> Iterator[str]:
 
 def _input_rules(policy: Policy) -> Iterator[str]:
     yield f"{_match_vxlan(policy)} goto sw-vxlan"
+    if policy.private:
+        yield private_tasks.INPUT_RULE
     if policy.processes:
         yield ESTABLISHED
         yield NOT_SYN

@@ -8,8 +8,8 @@ from typing import Final
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.networking.endpoints import is_managed
+from swarmd.api.networking.private_networks import shares_host_network
 from swarmd.api.protos.discovery_pb2 import FoundNode, FoundService
-from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from workers.agent.networks.overlay import wireguard
 
@@ -27,7 +27,7 @@ class HostNetwork:
     node_address: IPv4Interface
     """This node's address on the network, which is also the gateway of its containers."""
     task_addresses: frozenset[str] = frozenset()
-    """The addresses of the local host processes."""
+    """The addresses of the local processes that share the host's network."""
     peers: frozenset[str] = frozenset()
     """The VXLAN endpoints of the other nodes: WireGuard addresses if the network is encrypted."""
     port: int = DEFAULT_DATA_PATH_PORT
@@ -92,7 +92,7 @@ def desired_networks(
     for task in tasks:
         for attachment in filter(is_managed, task.networks):
             used.add(attachment.network.id)
-            if engine_of(task) is EngineKind.SUPERVISOR:
+            if shares_host_network(task):
                 task_addresses.setdefault(attachment.network.id, set()).add(
                     _strip_prefix(attachment.addresses[0])
                 )

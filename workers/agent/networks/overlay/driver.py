@@ -9,13 +9,14 @@ import contextlib
 import errno
 import os
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.networking.endpoints import is_managed
-from swarmd.api.scheduling.engines import EngineKind, engine_of
+from swarmd.api.networking.private_networks import is_private, shares_host_network
 from swarmd.clock import Clock
 from swarmd.concurrency import Watched
 from swarmd.config import DEFAULT_DATA_PATH_PORT
@@ -26,6 +27,7 @@ from workers.agent.executors import AttachedNetwork
 from workers.agent.executors.errors import NotReadyError, RejectedError, TemporaryError
 from workers.agent.executors.supervisor.isolation import is_isolated
 from workers.agent.networks.host import NetworkHost
+from workers.agent.networks.isolation import private_tasks
 from workers.agent.networks.isolation.bound_ports import task_rules
 from workers.agent.networks.isolation.ruleset import Policy, node_sources
 from workers.agent.networks.overlay import desired, host_description, plan, wireguard
@@ -177,7 +179,7 @@ class OverlayDriver:
 
     def require_isolation(self, task: api.Task) -> None:
         """Raise TemporaryError unless the rules of a task's networks are installed."""
-        is_exempt = engine_of(task) is EngineKind.SUPERVISOR and not is_isolated(task)
+        is_exempt = shares_host_network(task) and not is_isolated(task)
         if is_exempt or self.unavailable_reason:  # without networks, the task is rejected
             return
         for attachment in filter(is_managed, task.networks):
@@ -194,15 +196,21 @@ class OverlayDriver:
     async def update_filter(self, task: api.Task) -> None:
         """Install the rules for a host process that is about to start. Raises TemporaryError."""
         service = self._view.value.services.get(task.service_id)
-        if not (is_isolated(task) or task_rules(task, service)):
+        if not (is_private(task) or is_isolated(task) or task_rules(task, service)):
             return  # its restart must not wait for a reconciliation
         try:
             async with self._reconciling:
                 await self._restrict_ports()
                 if self._policy.networks:
-                    await self._filter.apply(self._policy, self._active_tasks())
+                    await self._apply_filter()
         except (SwarmError, OSError) as error:
             raise TemporaryError(f"failed to install network isolation rules: {error}") from error
+
+    async def _apply_filter(self) -> None:
+        tasks = list(self._active_tasks())
+        policy = replace(self._policy, private=private_tasks.find(tasks))
+        await self._filter.apply(policy, tasks)
+        self._policy = policy
 
     async def _restrict_ports(self) -> None:
         if any(task.endpoint.ports for task in self._active_tasks()):
@@ -257,14 +265,14 @@ class OverlayDriver:
                 f"network {name}: overlay networking is unavailable: {self.unavailable_reason}"
             )
         network = self._installed.get(attachment.network.id)
-        is_host_process = engine_of(task) is EngineKind.SUPERVISOR
+        is_on_host = shares_host_network(task)
         if (
             network is None
             or not self._has_current_address(network)
-            or (is_host_process and address not in network.task_addresses)
+            or (is_on_host and address not in network.task_addresses)
         ):
             raise self._explain_wait(attachment.network)
-        if not is_host_process:
+        if not is_on_host:
             # Neighbours may have cached a previous location of this address.
             with contextlib.suppress(OSError):
                 self._kernel.announce(network.bridge, container_mac(address), address)
@@ -277,6 +285,7 @@ class OverlayDriver:
             gateway=str(network.node_address.ip),
             mtu=self._mtus[network.id],
             is_internal=network.is_internal,
+            is_ingress=network.is_ingress,
         )
 
     def _has_current_address(self, network: HostNetwork) -> bool:
@@ -313,9 +322,9 @@ class OverlayDriver:
         port = self.node.VXLANUDPPort or DEFAULT_DATA_PATH_PORT
         tunnel = wireguard.desired_tunnel(self.node.id, port, encrypted, peers)
         used = desired.networks_in_use(active_tasks) | ({wireguard.DEVICE_ID} if tunnel else set())
-        sources = node_sources(peers.values())
+        sources, private = node_sources(peers.values()), private_tasks.find([*self._active_tasks()])
         is_new = (required, used, tunnel) != self._applied or bool(
-            required and sources != self._policy.node_sources
+            required and (sources, private) != (self._policy.node_sources, self._policy.private)
         )
         if self.unavailable_reason or not (is_new or is_resync or self._links_changed):
             return  # most discovery updates do not affect this node
@@ -444,7 +453,7 @@ class OverlayDriver:
         attached = (*self._installed.values(), *failed)
         self._policy = Policy(attached, sources, data_path)
         try:
-            await self._filter.apply(self._policy, self._active_tasks())
+            await self._apply_filter()
         except (SwarmError, OSError) as error:
             self._filtered = frozenset()
             raise SwarmError(f"cannot install isolation rules: {error}") from error

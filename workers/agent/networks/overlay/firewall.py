@@ -1,8 +1,8 @@
 """Allow overlay traffic through Docker's firewall, which drops packets forwarded to a bridge.
 
 The rules go in DOCKER-USER, the chain that Docker evaluates first and reserves for other programs.
-Networks stay isolated from each other, as in Docker: only DNAT traffic and replies may cross
-between devices.
+Networks stay isolated from each other, as in Docker: only DNAT traffic, replies and what
+swarmd's own filter has approved may cross between devices.
 """
 
 import asyncio
@@ -12,6 +12,7 @@ from typing import Final
 from swarmd.clock import Clock
 from swarmd.system.commands import CommandError, run
 from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS
+from workers.agent.networks.isolation.private_tasks import OUTBOUND_MARK
 from workers.common.nftables.rules import TableEvents
 from workers.common.reconcile import ReconcileLoop
 
@@ -26,6 +27,9 @@ RULES: Final = (
     ("-i", "sw+", *_STATE, "ESTABLISHED,RELATED", *_ACCEPT),
     # A draining node forwards connections again without changing their destination.
     ("-i", "sw+", "-o", "sw+", "-d", FORWARD_ADDRESS, *_ACCEPT),
+    # Connections from private networks to the outside, and their replies.
+    ("-i", "sw+", "-m", "mark", "--mark", hex(OUTBOUND_MARK), *_ACCEPT),
+    ("-o", "sw+", *_STATE, "ESTABLISHED,RELATED", *_ACCEPT),
 )
 """The first rule is for hosts that also filter bridged traffic. Other kernels may refuse it."""
 

@@ -7,7 +7,6 @@ import asyncio
 import contextlib
 import ipaddress
 import posixpath
-import socket
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any, Final
@@ -15,13 +14,13 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.networking import endpoints
-from swarmd.concurrency import time_limit
 from swarmd.logs import fields, get_logger
 from swarmd.state import engine_bridges
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.dns_scope import container_dns_client
 from swarmd.state.task_dirs import TaskDirs
 from swarmd.system.commands import CommandError
+from workers.agent.executors import dns_server
 from workers.agent.executors.docker import container, processes, state
 from workers.agent.executors.docker.dns import contents, redirect
 from workers.agent.executors.docker.dns.files import ResolverFiles
@@ -32,8 +31,6 @@ from workers.agent.executors.errors import ExecutorError, TemporaryError
 log = get_logger(__name__)
 _RESOLV_CONF: Final = "/etc/resolv.conf"
 _HOSTS: Final = "/etc/hosts"
-_SERVER_START_SECONDS: Final = 5.0
-_POLL_SECONDS: Final = 0.05
 
 
 class TaskDns:
@@ -76,7 +73,7 @@ class TaskDns:
             with self._warn_on_failure():
                 files = await self._render(spec, inspected["Config"]["Hostname"])
                 await self._files().update(files, inspected["HostConfig"].get("Mounts") or ())
-                await _wait_for_server(await self._node_address())
+                await dns_server.wait_until_ready(await self._node_address())
 
     def needs_redirect(self, current: state.ContainerState) -> bool:
         return bool(self._overlays) and current.pid not in (0, self._redirected_pid)
@@ -146,18 +143,6 @@ class TaskDns:
         except (OSError, CommandError, ExecutorError) as error:
             extra = fields(task=self._name, reason=str(error) or "the disk is not responding")
             log.warning("failed to configure DNS for a container", extra=extra)
-
-
-async def _wait_for_server(address: str) -> None:
-    """Wait for the DNS server, which starts on demand. A resolver does not retry if refused."""
-    with contextlib.suppress(TimeoutError):
-        async with time_limit(_SERVER_START_SECONDS):
-            while True:
-                with contextlib.suppress(OSError), socket.socket() as probe:
-                    probe.setblocking(False)
-                    await asyncio.get_running_loop().sock_connect(probe, (address, 53))
-                    return
-                await asyncio.sleep(_POLL_SECONDS)
 
 
 def _mount_targets(spec: api.ContainerSpec) -> Iterator[str]:

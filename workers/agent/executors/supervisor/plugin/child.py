@@ -11,10 +11,15 @@ import stat
 from dataclasses import dataclass, fields
 from typing import Any, Final, NamedTuple, Self
 
-from swarmd.system import landlock
+from swarmd.system import landlock, namespaces
 from swarmd.system.libc import LIBC, closerange, kill_on_parent_exit
 from workers.agent.executors.supervisor.messages import ProgramSettings, RuleKind
-from workers.agent.executors.supervisor.plugin import capabilities, mounts, pid_namespace
+from workers.agent.executors.supervisor.plugin import (
+    capabilities,
+    mounts,
+    network_namespace,
+    pid_namespace,
+)
 from workers.agent.executors.supervisor.plugin.execute import explain
 
 _PR_SET_NO_NEW_PRIVS: Final = 38
@@ -62,6 +67,8 @@ class Child:
     join_files: list[str]  # The cgroup.procs files of its cgroups.
     parent: int = 0
     sees_mounts_of: int = 0  # For a health check, the PID whose namespaces it enters.
+    network: str = ""  # The path of the task's network namespace, if it has one.
+    sets_up_network: bool = False
 
     def to_dict(self) -> dict[str, Any]:
         values = {field.name: getattr(self, field.name) for field in fields(self)}
@@ -82,6 +89,7 @@ class Child:
         try:
             os.setsid()
             self._redirect_streams(descriptors)
+            self._enter_network()  # The task's limits must not apply to the setup.
             self._apply_limits()
             self._set_priorities()
             self._set_up_mounts()
@@ -103,6 +111,16 @@ class Child:
         os.set_inheritable(descriptors.errors, False)
         closerange(3, descriptors.errors)
         closerange(descriptors.errors + 1, _MAX_DESCRIPTORS)
+
+    def _enter_network(self) -> None:
+        script = self.settings.network_setup if self.sets_up_network else ""
+        if script and (reason := network_namespace.set_up(self.network, script)):
+            raise ChildError(f"cannot set up the private network: {reason}")
+        try:
+            if self.network:
+                namespaces.enter_path(self.network, namespaces.NETWORK)
+        except OSError as error:
+            raise ChildError(f"cannot enter the private network: {error.strerror}") from error
 
     def _apply_limits(self) -> None:
         for file in self.join_files:

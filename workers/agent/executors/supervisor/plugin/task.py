@@ -40,6 +40,7 @@ from workers.agent.executors.supervisor.plugin.child import (
 )
 from workers.agent.executors.supervisor.plugin.log_forwarder import LogForwarder
 from workers.agent.executors.supervisor.plugin.manual_restarts import PendingRestart
+from workers.agent.executors.supervisor.plugin.network_namespace import NetworkNamespace
 from workers.agent.executors.supervisor.plugin.notify import NotifySocket
 from workers.agent.executors.supervisor.plugin.output import TaskOutput
 from workers.agent.executors.supervisor.plugin.process_table import EVENTS
@@ -171,9 +172,11 @@ class TaskConfig(ProcessConfig):  # type: ignore[misc]
                 result: ExecDispatcher(process, result),
             }
             if self.settings.notify or self.settings.watchdog:
-                process.notify = NotifySocket(
-                    self.settings, process.is_own_sender, process.announce_main
-                )
+                # An abstract socket is visible only in the network namespace that it belongs to.
+                with process.network.entered() if process.network else contextlib.nullcontext():
+                    process.notify = NotifySocket(
+                        self.settings, process.is_own_sender, process.announce_main
+                    )
                 dispatchers[process.notify.fileno()] = process.notify
             if self.settings.stop_command:
                 process.stop_command = StopCommand(process.on_stop_command_exit)
@@ -254,6 +257,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         self.exec_pipe: ExecDispatcher | None = None
         self.exec_finished = False
         self.notify: NotifySocket | None = None
+        self.network: NetworkNamespace | None = None
         self._init_pipe: int | None = None  # Closing it ends the sandbox's PID namespace.
         self.parent = 0
         self.wait_status = 0
@@ -318,6 +322,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         try:
             self.config.owner.runtime_directories.acquire(self.settings)
             self.cgroup = self.config.owner.tree.create(self.settings.id, self.settings.limits)
+            self.network = NetworkNamespace() if self.settings.network_setup else None
         except OSError as error:
             self._fail(f"setup failed: {error}")
             return None
@@ -371,7 +376,15 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         if self.settings.watchdog:
             variables["WATCHDOG_USEC"] = str(round(self.settings.watchdog * 1e6))
         cgroup_files = self.cgroup.join_files() if self.cgroup else []
-        return Child(self.settings, variables, cgroup_files, self.parent)
+        network = self.network.path if self.network else ""
+        return Child(
+            self.settings,
+            variables,
+            cgroup_files,
+            self.parent,
+            network=network,
+            sets_up_network=not self.exec_finished,
+        )
 
     def _child_descriptors(self) -> Descriptors:
         names = ("stdin", "stdout", "stderr", "exec")
@@ -588,6 +601,9 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             self.exec_pipe = None
         if self.notify:
             self.notify.close()
+        if self.network:
+            self.network.close()
+            self.network = None
 
     def status(self) -> ProgramStatus:
         signum = os.WTERMSIG(self.wait_status) if os.WIFSIGNALED(self.wait_status) else 0
