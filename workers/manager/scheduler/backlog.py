@@ -32,6 +32,11 @@ class Backlog:
         if before is None or is_desired(before) != is_desired(task):
             self._due[key] = None
 
+    def get_if_due(self, task_id: str) -> api.Task | None:
+        """Return a task if it is present and its group is due."""
+        key = self._keys.get(task_id)
+        return self._groups[key][task_id] if key is not None and key in self._due else None
+
     def drop(self, task_id: str) -> None:
         """Remove a task if it is present."""
         key = self._keys.pop(task_id, None)

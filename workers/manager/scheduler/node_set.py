@@ -84,6 +84,12 @@ class NodeSet:
             assigned = tuple(task.assigned_generic_resources)
             info.add_task(task.id, Reservation(self.demand(task), is_desired(task), assigned))
 
+    def hold(self, task: api.Task) -> None:
+        """Keep the resources and ports of an ended task, without counting it as a replica."""
+        if (info := self._nodes.get(task.node_id)) is not None:
+            assigned = tuple(task.assigned_generic_resources)
+            info.add_task(task.id, Reservation(self.demand(task), desired=False, generic=assigned))
+
     def has_task(self, task: api.Task) -> bool:
         info = self._nodes.get(task.node_id)
         return info is not None and task.id in info.tasks

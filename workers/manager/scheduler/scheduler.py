@@ -26,6 +26,7 @@ from workers.manager.scheduler import decisions
 from workers.manager.scheduler.backlog import Backlog
 from workers.manager.scheduler.data_waits import DataWaits
 from workers.manager.scheduler.decisions import Decision
+from workers.manager.scheduler.holds import Holds
 from workers.manager.scheduler.node_info import MAX_FAILURES, NodeInfo, group_key, is_desired
 from workers.manager.scheduler.node_set import NodeSet
 from workers.manager.scheduler.placement import Placement, place, place_in_update, place_on_node
@@ -63,7 +64,7 @@ class Scheduler:
             Select(api.Node),
             Select(ReplicaData),
             Select(Pin, actions={Updated, Deleted}),
-            Select(api.Service, actions={Updated}, where=_releases_pins),
+            Select(api.Service, actions={Updated, Deleted}, where=self._affects_waiting_tasks),
             Select(api.Volume, where=_is_relevant_volume_event),
         )
 
@@ -123,12 +124,14 @@ class Scheduler:
                 self._out_of_addresses |= isinstance(result, NoAddressError)
                 with self._guard:
                     self._revert(decision)
+        self._refresh_holds()
         return self._clock.monotonic() - started
 
     def _revert(self, decision: Decision) -> None:
         if decision.node is not None:
             self._nodes.remove_task(decision.task.id, decision.node.id)
             self._in_flight.discard(decision.task.id)
+        self._holds.touch(decision.task.service_id)
         current = self._store.view().tasks.get(decision.task.id)
         if current is None:
             self._remove_task(decision.task)
@@ -138,14 +141,44 @@ class Scheduler:
     # --- decisions
 
     def _decide(self) -> Iterator[Decision]:
-        for group in self._preassigned.take_due():  # first, because they cannot run elsewhere
+        self._refresh_holds()
+        tried: set[str] = set()
+        for task_id, ended in self._holds.successors():
+            task = self._preassigned.get_if_due(task_id) or self._unassigned.get_if_due(task_id)
+            if task is not None:
+                tried.add(task_id)
+                yield from self._decide_successor(task, ended)
+
+        def take_due(backlog: Backlog) -> Iterator[Sequence[api.Task]]:
+            groups = ([task for task in due if task.id not in tried] for due in backlog.take_due())
+            return filter(None, groups)
+
+        # These go first, because they cannot run elsewhere.
+        yield from self._decide_preassigned(take_due(self._preassigned))
+        yield from self._decide_unassigned(take_due(self._unassigned))
+
+    def _decide_successor(self, task: api.Task, ended: api.Task) -> list[Decision]:
+        """Offer a task the resources that its replica has kept."""
+        self._nodes.remove_task(ended.id, ended.node_id)
+        decide = self._decide_preassigned if task.node_id else self._decide_unassigned
+        decided = list(decide([[task]]))
+        if task.id not in self._in_flight:
+            self._nodes.hold(ended)
+        elif decided[0].node is not self._nodes.get(ended.node_id):
+            self._retry_all()
+        return decided
+
+    def _decide_preassigned(self, due: Iterable[Sequence[api.Task]]) -> Iterator[Decision]:
+        for group in due:
             yield from self._shut_down_undesired(group)
             for task in filter(is_desired, group):
                 with self._guard:
                     yield from self._to_decisions(place_on_node(self._nodes, task), "")
-        # Replacements go first, so that other tasks do not take the resources they left behind.
+
+    def _decide_unassigned(self, due: Iterable[Sequence[api.Task]]) -> Iterator[Decision]:
+        # Tasks that return to a node go first, because the others can run anywhere.
         movable: list[_Movable] = []
-        for group in self._unassigned.take_due():
+        for group in due:
             yield from self._shut_down_undesired(group)
             movable.append(defaultdict(list))
             with self._guard:
@@ -236,6 +269,7 @@ class Scheduler:
 
     def _reset(self) -> None:
         self._nodes = NodeSet(self._addresses.full)
+        self._holds = Holds(self._nodes)
         self._waits = DataWaits(self._clock)
         self._unassigned = Backlog()
         self._preassigned = Backlog()
@@ -252,9 +286,26 @@ class Scheduler:
         for volume in tx.volumes.find():
             with self._guard:
                 self._nodes.volumes.put(volume)
+        ended = []
         async for task in iter_cooperatively(tx.tasks.find()):
             with self._guard:
                 self._observe_task(task)
+                if tasks.is_terminal(task):
+                    ended.append(task)
+        async for task in iter_cooperatively(sorted(ended, key=tasks.created)):
+            with self._guard:
+                self._holds.add(tx, task)
+
+    def _refresh_holds(self) -> None:
+        for service_id in self._holds.take_changed():
+            with self._guard:
+                if self._holds.refresh(self._store.view(), service_id):
+                    self._retry_all()
+
+    def _affects_waiting_tasks(self, event: Any) -> bool:
+        if self._holds.has_service(event.object.id):
+            return True
+        return isinstance(event, Updated) and _releases_pins(event)
 
     def _observe(self, event: Event) -> None:
         match event:
@@ -264,20 +315,19 @@ class Scheduler:
                 self._remove_task(task)
             case Deleted(api.Node() as node):
                 self._nodes.drop(node.id)
-                self._retry_all()
+                self._reconsider_all()
             case (
-                Updated(api.Service())
-                | Created(ReplicaData())
-                | Updated(ReplicaData() | Pin())
-                | Deleted(ReplicaData() | Pin())
+                Created(ReplicaData())
+                | Updated(api.Service() | ReplicaData() | Pin())
+                | Deleted(api.Service() | ReplicaData() | Pin())
             ):
-                self._retry_all()
+                self._reconsider_all()
             case Deleted(api.Volume() as volume):
                 self._nodes.volumes.drop(volume)
-                self._retry_all()
+                self._reconsider_all()
             case Created(api.Volume() as volume) | Updated(api.Volume() as volume):
                 self._nodes.volumes.put(volume)
-                self._retry_all()
+                self._reconsider_all()
             case Created(api.Node() as node) | Updated(api.Node() as node):
                 self._observe_node(node)
             case _:
@@ -285,9 +335,14 @@ class Scheduler:
 
     def _observe_task(self, task: api.Task) -> None:
         state = task.status.state
+        self._holds.touch(task.service_id)
         if state > _RUNNING:
-            self._record_failure(task)
+            has_just_ended = self._nodes.has_task(task) and not self._holds.contains(task)
+            if has_just_ended:
+                self._record_failure(task)
             self._remove_task(task)
+            if has_just_ended:
+                self._holds.add(self._store.view(), task)
         elif state > _PENDING:
             self._dequeue(task.id)
             self._in_flight.discard(task.id)
@@ -313,6 +368,7 @@ class Scheduler:
         self._dequeue(task.id)
         self._in_flight.discard(task.id)
         self._preassigned_ids.discard(task.id)
+        self._holds.touch(task.service_id)
         if self._nodes.remove_task(task.id, task.node_id):
             self._retry_all()
 
@@ -320,6 +376,10 @@ class Scheduler:
         if self._nodes.put(node):
             for task in self._store.view().tasks.find(by.node(node.id)):
                 self._observe_task(task)
+        self._reconsider_all()
+
+    def _reconsider_all(self) -> None:
+        self._holds.touch_all()
         self._retry_all()
 
     def _retry_all(self) -> None:
@@ -329,7 +389,7 @@ class Scheduler:
 
     def _record_failure(self, task: api.Task) -> None:
         node = self._nodes.get(task.node_id)
-        was_scheduled = self._nodes.has_task(task) and task.id not in self._preassigned_ids
+        was_scheduled = task.id not in self._preassigned_ids
         if node is None or not was_scheduled or task.status.state not in _FAILED:
             return
         # A missing file does not appear on a retry: make the node the last choice at once.

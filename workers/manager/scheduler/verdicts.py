@@ -18,7 +18,7 @@ from swarmd.api.scheduling.engines import engine_of
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.settings import kinds, options
 from workers.manager.placement import constraints
-from workers.manager.scheduler import filters
+from workers.manager.scheduler import filters, holds
 from workers.manager.scheduler.filters import Filter
 from workers.manager.scheduler.node_info import Demand, NodeInfo
 from workers.manager.scheduler.node_set import NodeSet
@@ -55,6 +55,8 @@ def build_node_set(
     for task in all_tasks:
         if tasks.is_assigned(task) and task.id != exclude:
             node_set.add_task(task)
+        elif holds.awaits_restart(task) and task.id != exclude:
+            node_set.hold(task)
     return node_set
 
 
