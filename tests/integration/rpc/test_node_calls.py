@@ -2,11 +2,14 @@
 
 import asyncio
 import contextlib
+from functools import partial
 from random import Random
 
 import pytest
+from grpc import aio
 
 from swarmd import api, ids
+from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.node_calls_pb2 import CallFrame
 from swarmd.api.protos.node_calls_pb2_grpc import NodeCallsStub
 from swarmd.api.settings import kinds
@@ -19,20 +22,19 @@ from swarmd.errors import (
     UnavailableError,
     UnimplementedError,
 )
+from swarmd.rpc import accounts
 from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.channel import dial_manager
 from swarmd.rpc.node_calls import MAX_MESSAGE_BYTES, NodeStream, call_node, open_call
 from swarmd.rpc.server import make_server
+from swarmd.security.identity import UnixAccount
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.integration.rpc.probe import CALLERS, SERVER_CERTIFICATES
 from tests.support import builders
 from workers.agent.calls.server import CallServer
-from workers.manager.node_calls.server import (
-    ANSWER_TIMEOUT_SECONDS,
-    MAX_CALLS_PER_NODE,
-    NodeCallRelay,
-)
+from workers.manager.node_calls import shares
+from workers.manager.node_calls.server import ANSWER_TIMEOUT_SECONDS, NodeCallRelay
 
 CHUNK = bytes(64 << 10)
 MAX_BUFFERED_CHUNKS = 200
@@ -92,6 +94,7 @@ def server_factory(store, clock):
         certificates=SERVER_CERTIFICATES,
         clock=SystemClock(),
         rng=Random(1),
+        policy=lambda _, method: method,  # roles allow every call
     )
 
 
@@ -214,7 +217,41 @@ async def test_limits(client):
     with pytest.raises(TooLargeError):
         await call_node(client, "w", "echo", bytes(MAX_MESSAGE_BYTES + 1))
     async with contextlib.AsyncExitStack() as stack:
-        for _ in range(MAX_CALLS_PER_NODE):
+        for _ in range(shares.MAX_ADMIN_CALLS):
             await stack.enter_async_context(open_call(client, "w", "echo"))
         with pytest.raises(ResourceExhaustedError, match="already has 64 open calls"):
             await call_node(client, "w", "echo")
+
+
+class UserChannel:
+    """A channel that acts for a Unix user, as that of the web process does."""
+
+    def __init__(self, channel, user: str) -> None:
+        self._channel, self._metadata = channel, [accounts.encode(UnixAccount(user))]
+
+    def __getattr__(self, kind):
+        create = getattr(self._channel, kind)
+        return lambda *args, **options: partial(create(*args, **options), metadata=self._metadata)
+
+
+async def test_users_cannot_block_each_other_or_admins(server, control, agent, store):
+    await store.update(lambda tx: tx.grants.create(Grant(id="g", user="anna", role=Grant.ADMIN)))
+
+    async def open_all(user: str) -> tuple[int, str]:
+        count = 0
+        try:
+            while True:
+                call = open_call(UserChannel(channel, user) if user else channel, "w", "echo")
+                await stack.enter_async_context(call)
+                count += 1
+        except ResourceExhaustedError as error:
+            return count, str(error)
+
+    async with (
+        aio.insecure_channel(f"unix:{control}") as channel,
+        contextlib.AsyncExitStack() as stack,
+    ):
+        results = [await open_all(user) for user in (*"abcdef", "anna", "")]
+        assert [32, 32, 32, 32, 4, 4, 32, 32] == [count for count, _ in results]
+        assert "already has 32 open calls of user a: close some" in results[0][1]
+        assert "already has 132 open calls of users, including 4 of e" in results[4][1]

@@ -22,7 +22,6 @@ from swarmd.concurrency import OwnedTasks
 from swarmd.errors import (
     InvalidArgumentError,
     NotFoundError,
-    ResourceExhaustedError,
     Status,
     SwarmError,
     UnavailableError,
@@ -33,8 +32,10 @@ from swarmd.rpc.errors import from_status
 from swarmd.rpc.node_calls import check_size
 from swarmd.security.identity import Caller
 from swarmd.store import Deleted, Select, Store, Updated, Watcher
+from workers.manager.access.permissions import Permissions
+from workers.manager.node_calls import shares
+from workers.manager.node_calls.shares import Owner
 
-MAX_CALLS_PER_NODE: Final = 64
 ANSWER_TIMEOUT_SECONDS: Final = 15.0
 
 Guard = Callable[[CallFrame.Open, Caller], Awaitable[None]]
@@ -81,8 +82,9 @@ class Pipe:
 class Call:
     """An open call. `answered` is also set if the call ends first."""
 
-    def __init__(self, call_id: str, opening: CallFrame.Open, node_name: str) -> None:
+    def __init__(self, call_id: str, opening: CallFrame.Open, node_name: str, owner: Owner) -> None:
         self.id = call_id
+        self.owner = owner
         self.opening = opening
         self.node_name = node_name
         self.to_node, self.to_client = Pipe(), Pipe()
@@ -169,15 +171,18 @@ class NodeCallRelay(NodeCallsServicer):
         _check_node(node, name, opening.operation)
         if caller is not None and (guard := self._guards.get(opening.operation)):
             await guard(opening, caller)
-        calls = self._calls.setdefault(node.id, {})
-        if len(calls) >= MAX_CALLS_PER_NODE:
-            raise ResourceExhaustedError(
-                f"{name} already has {MAX_CALLS_PER_NODE} open calls: close some and try again"
-            )
-        call = Call(ids.new_id(self._rng), opening, name)
-        calls[call.id] = call
+        owner = self._identify(caller)
+        shares.check(owner, [call.owner for call in self._calls.get(node.id, {}).values()], name)
+        call = Call(ids.new_id(self._rng), opening, name, owner)
+        self._calls.setdefault(node.id, {})[call.id] = call
         self._notify(node.id)
         return call
+
+    def _identify(self, caller: Caller | None) -> Owner:
+        if caller is None or caller.account is None:
+            return Owner()
+        permissions = Permissions(caller.account, self._store.view().grants.find())
+        return Owner(caller.account.user, permissions.is_admin)
 
     async def _relay_requests(self, call: Call, frames: AsyncIterator[CallFrame]) -> None:
         try:
