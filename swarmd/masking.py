@@ -8,8 +8,10 @@ MASK: Final = "***"
 MIN_VALUE_CHARS: Final = 6
 """Shorter values, such as `1` or `false`, occur in unrelated text too often to be replaced."""
 # The first form is a password with unescaped characters, which a URL parser would take for a port.
+# `[USER@]` is the placeholder in usage texts.
 _USERINFO: Final = re.compile(
-    r"://(?:[^\s/:\[]*:(?!//|[0-9]+(?:[/?#\s\"',:]|$))(?:(?!://).){0,4096}|[^\s/?#]*)@(?!sha256:)"
+    r"://(?!\[USER@\])"
+    r"(?:[^\s/:\[]*:(?!//|[0-9]+(?:[/?#\s\"',:]|$))(?:(?!://).){0,4096}|[^\s/?#]*)@(?!sha256:)"
 )
 _URL: Final = re.compile(r"://\S+")
 _QUERY: Final = re.compile(r"\?.+?(?=#|@sha256:|[\"'),:;]{0,3}$)")

@@ -26,3 +26,9 @@ def test_credentials_are_hidden(text, expected):
 )
 def test_other_text_is_kept(text):
     assert text == hide_credentials(text)
+
+
+def test_usage_text_is_kept_beside_a_masked_address():
+    usage = "use ssh://[USER@]HOST[:PORT][/SOCKET]"
+    masked = hide_credentials(f"invalid host 'tcp://a:secret@b': {usage}")
+    assert f"invalid host 'tcp://***@b': {usage}" == masked
