@@ -10,18 +10,21 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from hashlib import sha256
 from pathlib import Path
+from random import SystemRandom
 from typing import Final, Self
 
 import click
 
+from swarmd.backoff import Backoff
 from swarmd.ctl.output.table import printable_text
 from swarmd.ctl.remote.dial_stdio import copy, send_all
 from swarmd.ctl.remote.hosts import Host
-from swarmd.ctl.remote.ssh import Session, runtime_directory
+from swarmd.ctl.remote.ssh import LoginDroppedError, Session, runtime_directory
 from swarmd.errors import UnavailableError
 
 _LOGIN_SECONDS: Final = 120.0  # sshd's default LoginGraceTime, which includes prompts
 _AVOID_SECONDS: Final = 300.0
+_LOGIN_RETRIES: Final = 7  # about 7 seconds
 
 
 class Relay:
@@ -101,15 +104,9 @@ class Relay:
         """Open a session on the first manager that accepts it, or raise UnavailableError."""
         errors: list[str] = []
         for host in sorted(self._hosts, key=_last_failure):
-            with self._lock:
-                if self._is_closed:
-                    break
-                session = Session(host, self._api, batch=bool(self._batch_seconds))
-                self._sessions.add(session)
             try:
-                address = session.wait_ready(self._batch_seconds or _LOGIN_SECONDS)
+                session, address = self._log_in(host)
             except UnavailableError as error:
-                self._close(session)
                 self._record_failure(host)
                 errors.append(f"{host.label}: {error}")
                 continue
@@ -118,6 +115,27 @@ class Relay:
             return session, address
         heading = ["no manager is available"] if len(errors) != 1 else []
         raise UnavailableError("\n  ".join((*heading, *errors)))
+
+    def _log_in(self, host: Host) -> tuple[Session, str]:
+        """Open a session, and retry if sshd drops it because many commands start at once."""
+        backoff = Backoff(0.2, 2.0, SystemRandom())
+        while not self._batch_seconds and backoff.failures < _LOGIN_RETRIES:
+            with contextlib.suppress(LoginDroppedError):
+                return self._open(host)
+            time.sleep(backoff.next())
+        return self._open(host)
+
+    def _open(self, host: Host) -> tuple[Session, str]:
+        with self._lock:
+            if self._is_closed:
+                raise UnavailableError("the command has ended")
+            session = Session(host, self._api, batch=bool(self._batch_seconds))
+            self._sessions.add(session)
+        try:
+            return session, session.wait_ready(self._batch_seconds or _LOGIN_SECONDS)
+        except UnavailableError:
+            self._close(session)
+            raise
 
     def _relay(self, client: socket.socket, session: Session) -> None:
         with client:

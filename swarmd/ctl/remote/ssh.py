@@ -33,6 +33,15 @@ _NOTICE_SECONDS: Final = 2.0
 _MAX_GREETING_BYTES: Final = 1 << 20
 _GREETING: Final = re.compile(re.escape(MARKER).encode() + rb" (ok|error) (.*)\n")
 _SSH_FAILED, _NOT_FOUND = 255, 127
+# If the shared connection is full or was created twice, ssh reports that and uses its own.
+_SHARING_NOTICE: Final = re.compile(
+    r"(?m)^(?:mux_client_request_session: session request failed: Session open refused by peer"
+    r"|ControlSocket .* already exists, disabling multiplexing)\n"
+)
+# No other message may explain the failure, as that of a jump host would.
+_LOGIN_DROPPED: Final = re.compile(
+    r"(?:(?:(?:kex|ssh)_exchange_identification: |Connection (?:closed|reset) by ).*\n)+"
+)
 # ssh has one exit status for all of its errors, so only its messages can select the advice.
 _ADVICE: Final = {
     "HOST IDENTIFICATION HAS CHANGED": "the host key has changed: find out why, and only then"
@@ -46,6 +55,10 @@ _ADVICE: Final = {
     "Connection refused": "connection refused: check the port, and that sshd is running",
     "": "the SSH connection failed: test it with `{ssh}`",
 }
+
+
+class LoginDroppedError(UnavailableError):
+    """The server closed the connection without a reason, as sshd does beyond MaxStartups."""
 
 
 def runtime_directory() -> Path:
@@ -118,7 +131,9 @@ class Session:
             except OSError:
                 data = b""
             if not data:
-                raise UnavailableError(self._describe_failure(output))
+                reason = self._describe_failure(output)
+                is_dropped = not output and _LOGIN_DROPPED.fullmatch(self._read_stderr())
+                raise (LoginDroppedError if is_dropped else UnavailableError)(reason)
             output += data
         self.socket.settimeout(None)
         text = greeting[2].decode(errors="replace")
@@ -149,7 +164,7 @@ class Session:
 
     def _read_stderr(self) -> str:
         text = os.pread(self._stderr.fileno(), _MAX_GREETING_BYTES, 0).decode(errors="replace")
-        return text.replace("\r", "")
+        return _SHARING_NOTICE.sub("", text.replace("\r", ""))
 
     def _describe_failure(self, output: bytes) -> str:
         status = self._wait()

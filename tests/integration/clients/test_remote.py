@@ -367,3 +367,17 @@ def test_remote_shell_setup(site: Site, bashrc: str, message: str):
             assert "node1" in site.ctl("node", "ls")
     finally:
         path.unlink()
+
+
+def test_commands_that_start_together_all_succeed(site: Site):
+    """By default, sshd drops logins beyond 10 at once, and refuses an 11th session on each."""
+    with Laptop(site.net.host()) as laptop, contextlib.ExitStack() as stack:
+        for name in ("id_ed25519", "known_hosts"):
+            text = (site.laptop.home / ".ssh" / name).read_text()
+            laptop.run("tee", f".ssh/{name}", stdin=text)
+        laptop.run("rm", ".ssh/id_ed25519.pub")
+        command = ("swarmctl", "-H", site.first.url(site.ci), "whoami")
+        for _ in ("without a shared connection", "with one"):
+            processes = [stack.enter_context(laptop.spawn(*command)) for _ in range(16)]
+            results = {(process.communicate()[1], process.returncode) for process in processes}
+            assert {("", 0)} == results
