@@ -119,6 +119,12 @@ def test_terminal_has_job_control(node, create):
     assert (0, b"one\r\ntwo\r\n") == (result.returncode, result.stdout)
 
 
+@pytest.mark.parametrize("flag", ["--sandbox", "--private-devices"])
+def test_terminal_has_a_name(create, flag):
+    script = 'echo "$(tty)" > "$(tty)"'
+    assert "/dev/pts/0\r\n" == create(flag, "--user=nobody").shell(script, flags=["-t"])
+
+
 def test_command_of_a_killed_client_is_stopped(node, create):
     service = create("--sandbox")
     before = namespace_members(service.pid)

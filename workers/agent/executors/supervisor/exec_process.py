@@ -9,6 +9,7 @@ import re
 import signal
 import termios
 from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from typing import Final
@@ -18,10 +19,10 @@ from swarmd.api.runtime import exec_requests
 from swarmd.concurrency import OwnedTasks
 from swarmd.errors import FailedPreconditionError, UnavailableError
 from swarmd.launcher import python_command
-from swarmd.system import libc
+from swarmd.system import libc, namespaces
 from workers.agent.executors.exec import HANGUP_GRACE_SECONDS
 from workers.agent.executors.supervisor import account, exec_runner, private_supervisord, program
-from workers.agent.executors.supervisor.messages import ProgramSettings
+from workers.agent.executors.supervisor.messages import ProgramSettings, RuleKind
 from workers.agent.executors.supervisor.plugin.child import Child
 
 _PIPE_BYTES: Final = 256 << 10
@@ -131,7 +132,7 @@ class HostCommand:
         """Create the streams and start the runner."""
         with ExitStack() as child_ends:
             if request.HasField("terminal") and not request.detach:
-                stdin = stdout = stderr = self._open_terminal()
+                stdin = stdout = stderr = self._open_terminal(child)
                 await self.resize(request.terminal.rows, request.terminal.columns)
             else:
                 stdin = (
@@ -252,9 +253,9 @@ class HostCommand:
                 except ProcessLookupError:
                     os.kill(self._pid, number)
 
-    def _open_terminal(self) -> int:
+    def _open_terminal(self, child: Child) -> int:
         """Return the command's side. It stays open here, so that reads do not fail early."""
-        ours, theirs = map(self._keep, os.openpty())
+        ours, theirs = map(self._keep, _open_pty(child))
         os.set_blocking(ours, False)
         self._stdin = self._terminal = ours
         self._outputs = {ours: "stdout"}
@@ -276,6 +277,20 @@ class HostCommand:
     def _keep(self, descriptor: int) -> int:
         self._descriptors.callback(os.close, descriptor)
         return descriptor
+
+
+def _open_pty(child: Child) -> tuple[int, int]:
+    """Open a terminal in the task's own /dev/pts if it has one, where programs look up its name."""
+
+    def open_in_task() -> tuple[int, int]:
+        namespaces.enter(child.sees_mounts_of, namespaces.MOUNT)
+        return os.openpty()
+
+    if any(rule.kind == RuleKind.DEVPTS for rule in child.settings.path_rules):
+        # The thread stays in the namespace until it exits.
+        with suppress(OSError, RuntimeError), ThreadPoolExecutor(1) as thread:
+            return thread.submit(open_in_task).result()
+    return os.openpty()
 
 
 def _enlarge(pipe: int) -> None:
