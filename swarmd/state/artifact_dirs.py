@@ -27,6 +27,7 @@ class ArtifactDirs:
         self.archives = self.root / "archives"
         self.releases = self.root / "releases"
         self.current = self.root / "current"
+        self.writable = self.root / "writable"
         self.data = self.root / "data"
         self.data_mounts = state / "worker" / "data-mounts-v1"
         """For each data directory on a separate disk, a file with the disk's mount point."""
@@ -60,7 +61,7 @@ class ArtifactDirs:
             self.check_owner()
         except OSError:
             return
-        for directory in (self.current, self.archives, self.releases):
+        for directory in (self.current, self.archives, self.releases, self.writable):
             remove_tree(directory)
 
 

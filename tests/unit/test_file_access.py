@@ -20,6 +20,7 @@ REVIEWED = {
     "artifacts/cache.py": "open read_bytes unlink",
     "artifacts/installer.py": "chmod chown mkdir",
     "artifacts/links.py": "unlink",
+    "artifacts/writable.py": "chown mkdir",
     "docker/cluster_socket.py": "chmod chown unlink",
     "docker/dns/files.py": "mkdir open",
     "docker/files.py": "chmod mkdir open",

@@ -38,6 +38,8 @@ class Release:
     """None if the service names none. The setup command then gets everything that its task has."""
     sandbox_stack: str | None = None
     """The stack of a sandboxed setup command, whose result must not run anywhere else."""
+    writable: tuple[str, ...] = ()
+    """The directories of which each task gets a copy. Missing ones are added to the release."""
 
     @property
     def name(self) -> str:
@@ -50,6 +52,8 @@ class Release:
             identity.append(self.source.directory)  # the setup command runs there
         if self.sandbox_stack is not None:
             identity.append({"stack": self.sandbox_stack})
+        if self.writable:
+            identity.append({"writable": [self.source.directory, *self.writable]})
         suffix = hashlib.sha256(json.dumps(identity).encode()).hexdigest()[:PREFIX_CHARS]
         return f"{self.source.digest[:PREFIX_CHARS]}-{suffix}"
 
@@ -70,7 +74,13 @@ def _release(service: api.Annotations, container: api.ContainerSpec) -> Release 
         return None
     setup, inputs = values.artifact_setup, _inputs(values, container)
     stack = service.labels.get(labels.STACK, "") if setup and values.sandbox else None
-    return Release(values.artifact, setup, container.user, inputs, stack)
+    return Release(values.artifact, setup, container.user, inputs, stack, writable_paths(values))
+
+
+def writable_paths(values: options.ServiceOptions) -> tuple[str, ...]:
+    """Return the writable directories in order, without those that are inside another."""
+    paths = sorted(set(values.artifact_writable))
+    return tuple(path for path in paths if not path.startswith(tuple(f"{top}/" for top in paths)))
 
 
 def _inputs(values: options.ServiceOptions, container: api.ContainerSpec) -> Inputs | None:

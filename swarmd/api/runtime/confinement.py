@@ -37,7 +37,8 @@ def level_of(task: api.Task) -> Level | None:
 
 
 def _has_options(values: ServiceOptions) -> bool:
-    return any(option.feature == options.SANDBOX_FEATURE for option in values.used)
+    features = (option.feature for option in values.used)
+    return options.SANDBOX_FEATURE in features or bool(values.artifact_writable)
 
 
 def mark(spec: api.ServiceSpec, old: api.ServiceSpec | None = None) -> None:

@@ -7,6 +7,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+import psutil
 import pytest
 
 from swarmd.state.state_dir import StateDir
@@ -162,3 +163,19 @@ def test_update_and_rollback_switch_the_sandbox(node, create, area):
     ):
         ctl(node, "service", *command.split(), service.id)
         assert {area: access} == service.access([area])
+
+
+def test_temporary_directories_share_half_of_the_memory(create):
+    sizes = create("--sandbox").shell("df -B1 --output=size /tmp /var/tmp /dev/shm").split()[1:]
+    assert sum(map(int, sizes)) == pytest.approx(psutil.virtual_memory().total / 2, rel=0.01)
+
+
+def test_socket_directory_of_postgresql_is_private(create):
+    directory = Path("/run/postgresql")
+    if not directory.is_dir():
+        pytest.skip("requires Debian's PostgreSQL")
+    with tempfile.NamedTemporaryFile(dir=directory) as file:
+        expected = {"/var/run/postgresql": "-w", file.name: "--"}
+        assert expected == create("--sandbox", "--user=nobody").access(expected)
+        expected = {"/var/run/postgresql": "r-", file.name: "r-"}
+        assert expected == create("--sandbox", f"--read-only-path={directory}").access(expected)

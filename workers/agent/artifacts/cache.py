@@ -34,6 +34,7 @@ from swarmd.state.artifact_dirs import RECORD_SUFFIX, ArtifactDirs
 from swarmd.state.state_dir import replace_file
 from swarmd.system.libc import LIBC
 from swarmd.system.trees import remove_tree
+from workers.agent.artifacts import writable
 from workers.agent.artifacts.links import CurrentLinks
 from workers.agent.artifacts.managers import Managers
 from workers.common.reconcile import Failures
@@ -80,6 +81,7 @@ class ArtifactCache:
         self._managers = managers
         self._clock = clock
         self._work: weakref.WeakValueDictionary[str, _Work] = weakref.WeakValueDictionary()
+        self._copy_locks = weakref.WeakValueDictionary[str, asyncio.Lock]()
         self._sweep_requested = asyncio.Event()
 
     def directory(self, release: Release) -> Path:
@@ -152,13 +154,14 @@ class ArtifactCache:
     ) -> None:
         """Delete obsolete links, incomplete entries, and those no revision, task or link needs."""
         paths = [*self.dirs.archives.glob("*"), *self.dirs.releases.glob("*")]
-        idle = links.idle()
-        if not (paths or idle):
+        idle, copies = links.idle(), list(self.dirs.writable.glob("*"))
+        if not (paths or idle or copies):
             return
         self.dirs.check_owner()
         names = {path.name.removesuffix(RECORD_SUFFIX): path for path in paths}
         retained, obsolete = await self._managers.retained(names, idle)
         await links.remove({service: idle[service] for service in obsolete & idle.keys()})
+        await self._delete_copies(copies, live_tasks)
         for name, path in names.items():
             work, is_archive = self._work_for(name), path.parent == self.dirs.archives
             is_complete = is_archive or self.dirs.record(name).exists()
@@ -172,6 +175,30 @@ class ArtifactCache:
                 else:
                     await self._delete_release(name)
             log.info("deleted an unused artifact", extra=fields(name=name))
+
+    async def copy_writable(self, release: Release, task_id: str, owner: tuple[int, int]) -> None:
+        """Give a task new copies of its writable directories, or raise ArtifactError."""
+        directory, top = self.dirs.writable / task_id, self.directory(release)
+        self.request_sweep()  # The copies of the replica's last task may have filled the disk.
+        async with self._copy_lock(task_id):
+            await asyncio.to_thread(writable.create_directory, directory, owner)
+            for name, target in writable.copies(directory, release.writable).items():
+                path = Path(release.source.directory, name)
+                await asyncio.to_thread(writable.create_mount_point, top, path)
+                await writable.copy(top / path, target, owner)
+
+    async def _delete_copies(
+        self, directories: Iterable[Path], live_tasks: Callable[[], Iterable[api.Task]]
+    ) -> None:
+        live_ids = {task.id for task in live_tasks()}
+        for directory in directories:
+            if directory.name not in live_ids:
+                async with self._copy_lock(directory.name):  # The node may restart the task.
+                    if all(task.id != directory.name for task in live_tasks()):
+                        await asyncio.to_thread(remove_tree, directory, of_task=True)
+
+    def _copy_lock(self, task_id: str) -> asyncio.Lock:
+        return self._copy_locks.setdefault(task_id, asyncio.Lock())
 
     def _work_for(self, name: str) -> _Work:
         return self._work.setdefault(name[:PREFIX_CHARS], _Work())

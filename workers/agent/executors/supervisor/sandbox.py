@@ -6,14 +6,18 @@ for the same path replaces an earlier one.
 # ruff: noqa: S108 - these paths are mount points
 
 import os
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Final
 
 from swarmd import api
+from swarmd.api.releases import artifacts
 from swarmd.api.runtime import capabilities, host_mounts
 from swarmd.api.settings.options import ServiceOptions
+from workers.agent.artifacts import writable
 from workers.agent.executors.supervisor.messages import PathRule, ProgramSettings, RuleKind
+from workers.agent.executors.supervisor.plugin.mount_plan import is_inside
 
 HOME: Final = "/tmp"
 """Package managers and many runtimes fail without a writable home directory."""
@@ -28,6 +32,11 @@ _SYSTEM_DATA: Final = (
     *("/var/lib/sss/mc", "/var/lib/sss/pipes/nss", "/var/lib/texmf", "/var/cache/fontconfig"),
 )
 """The parts of installed software that distributions keep among the data of services."""
+
+_UNLIMITED_SIZES: Final = {"/tmp": "size=25%", "/var/tmp": "size=10%", "/dev/shm": "size=15%"}
+"""For a task without a memory limit. By default, each could take half of the host's memory."""
+_POSTGRESQL_SOCKETS: Final = "/run/postgresql"
+"""The server and its clients have this path compiled in, and only root could create it."""
 
 _DEVICES: Final = ("null", "zero", "full", "random", "urandom", "tty", "log")
 _DEVICE_LINKS: Final = {
@@ -57,15 +66,19 @@ class Paths:
     release: str = ""
     writable: Sequence[str] = ()
     """The task's persistent directories."""
+    copies: str = ""
+    """The directory with all tasks' copies of writable directories."""
 
 
 def confine(
     settings: ProgramSettings, container: api.ContainerSpec, options: ServiceOptions, paths: Paths
 ) -> ProgramSettings:
     """Add the protections and mounts that a task requests to its settings."""
+    sizes = _UNLIMITED_SIZES if options.sandbox and not settings.limits.memory_bytes else {}
     rules = [
-        *_system_rules(container, options, paths),
+        *_system_rules(container, options, paths, sizes),
         *_own_rules(settings, paths, read_only=options.sandbox or container.read_only),
+        *_writable_rules(settings.id, options, paths),
         *_named(RuleKind.HOST, options.writable_path, read_only=False),
         *_named(RuleKind.HOST, options.read_only_path, read_only=True),
         *_named(RuleKind.HIDDEN, options.hidden_path, read_only=True),
@@ -82,14 +95,21 @@ def confine(
 
 
 def for_setup(rules: list[PathRule], release: str) -> list[PathRule]:
-    """Return the rules of a setup command, which also writes to its release."""
+    """Return the rules of a setup command, which writes to its release and needs a large /tmp."""
     named = (RuleKind.HOST, RuleKind.HIDDEN)  # They may be in a volume or runtime directory.
-    rules = [rule._replace(optional=True) if rule.kind in named else rule for rule in rules]
+    rules = [
+        rule._replace(
+            optional=rule.optional or rule.kind in named,
+            options="" if rule.options in _UNLIMITED_SIZES.values() else rule.options,
+        )
+        for rule in rules
+        if not is_inside(rule.target, release)
+    ]
     return [*rules, PathRule(RuleKind.HOST, release, release)] if rules else []
 
 
 def _system_rules(
-    container: api.ContainerSpec, options: ServiceOptions, paths: Paths
+    container: api.ContainerSpec, options: ServiceOptions, paths: Paths, sizes: Mapping[str, str]
 ) -> Iterator[PathRule]:
     if options.sandbox:
         yield from _optional(RuleKind.PRIVATE, paths.private, read_only=True)
@@ -97,7 +117,10 @@ def _system_rules(
         yield from map(_empty_directory, _SERVICE_DATA)
         yield from _optional(RuleKind.HOST, ["/", *_SYSTEM_DATA], read_only=True)
         yield PathRule(RuleKind.PROC, "/proc", read_only=True)
-        yield PathRule(RuleKind.TMPFS, "/dev/shm", executable=True)
+        yield PathRule(
+            RuleKind.TMPFS, "/dev/shm", executable=True, options=sizes.get("/dev/shm", "")
+        )
+        yield PathRule(RuleKind.TMPFS, _POSTGRESQL_SOCKETS, optional=True, options="size=1m")
     else:
         if container.read_only:
             yield PathRule(RuleKind.HOST, "/", read_only=True)
@@ -108,7 +131,8 @@ def _system_rules(
         yield from _device_rules()
     if options.sandbox or options.private_tmp:
         for path in ("/tmp", "/var/tmp"):
-            yield PathRule(RuleKind.TMPFS, path, optional=True, executable=True)
+            size = sizes.get(path, "")
+            yield PathRule(RuleKind.TMPFS, path, optional=True, executable=True, options=size)
 
 
 def _device_rules() -> Iterator[PathRule]:
@@ -127,6 +151,16 @@ def _own_rules(settings: ProgramSettings, paths: Paths, *, read_only: bool) -> l
         *_optional(RuleKind.HOST, [*settings.runtime_directories, *paths.writable]),
     ]
     return [rule._replace(source=rule.target) for rule in rules]  # also below a bind mount
+
+
+def _writable_rules(task_id: str, options: ServiceOptions, paths: Paths) -> Iterator[PathRule]:
+    """Show the task its copies in a read-only release. They are made after the first plan."""
+    if options.artifact is None or not (names := artifacts.writable_paths(options)):
+        return
+    yield PathRule(RuleKind.HOST, paths.release, paths.release, read_only=True, optional=True)
+    for name, copy in writable.copies(Path(paths.copies, task_id), names).items():
+        target = Path(paths.release, options.artifact.directory, name)
+        yield PathRule(RuleKind.BIND, str(target), str(copy), optional=True)
 
 
 def _mount_rule(mount: api.Mount) -> PathRule:

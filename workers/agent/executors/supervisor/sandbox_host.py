@@ -29,8 +29,8 @@ class SandboxHost:
 
     def __init__(self, link: Link, state_dir: StateDir, config: NodeConfig | None) -> None:
         self._link = link
-        self._apps = ArtifactDirs(state_dir).root
-        self._private = [*map(Path, _PRIVATE), state_dir.root, self._apps]
+        self._apps = ArtifactDirs(state_dir)
+        self._private = [*map(Path, _PRIVATE), state_dir.root, self._apps.root]
         if config is not None:
             self._private += _configured_directories(config)
         self._is_supported = False  # A failure is not cached: it may be a passing shortage.
@@ -46,7 +46,7 @@ class SandboxHost:
             raise RejectedError(f"sandbox: {reason}")
         if level is Level.SANDBOX:
             with contextlib.suppress(OSError):  # Only a directory that exists can be hidden.
-                make_traversable(self._apps)
+                make_traversable(self._apps.root)
 
     def paths(self) -> Paths:
         """Return the node's paths.
@@ -56,7 +56,8 @@ class SandboxHost:
         """
         supervisord = Path(self._link.url.removeprefix("unix://")).parent
         private = [*self._private, *([supervisord] if supervisord.is_absolute() else [])]
-        return Paths(sorted(set(map(os.path.realpath, private))), resolver.linked_path())
+        canonical = sorted(set(map(os.path.realpath, private)))
+        return Paths(canonical, resolver.linked_path(), copies=str(self._apps.writable))
 
     def _support(self) -> tuple[list[Level], str]:
         """Return the available levels, and why the others are not."""

@@ -127,6 +127,8 @@ class TaskFiles:
         installation, self._installation = self._installation, None
         if installation is not None:
             await cancel_and_wait(installation)
+        if self._release is not None and self._release.writable:
+            self._cache.request_sweep()
 
     async def stop(self) -> None:
         """Stop the installation, including a setup command that an earlier agent started."""
@@ -165,27 +167,42 @@ class TaskFiles:
     async def _wait_installed(
         self, release: Release, settings: ProgramSettings, write_credentials: WriteCredentials
     ) -> None:
-        if self._installation is None and not self._cache.is_installed(release, settings.uid):
-            reference = artifacts.secret_reference(self._task.spec.container)
-            request = Request(
-                release,
-                self._task.id,
-                (settings.uid, settings.gid) if os.getuid() == 0 else (os.getuid(), -1),
-                self._secrets[reference.secret_id].spec.data if reference else None,
-                stop_setup=partial(self._stop_setup, release),
-                run_setup=partial(self._run_setup, release, settings, write_credentials),
-                setup_limits=self._setup_limits(settings),
-            )
-            self._installation = self._tasks.start(self._cache.install(request))
+        if self._installation is None and (
+            release.writable or not self._cache.is_installed(release, settings.uid)
+        ):
+            work = self._install(release, settings, write_credentials)
+            self._installation = self._tasks.start(work)
         if (installation := self._installation) is not None:
             if not await wait_any([installation], _REPORT_SECONDS):
                 progress = self._cache.progress(release)
+                if release.writable and self._cache.is_installed(release, settings.uid):
+                    progress = "copying the writable directories"
                 raise InProgressError(f"artifact {release.source.name}: {progress}")
             self._installation = None
             installation.result()
         self._check_code_directory(release)
         if is_inner_directory(inner := self._task.spec.container.dir) and "{{" not in inner:
             self._check_code_directory(release, inner)  # the setup command may have created it
+
+    async def _install(
+        self, release: Release, settings: ProgramSettings, write_credentials: WriteCredentials
+    ) -> None:
+        owner = (settings.uid, settings.gid) if os.getuid() == 0 else (os.getuid(), -1)
+        if not self._cache.is_installed(release, settings.uid):
+            reference = artifacts.secret_reference(self._task.spec.container)
+            request = Request(
+                release,
+                self._task.id,
+                owner,
+                self._secrets[reference.secret_id].spec.data if reference else None,
+                stop_setup=partial(self._stop_setup, release),
+                run_setup=partial(self._run_setup, release, settings, write_credentials),
+                setup_limits=self._setup_limits(settings),
+            )
+            await self._cache.install(request)
+        if release.writable:
+            self._check_code_directory(release)
+            await self._cache.copy_writable(release, self._task.id, owner)
 
     def _check_code_directory(self, release: Release, inner: str = "") -> None:
         if not (self._code_directory(release) / inner).is_dir():
