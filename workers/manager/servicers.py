@@ -6,7 +6,9 @@ from random import Random
 
 from swarmd.api.runtime import exec_requests
 from swarmd.clock import Clock
+from swarmd.security.identity import UnixAccount
 from swarmd.store import Store
+from workers.manager.access.permissions import Permissions
 from workers.manager.access.server import AccessApi
 from workers.manager.alerts.server import AlertsApi
 from workers.manager.apis.attachments import Attachments
@@ -91,7 +93,7 @@ class Servicers:
         peers = Peers(store, node_id, load_certificates)
         self.artifacts = artifacts = ArtifactsApi(uploads, peers, store, clock, rng)
         guards = {exec_requests.OPERATION: partial(access.admit, store)}
-        relay = NodeCallRelay(store, clock, rng, guards)
+        relay = NodeCallRelay(store, clock, rng, guards, partial(_is_admin, store))
         data = DataApi(store, NodeClient(relay), clock, rng)
         self.all: Sequence[object] = (
             control,
@@ -138,3 +140,7 @@ class Servicers:
             data.mover,
             DeploymentRunner(store, clock, rng, log_broker.SubscribeLogs),
         )
+
+
+def _is_admin(store: Store, account: UnixAccount) -> bool:
+    return Permissions(account, store.view().grants.find()).is_admin

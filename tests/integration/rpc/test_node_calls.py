@@ -9,7 +9,6 @@ import pytest
 from grpc import aio
 
 from swarmd import api, ids
-from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.node_calls_pb2 import CallFrame
 from swarmd.api.protos.node_calls_pb2_grpc import NodeCallsStub
 from swarmd.api.settings import kinds
@@ -89,7 +88,7 @@ async def store(clock):
 @pytest.fixture
 def server_factory(store, clock):
     return lambda: make_server(
-        [NodeCallRelay(store, clock, Random(1))],
+        [NodeCallRelay(store, clock, Random(1), is_admin=lambda account: account.user == "anna")],
         Authorizer(SERVER_CERTIFICATES.identity),
         certificates=SERVER_CERTIFICATES,
         clock=SystemClock(),
@@ -234,9 +233,7 @@ class UserChannel:
         return lambda *args, **options: partial(create(*args, **options), metadata=self._metadata)
 
 
-async def test_users_cannot_block_each_other_or_admins(server, control, agent, store):
-    await store.update(lambda tx: tx.grants.create(Grant(id="g", user="anna", role=Grant.ADMIN)))
-
+async def test_users_cannot_block_each_other_or_admins(server, control, agent):
     async def open_all(user: str) -> tuple[int, str]:
         count = 0
         try:

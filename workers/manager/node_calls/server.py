@@ -30,9 +30,8 @@ from swarmd.errors import (
 from swarmd.rpc.authorize import get_caller
 from swarmd.rpc.errors import from_status
 from swarmd.rpc.node_calls import check_size
-from swarmd.security.identity import Caller
+from swarmd.security.identity import Caller, UnixAccount
 from swarmd.store import Deleted, Select, Store, Updated, Watcher
-from workers.manager.access.permissions import Permissions
 from workers.manager.node_calls import shares
 from workers.manager.node_calls.shares import Owner
 
@@ -117,12 +116,18 @@ class NodeCallRelay(NodeCallsServicer):
     """The servicer for NodeCalls. `guards` are keyed by operation."""
 
     def __init__(
-        self, store: Store, clock: Clock, rng: Random, guards: Mapping[str, Guard] | None = None
+        self,
+        store: Store,
+        clock: Clock,
+        rng: Random,
+        guards: Mapping[str, Guard] | None = None,
+        is_admin: Callable[[UnixAccount], bool] = lambda _: False,
     ) -> None:
         self._store = store
         self._clock = clock
         self._rng = rng
         self._guards = guards or {}
+        self._is_admin = is_admin
         self._calls: dict[str, dict[str, Call]] = {}  # by node ID and call ID
         self._watchers: dict[str, asyncio.Event] = {}
 
@@ -181,8 +186,7 @@ class NodeCallRelay(NodeCallsServicer):
     def _identify(self, caller: Caller | None) -> Owner:
         if caller is None or caller.account is None:
             return Owner()
-        permissions = Permissions(caller.account, self._store.view().grants.find())
-        return Owner(caller.account.user, permissions.is_admin)
+        return Owner(caller.account.user, self._is_admin(caller.account))
 
     async def _relay_requests(self, call: Call, frames: AsyncIterator[CallFrame]) -> None:
         try:
