@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from swarmd import api
+from swarmd.api.networking.sockets import Address, TcpAddress
 from swarmd.api.runtime import images
 from swarmd.api.settings import options
 from swarmd.api.settings.options import ServiceOptions
@@ -20,6 +21,8 @@ class Request(NamedTuple):
     """0 stands for the port that the node allocated for the task."""
     path: str = ""
     host: str = ""
+    socket: Address | None = None
+    """The socket to connect to, if the node holds it for the service."""
 
 
 def has_built_in(values: ServiceOptions) -> bool:
@@ -53,7 +56,7 @@ def check_spec(spec: api.ServiceSpec) -> None:
     if _request(values, container, spec.endpoint.ports) is None:
         raise InvalidArgumentError(
             f"{option.label} needs a port, such as {option.example}, unless the service uses"
-            " --auto-port or publishes exactly one TCP port"
+            " --auto-port or --socket, or publishes exactly one TCP port"
         )
 
 
@@ -62,6 +65,10 @@ def _request(
 ) -> Request | None:
     port, path = values.health_http or (values.health_tcp or 0, "")
     targets = {item.target_port for item in published if item.protocol == api.PortConfig.TCP}
+    for address in values.socket if images.is_host(container.image) else ():
+        own_port = address.port if isinstance(address, TcpAddress) else 0
+        if port in (0, own_port):
+            return Request(own_port, path, values.health_host, address)
     if values.auto_port and images.is_host(container.image):
         # The allocated port takes the place of the published ports' target.
         return Request(0 if port in targets else port, path, values.health_host)

@@ -20,7 +20,8 @@ if TYPE_CHECKING:
     from swarmd import api
     from swarmd.api.conditions import StopReason
     from workers.agent.artifacts.cache import ArtifactCache
-    from workers.agent.executors.health import Health, Processes, Updates
+    from workers.agent.executors.health import Health, Probe, Processes, Updates
+    from workers.agent.executors.supervisor.messages import HeldSocket
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,6 +132,14 @@ class Monitored(Controller, Protocol):
 
 
 @runtime_checkable
+class RunsChecks(Monitored, Protocol):
+    """A controller whose health command runs whenever the agent requests it."""
+
+    def health_probe(self) -> Probe | None:
+        """Return a function that runs the task's health command, or None if it has none."""
+
+
+@runtime_checkable
 class PublishesPorts(Controller, Protocol):
     """A controller whose engine allocates host ports for the task."""
 
@@ -191,6 +200,17 @@ class SweepsOrphans(Protocol):
 
     def adopt(self, task_ids: Iterable[str]) -> None:
         """Declare all existing tasks, and remove any other task of this node from the engine."""
+
+
+@runtime_checkable
+class HoldsSockets(Protocol):
+    """An executor whose engine keeps the listening sockets of services open between tasks."""
+
+    async def held_sockets(self) -> list[HeldSocket]:
+        """Return the open sockets, or raise TemporaryError."""
+
+    async def close_sockets(self, sockets: list[HeldSocket]) -> None:
+        """Close those of the sockets that no task uses, or raise ExecutorError."""
 
 
 FindUnusedImages = Callable[[set[str]], Awaitable[set[str]]]

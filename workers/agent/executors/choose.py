@@ -23,6 +23,7 @@ from workers.agent.executors import (
     Dependencies,
     Executor,
     FindUnusedImages,
+    HoldsSockets,
     StoresImages,
     SweepsOrphans,
 )
@@ -51,6 +52,7 @@ class Engines:
     def __init__(self, executors: Sequence[Executor]) -> None:
         self._executors = executors
         self._image_stores = [item for item in executors if isinstance(item, StoresImages)]
+        self.socket_holders = [item for item in executors if isinstance(item, HoldsSockets)]
 
     @property
     def names(self) -> list[str]:

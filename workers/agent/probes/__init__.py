@@ -5,6 +5,7 @@ import contextlib
 import errno
 import os
 import socket
+from collections.abc import Callable
 from http import HTTPStatus
 from typing import Final
 
@@ -15,7 +16,7 @@ from swarmd.concurrency import time_limit
 from swarmd.system.shortages import is_shortage
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.health import Processes, Result
-from workers.agent.probes import ownership
+from workers.agent.probes import acceptance, ownership
 from workers.agent.probes.connections import CheckError, Connector
 
 _HEADERS: Final = (("User-Agent", "swarmd-health"), ("Accept", "*/*"), ("Connection", "close"))
@@ -54,6 +55,38 @@ class Prober:
             output = f"port {port}: {os.strerror(error.errno or 0)}"
             return Result(passed=was_accepted and not request.path, output=output)
         return Result(passed=status < HTTPStatus.BAD_REQUEST, output=f"HTTP status {status}")
+
+    async def check_socket(
+        self, task: Processes, request: Request, seconds: float, trusts_unknown: Callable[[], bool]
+    ) -> Result:
+        """Like `check`, for a socket that the node holds and that other tasks may share."""
+        assert request.socket is not None
+        problem = f"the task accepted no connection on {request.socket} within {seconds:g}s"
+        try:
+            with contextlib.ExitStack() as cleanup:
+                async with time_limit(seconds):
+                    client = await acceptance.connect_to_task(
+                        task, request.socket, trusts_unknown=trusts_unknown
+                    )
+                    cleanup.callback(acceptance.hang_up, client)
+                    if not request.path:
+                        return Result(passed=True)
+                    problem = f"timed out after {seconds:g}s"
+                    host = f"localhost:{request.port}" if request.port else "localhost"
+                    status = await _get(client, request.path, request.host or host)
+                await _discard_body(client)
+        except TimeoutError:
+            return Result(passed=False, output=problem)
+        except CheckError as error:
+            return Result(passed=False, output=str(error))
+        except OSError as error:
+            if is_shortage(error):
+                raise TemporaryError(f"cannot connect to the task: {error.strerror}") from error
+            return Result(passed=False, output=f"socket {request.socket}: {error.strerror}")
+        return Result(passed=status < HTTPStatus.BAD_REQUEST, output=f"HTTP status {status}")
+
+    async def listeners(self, task: Processes) -> ownership.Listeners:
+        return await asyncio.to_thread(ownership.listeners, task)
 
     async def has_exclusive_resource(self, task: Processes) -> bool:
         """Return whether the task may have a server address or lock that its replacement needs."""

@@ -51,7 +51,7 @@ class Connector:
         except PermissionError as error:
             if not task.address:
                 raise CheckError("only a root node can reach this container's network") from error
-            client = cleanup.enter_context(_new_socket(task.address))
+            client = cleanup.enter_context(new_socket(task.address))
             await loop.sock_connect(client, (task.address, port))
             return client
         if not (listeners := table.listeners(port)):
@@ -96,7 +96,7 @@ def _bind(
     hosts = {host for entry in owned for host in _LOOPBACK.get(entry.address, (entry.address,))}
     for host in sorted(hosts) * (_ATTEMPTS_PER_LISTENER * len(listeners)):
         with ExitStack() as undo:
-            client = undo.enter_context(_new_socket(host))
+            client = undo.enter_context(new_socket(host))
             client.bind((host, 0))
             listener = table.receiver(client.getsockname(), (host, port))
             if listener is not None and listener in owned:
@@ -105,7 +105,7 @@ def _bind(
     raise CheckError(f"port {port} belongs to another program")
 
 
-def _new_socket(address: str) -> socket.socket:
+def new_socket(address: str) -> socket.socket:
     client = socket.socket(family_of(address), socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     with contextlib.suppress(PermissionError):  # Only a root node has a routing mesh to bypass.
         client.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, PACKET_MARK)

@@ -2,8 +2,12 @@
 
 import contextlib
 import os
-from collections.abc import Collection, Iterator
+import socket
+import sys
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Final
 
 import psutil
 
@@ -12,6 +16,96 @@ from workers.agent.executors.supervisor.cgroup import members_of
 from workers.agent.executors.supervisor.leftovers import find_processes
 from workers.agent.executors.supervisor.survivors import is_server_socket
 from workers.agent.probes.sockets import TcpSocket
+
+_TCP_LISTEN: Final = "0A"
+_TEMPORARY: Final = ("/tmp/", "/var/tmp/", "/dev/shm/")  # noqa: S108 - nothing is created there
+_UNIX_LISTEN: Final = "00010000"
+
+
+@dataclass(frozen=True, slots=True)
+class Listeners:
+    """The addresses on which a task accepts connections."""
+
+    ports: Mapping[int, str] = field(default_factory=dict)
+    """The IP address for each TCP port."""
+    paths: frozenset[str] = frozenset()
+    """The Unix sockets that are not private to the task's mount namespace."""
+    pids: frozenset[int] = frozenset()
+
+
+def listeners(task: Processes) -> Listeners:
+    """Return the listeners of those of a task's processes that this node may inspect."""
+    if not task.pid or (task.container_id and task.has_own_network):
+        return Listeners()
+    pids, inodes = frozenset(_list_pids(task)), set[int]()
+    for pid in pids:
+        with contextlib.suppress(PermissionError):
+            inodes.update(_socket_inodes(pid))
+    if not inodes:
+        return Listeners()
+    process = Path(f"/proc/{task.pid if task.pid in pids else min(pids)}")
+    ports = dict(entry for name in ("tcp6", "tcp") for entry in _tcp_ports(process, name, inodes))
+    paths = frozenset() if task.container_id else frozenset(_unix_paths(process, inodes))
+    return Listeners(ports, paths, pids)
+
+
+def has_socket(task: Processes, inode: int) -> bool:
+    """Return whether one of the task's processes has the socket open, or raise PermissionError."""
+    denied = None
+    for pid in _list_pids(task) if task.pid else ():
+        try:
+            if inode in _socket_inodes(pid):
+                return True
+        except PermissionError as error:
+            with contextlib.suppress(psutil.Error):
+                if psutil.Process(pid).status() != psutil.STATUS_ZOMBIE:
+                    denied = error
+    if denied:
+        raise denied
+    return False
+
+
+def _socket_inodes(pid: int) -> Iterator[int]:
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The process has exited.
+        for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+            with contextlib.suppress(FileNotFoundError):
+                if (target := str(descriptor.readlink())).startswith("socket:["):
+                    yield int(target.removeprefix("socket:[")[:-1])
+
+
+def _tcp_ports(process: Path, table: str, inodes: set[int]) -> Iterator[tuple[int, str]]:
+    with contextlib.suppress(OSError), (process / "net" / table).open() as rows:
+        next(rows, None)
+        for _, local, _, state, *rest in map(str.split, rows):
+            if state != _TCP_LISTEN:
+                return  # The kernel lists all listeners first.
+            if int(rest[5]) in inodes:
+                host, port = local.split(":")
+                words = (int(host[n : n + 8], 16) for n in range(0, len(host), 8))
+                packed = b"".join(word.to_bytes(4, sys.byteorder) for word in words)
+                family = socket.AF_INET if table == "tcp" else socket.AF_INET6
+                yield int(port, 16), socket.inet_ntop(family, packed).removeprefix("::ffff:")
+
+
+def _unix_paths(process: Path, inodes: set[int]) -> Iterator[str]:
+    with contextlib.suppress(OSError), (process / "net/unix").open(errors="replace") as rows:
+        for row in rows:
+            match row.rstrip("\n").split(maxsplit=7):
+                case [_, _, _, flags, _, _, inode, path] if flags == _UNIX_LISTEN:
+                    is_own = inode.isdecimal() and int(inode) in inodes
+                    if is_own and path[0] != "@" and not _is_private(process, path):
+                        yield path
+
+
+def _is_private(process: Path, path: str) -> bool:
+    """Return whether the path is in a temporary file system that only this task has."""
+    directory = path.rpartition("/")[0]
+    try:
+        return path.startswith(_TEMPORARY) and not Path(f"{process}/root{directory}").samefile(
+            directory
+        )
+    except FileNotFoundError:
+        return True
 
 
 def own_sockets(task: Processes, sockets: Collection[TcpSocket]) -> frozenset[TcpSocket]:

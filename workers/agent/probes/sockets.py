@@ -1,4 +1,4 @@
-"""Look up TCP sockets with sock_diag(7), which is much cheaper than reading /proc/net/tcp."""
+"""Look up sockets with sock_diag(7), which is much cheaper than reading /proc/net/tcp."""
 
 import errno
 import os
@@ -18,6 +18,9 @@ _QUERY: Final = struct.Struct("=BB2xI")  # inet_diag_req_v2: family, protocol, s
 _ENDPOINTS: Final = struct.Struct("!HH16s16s4x8s")  # inet_diag_sockid
 _ANY_COOKIE: Final = b"\xff" * 8
 _SOCKET: Final = struct.Struct("=BB6x16s40xII")  # inet_diag_msg: family, state, address, UID, inode
+_UNIX_QUERY: Final = struct.Struct("=B3xIII8s")  # unix_diag_req: family, states, inode, attributes
+_UNIX_PEER: Final = struct.Struct("=16xHHI")  # unix_diag_msg, and an attribute: length, type, inode
+_SHOW_PEER, _PEER = 0x4, 2
 
 
 class TcpSocket(NamedTuple):
@@ -58,8 +61,21 @@ class SocketTable:
         except FileNotFoundError:
             return None
 
+    def accepted_inode(self, client: socket.socket) -> int:
+        """Return the inode of the server's end of a local connection, or 0 until it is accepted."""
+        if client.family != socket.AF_UNIX:
+            peer = self.receiver(client.getsockname()[:2], client.getpeername()[:2])
+            return 0 if peer is None or peer.is_listening else peer.inode
+        inode = os.fstat(client.fileno()).st_ino
+        query = _UNIX_QUERY.pack(socket.AF_UNIX, 0, inode, _SHOW_PEER, _ANY_COOKIE)
+        _, kind, peer_inode = _UNIX_PEER.unpack_from(next(self._request(query, 0, "unix_diag")))
+        return int(peer_inode) if kind == _PEER else 0
+
     def _query(self, family: int, endpoints: bytes, flags: int) -> Iterator[TcpSocket]:
         query = _QUERY.pack(family, socket.IPPROTO_TCP, 1 << _LISTEN) + endpoints
+        return map(_parse, self._request(query, flags, "tcp_diag"))
+
+    def _request(self, query: bytes, flags: int, module: str) -> Iterator[bytes]:
         header = _HEADER.pack(_HEADER.size + len(query), _SOCK_DIAG_BY_FAMILY, _REQUEST | flags)
         self._netlink.send(header + query)
         while data := self._netlink.recv(32768):
@@ -69,10 +85,10 @@ class SocketTable:
                 if kind != _SOCK_DIAG_BY_FAMILY:  # an error, or the end of a list
                     if code := -struct.unpack_from("=i", body)[0]:
                         is_missing = code == errno.ENOENT
-                        reason = "the kernel lacks tcp_diag" if is_missing else os.strerror(code)
+                        reason = f"the kernel lacks {module}" if is_missing else os.strerror(code)
                         raise OSError(code, reason)
                     return
-                yield _parse(body)
+                yield body
 
 
 def _parse(body: bytes) -> TcpSocket:

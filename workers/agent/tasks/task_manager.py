@@ -21,10 +21,12 @@ from swarmd.concurrency import Changes, background, first_of, wait_event
 from swarmd.logs import get_logger
 from swarmd.system.shortages import is_shortage
 from workers.agent.executors import Controller, Monitored, Reloadable, errors
+from workers.agent.executors.health import Processes
 from workers.agent.networks.router import TrafficRouter
 from workers.agent.probes import Prober
 from workers.agent.tasks import task_steps
 from workers.agent.tasks.controller_handle import ControllerHandle, Resolve
+from workers.agent.tasks.handover import FindPeers
 from workers.agent.tasks.reloads import mask_error, run_command
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.statuses import Statuses
@@ -60,6 +62,7 @@ class TaskManager:
         prober: Prober | None = None,
         on_status: Callable[["TaskManager"], None] = lambda _: None,
         has_lease_lapsed: Callable[[str], bool] = lambda _: False,
+        find_peers: FindPeers = lambda *_, **__: (),
         before_start: Callable[[api.Task], Awaitable[None]] = _do_nothing,
         before_remove: Callable[[api.Task, Controller], Awaitable[None]] = _do_nothing,
     ) -> None:
@@ -74,7 +77,9 @@ class TaskManager:
         self._clock = clock
         self._record = TaskRecord(task, self._publish, clock)
         self._engine = ControllerHandle(self._record, resolve)
-        self._watch = TaskWatch(self._record, resolve, self._router, self._prober, clock)
+        self._watch = TaskWatch(
+            self._record, resolve, self._router, self._prober, clock, rng=rng, find_peers=find_peers
+        )
         self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
         self._failures = Failures(f"manage task {tasks.name(task)}", clock, ProblemKind.TASKS)
         self._retries = Changes()
@@ -189,6 +194,13 @@ class TaskManager:
             raise errors.GoneError("the task is not running")
         await run_command(self.task, self.controller)
         log.info("task reloaded", extra=self._record.fields())
+
+    async def processes(self) -> Processes:
+        """Locate the processes of a started task, or raise ExecutorError."""
+        controller = await self._engine.get(Call.WAIT) if self.state.is_started else None
+        if not isinstance(controller, Monitored):
+            raise errors.GoneError("the task is not running")
+        return await controller.processes()
 
     async def wait_prepared(self) -> None:
         """Wait until the task has been prepared, has failed or has been unassigned."""

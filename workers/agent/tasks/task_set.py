@@ -5,7 +5,8 @@ deleted from the database. If the agent crashes in between, the next one complet
 """
 
 import asyncio
-from collections import ChainMap
+import contextlib
+from collections import ChainMap, defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Iterator
 from dataclasses import replace
 from functools import partial
@@ -26,9 +27,9 @@ from swarmd.state.task_dirs import TaskDirs
 from swarmd.state.task_file import Record
 from workers.agent.artifacts.cache import ArtifactCache
 from workers.agent.csi.volume_set import VolumeSet, tasks_using
-from workers.agent.executors import Controller, Dependencies
+from workers.agent.executors import Controller, Dependencies, HoldsSockets
 from workers.agent.executors.choose import Engines
-from workers.agent.executors.errors import TemporaryError
+from workers.agent.executors.errors import ExecutorError, TemporaryError
 from workers.agent.leases.holder import Guard, LeaseHolder
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.router import TrafficRouter
@@ -39,7 +40,9 @@ from workers.agent.session.reporter import Reporter
 from workers.agent.tasks import boots
 from workers.agent.tasks.config_cache import ConfigCache
 from workers.agent.tasks.dependencies import DependencySet
+from workers.agent.tasks.handover import Peer
 from workers.agent.tasks.local_restarts import LocalRestarts, same_replica
+from workers.agent.tasks.socket_retention import SocketRetention
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.statuses import Statuses
 from workers.agent.tasks.task_db import TaskDb
@@ -99,6 +102,7 @@ class TaskSet:
         self._managers: dict[str, TaskManager] = {}
         self._removing: dict[str, TaskManager] = {}
         self._reassigned: dict[str, api.Task] = {}  # assigned again during their removal
+        self._by_slot: defaultdict[tuple[str, int], list[TaskManager]] = defaultdict(list)
         self._task_added = Changes()
         self._group = asyncio.TaskGroup()
         self._config_cache = config_cache
@@ -136,6 +140,8 @@ class TaskSet:
             self._adopt(self._db.records)
             self._group.create_task(self._remove_orphans())
             self._group.create_task(self.leases.keep_guard_running(self._expire_lease))
+            for holder in self._engines.socket_holders:
+                self._group.create_task(self._close_sockets(holder))
             if self._networks is not None:
                 self._group.create_task(self._networks.run(self.live, self._retry_on_networks))
             while True:
@@ -279,6 +285,21 @@ class TaskSet:
         for task_id in with_files - known:
             self._dirs.remove(task_id)
 
+    async def _close_sockets(self, holder: HoldsSockets) -> None:
+        """Close the sockets of services that have left this node, which only a manager knows."""
+        retention = SocketRetention()
+        while True:
+            changed, is_pending = self._changed.next, True
+            with contextlib.suppress(ExecutorError):  # The executor reports its engine's outage.
+                held, now = await holder.held_sockets(), self._clock.monotonic()
+                managers = (*self._managers.values(), *self._removing.values()) if held else ()
+                states = ((manager.task, manager.has_exited) for manager in managers)
+                due = retention.due(held if self.contact.is_connected else (), states, now)
+                if due:
+                    await holder.close_sockets(due)
+                is_pending = retention.is_pending
+            await wait_event(changed, self._clock, _RECHECK_SECONDS if is_pending else None)
+
     def _assign(self, task: api.Task) -> None:
         if task.id in self._removing:
             self._reassigned[task.id] = task
@@ -324,11 +345,13 @@ class TaskSet:
             on_status=self._on_status,
             prober=self._prober,
             has_lease_lapsed=self.leases.has_lapsed,
+            find_peers=self._find_peers,
             before_start=self._wait_until_startable,
             before_remove=self._before_remove,
             clock=self._clock,
             rng=self._rng,
         )
+        self._by_slot[task.service_id, task.slot].append(manager)
         self._group.create_task(self._run_manager(manager))
         self._task_added.notify()
         self._refresh_routes(task)
@@ -339,6 +362,10 @@ class TaskSet:
         task_id = manager.task.id
         self._dirs.remove_volatile(task_id)
         del self._removing[task_id]
+        slot = manager.task.service_id, manager.task.slot
+        self._by_slot[slot].remove(manager)
+        if not self._by_slot[slot]:
+            del self._by_slot[slot]
         self.leases.release(task_id)
         self._unsupervised.pop(task_id, None)
         self._notify()
@@ -408,6 +435,17 @@ class TaskSet:
             log.info("stopping a task for its replacement", extra=fields(task=tasks.name(old)))
             old.desired_state = api.TaskState.SHUTDOWN
             self._assign(old)
+
+    def _find_peers(self, task: api.Task, *, all_slots: bool) -> Iterator[Peer]:
+        if all_slots:
+            managers = [*self._managers.values(), *self._removing.values()]
+        else:
+            in_slot = self._by_slot[task.service_id, task.slot]
+            managers = [other for other in in_slot if not other.state.stop_reason]
+        for other in managers if tasks.belongs_to_service(task) else ():
+            is_peer = other.task.service_id == task.service_id and other.task.id != task.id
+            if is_peer and other.state.is_started:
+                yield Peer(other.task, other.processes)
 
     def _find_task(self, task_id: str) -> api.Task | None:
         manager = self._managers.get(task_id) or self._removing.get(task_id)

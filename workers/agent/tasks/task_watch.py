@@ -6,23 +6,26 @@ Nothing here stops a task. A finding becomes a stop reason or a part of the stat
 import asyncio
 from contextlib import AsyncExitStack, aclosing, nullcontext, suppress
 from functools import partial
+from random import Random
 
 from swarmd import api
 from swarmd.api import conditions, tasks
 from swarmd.api.conditions import StopReason, TaskCondition
 from swarmd.api.lifecycle import health_checks, reloads
+from swarmd.api.lifecycle.health_checks import Request
 from swarmd.api.settings import options
 from swarmd.api.settings.option_types import HealthAction
 from swarmd.clock import Clock
 from swarmd.concurrency import background, first_of
 from swarmd.logs import get_logger
-from workers.agent.executors import Controller, Monitored, health
-from workers.agent.executors.errors import AlreadyStartedError
+from workers.agent.executors import Controller, Monitored, RunsChecks, health
+from workers.agent.executors.errors import AlreadyStartedError, ExitError
 from workers.agent.executors.health import Health, HealthState, Updates
 from workers.agent.networks.router import TrafficRouter
 from workers.agent.probes import Prober
 from workers.agent.tasks import memory_watch
 from workers.agent.tasks.controller_handle import Resolve
+from workers.agent.tasks.handover import FindPeers, Handover
 from workers.agent.tasks.reloads import mask_error, reload_task
 from workers.agent.tasks.task_record import TaskRecord
 from workers.agent.tasks.task_steps import Call
@@ -40,7 +43,12 @@ class TaskWatch:
         router: TrafficRouter,
         prober: Prober,
         clock: Clock,
+        *,
+        rng: Random,
+        find_peers: FindPeers,
     ) -> None:
+        self._rng = rng
+        self._find_peers = find_peers
         self._record = record
         self._resolve = resolve
         self._router = router
@@ -50,11 +58,20 @@ class TaskWatch:
     async def start(self, controller: Controller) -> None:
         """Start the task, and watch it until it is healthy, is unhealthy or has exited."""
         task = self._record.task
-        is_slow = _may_have_check(task) or options.of_task(task).notify
+        handover = self._handover()
+        if error := await handover.inspect_peers():
+            self._record.stop(StopReason.UNHEALTHY, error)
+            return
+        is_slow = _may_have_check(task) or options.of_task(task).notify or handover.must_wait
         async with background(self._follow_engine(controller)) if is_slow else nullcontext():
-            with suppress(AlreadyStartedError):
-                await controller.start()
-            await self._wait_first_verdict(controller)
+            try:
+                with suppress(AlreadyStartedError):
+                    await controller.start()
+                await self._wait_first_verdict(controller, handover)
+            except ExitError as exited:
+                if not handover.hint:
+                    raise
+                raise ExitError(exited.code, f"{exited}; {handover.hint}") from exited
 
     async def wait(self, controller: Controller) -> None:
         """Watch a running task until it exits. Only the watchers that it needs are started."""
@@ -72,7 +89,14 @@ class TaskWatch:
         if isinstance(controller, Monitored) and (stop := await controller.wait_stop_reason()):
             self._record.stop(*stop)
 
-    async def _wait_first_verdict(self, controller: Controller) -> None:
+    def _handover(self) -> Handover:
+        return Handover(self._record.task, self._find_peers, self._prober, self._clock, self._rng)
+
+    async def _wait_reachable(self, controller: Monitored, handover: Handover) -> None:
+        if error := await handover.wait_reachable(controller.processes):
+            self._record.stop(StopReason.UNHEALTHY, error)
+
+    async def _wait_first_verdict(self, controller: Controller, handover: Handover) -> None:
         async def wait(updates: Updates) -> None:
             async for current in updates:
                 if current.state is HealthState.UNHEALTHY:
@@ -80,31 +104,49 @@ class TaskWatch:
                 if current.state is not HealthState.STARTING:
                     return
 
-        if updates := await self._health(controller, HealthState.STARTING):
+        if handover.must_wait and isinstance(controller, Monitored):
+            await first_of(controller.wait(), self._wait_reachable(controller, handover))
+            if self._record.state.stop_reason:
+                return
+        if updates := await self._health(controller, HealthState.STARTING, handover):
             async with aclosing(updates):
                 await first_of(controller.wait(), wait(updates))
 
-    async def _health(self, controller: Controller, state: HealthState) -> Updates | None:
+    async def _health(
+        self, controller: Controller, state: HealthState, handover: Handover
+    ) -> Updates | None:
         """Return the results of the task's health check, or None if it has none."""
         task = self._record.task
         if not isinstance(controller, Monitored):
             return None
-        if (request := health_checks.request_of(task)) is None:
+        config = task.spec.container.healthcheck
+        check = health.schedule(config)
+        probe: health.Probe | None = None
+        if (request := health_checks.request_of(task)) is not None:
+            probe = partial(self._check, controller, request, check.timeout, handover)
+        elif state is HealthState.STARTING and handover.may_share:
+            command = controller.health_probe() if isinstance(controller, RunsChecks) else None
+            check = health.schedule(config, tuple(config.test))
+            probe = command and partial(handover.run_command, command, controller.processes)
+        if probe is None:
             return await controller.watch_health(Health(state))
-        check = health.schedule(task.spec.container.healthcheck)
-
-        async def probe() -> health.Result:
-            return await self._prober.check(await controller.processes(), request, check.timeout)
-
         started_at = (await controller.processes()).started_at
         retrying = partial(health.probe_until_result, probe, task, self._clock)
         return health.monitor(Health(state), check, retrying, self._clock, started_at)
+
+    async def _check(
+        self, controller: Monitored, request: Request, seconds: float, handover: Handover
+    ) -> health.Result:
+        task = await controller.processes()
+        if request.socket:
+            return await self._prober.check_socket(task, request, seconds, handover.trusts_unknown)
+        return await self._prober.check(task, request, seconds)
 
     async def _follow_health(self, controller: Controller) -> None:
         record = self._record
         was_unhealthy = conditions.is_unhealthy(record.status)
         initial = HealthState.UNHEALTHY if was_unhealthy else HealthState.HEALTHY
-        if updates := await self._health(controller, initial):
+        if updates := await self._health(controller, initial, self._handover()):
             async with aclosing(updates):
                 async for current in updates:
                     if options.of_task(record.task).health_action is HealthAction.WITHDRAW:

@@ -28,7 +28,7 @@ from swarmd.store import ReadTx, WriteTx, by
 from swarmd.store.transaction import MAX_BYTES
 from workers.manager.access import restores
 from workers.manager.access.permissions import Permissions
-from workers.manager.control import canary_rules, port_checks, references
+from workers.manager.control import canary_rules, port_checks, references, socket_checks
 from workers.manager.control.handlers import Context
 from workers.manager.control.service_checks import (
     check_dependencies,
@@ -79,6 +79,7 @@ def check_new_spec(spec: api.ServiceSpec, now: float) -> None:
     check_size(spec)
     options.check_spec(spec)
     health_checks.check_spec(spec)
+    socket_checks.check_spec(spec)
     replica_data.check_spec(spec)
     check_schedule(spec, now)
 
@@ -98,6 +99,7 @@ def create(tx: WriteTx, service: api.Service) -> api.Service:
     check_host_process(service.spec, networked=_has_networks(tx, service.spec))
     references.check_no_ingress_attachment(tx, service.spec.task)
     port_checks.check_conflicts(tx, service.spec.endpoint)
+    socket_checks.check_conflicts(tx, service.spec)
     _check_ingress(tx, service.spec)
     references.check_secrets_exist(tx, service.spec.task.container)
     references.check_configs_exist(tx, service.spec.task.container)
@@ -316,11 +318,13 @@ def _check_change(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> No
     check_size(spec, old)
     options.check_spec(spec, old)
     health_checks.check_spec(spec)
+    socket_checks.check_spec(spec)
     replica_data.check_spec(spec)
     check_host_process(spec, old, networked=_has_networks(tx, spec))
     check_dependencies(tx, spec, old)
     if spec.HasField("endpoint") and spec.endpoint != old.endpoint:
         port_checks.check_conflicts(tx, spec.endpoint, service.id)
+    socket_checks.check_conflicts(tx, spec, old)
     networks_changed = list(spec.networks) != list(old.networks)
     if networks_changed and list(spec.task.networks) == list(old.task.networks):
         # The deprecated ServiceSpec.networks field may only change during a migration.

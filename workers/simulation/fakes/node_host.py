@@ -9,6 +9,7 @@ from swarmd.system.trees import remove_tree
 from workers.agent.executors.choose import Engines
 from workers.agent.executors.health import Processes, Result
 from workers.agent.probes import Prober
+from workers.agent.probes.ownership import Listeners
 from workers.agent.runtime import NodeHost
 from workers.agent.tasks.boots import Boot
 from workers.simulation.engine import Engine
@@ -29,6 +30,9 @@ class _Prober(Prober):
     async def check(self, task: Processes, request: Request, seconds: float) -> Result:
         process = self._engine.find(task.pid)
         return Result(passed=bool(process and await self._engine.probe(process.task.id, seconds)))
+
+    async def listeners(self, task: Processes) -> Listeners:
+        return Listeners()
 
     async def has_exclusive_resource(self, task: Processes) -> bool:
         return not task.port

@@ -37,12 +37,12 @@ def resolve(user: str, groups: Sequence[str], supervisor_uid: int) -> Account:
         raise RejectedError(f"user: there is no user {username} on this host{hint}")
     uid = entry.pw_uid if entry else int(username)
     default_gid = entry.pw_gid if entry else os.getgid()
-    gid = _lookup_group(group) if group else default_gid
+    gid = lookup_group(group) if group else default_gid
     member_groups = os.getgrouplist(entry.pw_name, gid) if entry else [gid]
     account = Account(
         uid=uid,
         gid=gid,
-        groups=tuple(dict.fromkeys([*member_groups, *(_lookup_group(name) for name in groups)])),
+        groups=tuple(dict.fromkeys([*member_groups, *(lookup_group(name) for name in groups)])),
         name=entry.pw_name if entry else username,
         home=entry.pw_dir if entry else "/",
     )
@@ -80,7 +80,7 @@ def _lookup_user(name: str) -> pwd.struct_passwd | None:
         return None
 
 
-def _lookup_group(name: str) -> int:
+def lookup_group(name: str) -> int:
     if name.isdigit():
         return int(name)
     try:

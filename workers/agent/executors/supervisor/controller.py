@@ -140,12 +140,17 @@ class SupervisorController:
 
     async def watch_health(self, initial: Health) -> health.Updates | None:
         config = self._task.spec.container.healthcheck
-        if not (argv := program.health_command(config)):
+        if (command := self.health_probe()) is None:
             return None
-        check, clock = health.schedule(config, argv), self._clock
-        probe = partial(health.probe_until_result, partial(self._probe, check), self._task, clock)
+        check, clock = health.schedule(config, program.health_command(config)), self._clock
+        probe = partial(health.probe_until_result, command, self._task, clock)
         started_at = (await self._require_status()).started_at
         return health.monitor(initial, check, probe, clock, started_at)
+
+    def health_probe(self) -> health.Probe | None:
+        config = self._task.spec.container.healthcheck
+        argv = program.health_command(config)
+        return partial(self._probe, health.schedule(config, argv)) if argv else None
 
     async def processes(self) -> health.Processes:
         status = await self._require_status()

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import json
 import os
 from collections.abc import Iterable
 from functools import partial
@@ -36,7 +37,7 @@ from workers.agent.executors.supervisor.credentials import TaskCredentials
 from workers.agent.executors.supervisor.directory_locks import DirectoryLocks
 from workers.agent.executors.supervisor.host import ProcessHost
 from workers.agent.executors.supervisor.link import Link
-from workers.agent.executors.supervisor.messages import ProgramStatus
+from workers.agent.executors.supervisor.messages import HeldSocket, ProgramStatus
 from workers.agent.executors.supervisor.planner import Planner
 from workers.agent.executors.supervisor.rpc import (
     NoPluginError,
@@ -202,6 +203,13 @@ class SupervisorExecutor:
         """Declare all existing tasks. Any other task of this node is an orphan."""
         self._known.update(task_ids)
         self._may_sweep.set()
+
+    async def held_sockets(self) -> list[HeldSocket]:
+        await self._link.wait_connected()
+        return self._link.sockets
+
+    async def close_sockets(self, sockets: list[HeldSocket]) -> None:
+        await (await self._link.wait_connected()).call("swarmd.closeSockets", json.dumps(sockets))
 
     async def _remove_orphans(self) -> None:
         """Stop the programs whose record was lost, and that no manager has assigned again."""

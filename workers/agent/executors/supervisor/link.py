@@ -23,6 +23,7 @@ from workers.agent.executors.errors import GoneError, TemporaryError
 from workers.agent.executors.supervisor.messages import (
     FIRST_PLUGIN,
     Changes,
+    HeldSocket,
     HostInfo,
     ProgramSettings,
     ProgramStatus,
@@ -111,6 +112,7 @@ class Link:
         self._waiters: dict[str, list[asyncio.Future[None]]] = {}
         self.info: HostInfo | None = None
         self.plugin = FIRST_PLUGIN
+        self.sockets: list[HeldSocket] = []
 
     @property
     def url(self) -> str:
@@ -229,6 +231,7 @@ class Link:
 
     def _apply(self, changes: Changes) -> None:
         self._on_problem(changes.shortage)
+        self.sockets = changes.sockets
         touched = [status.id for status in changes.programs]
         if changes.whole:
             touched += list(self._waiters)

@@ -82,6 +82,13 @@ class PathRule(NamedTuple):
     executable: bool = False  # for a new file system
 
 
+class HeldSocket(NamedTuple):
+    """A listening socket that supervisord keeps open."""
+
+    service: str  # the `group` of its programs
+    address: str
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProgramSettings:
     """The fully resolved settings that the plugin needs to run a task."""
@@ -127,6 +134,9 @@ class ProgramSettings:
     stop_command: str = ""
     watchdog: float = 0.0  # the longest time between two WATCHDOG=1; 0 disables it
     network_setup: str = ""  # a script that configures a new network namespace, whose path is $1
+    sockets: list[str] = field(default_factory=list)  # absolute paths, IPV4:PORT or [IPV6]:PORT
+    socket_access: tuple[int, int, int] = (0, 0, 0)  # UID, GID and mode of the socket files
+    socket_stdin: bool = False  # pass the first socket as descriptor 0 instead of with LISTEN_FDS
 
     def to_dict(self) -> dict[str, Any]:
         """Return the non-default fields, plus `limits`, which the 0.1.0 plugin requires."""
@@ -230,6 +240,7 @@ _ADDED_STATUS: Final = ("announced_pid", "survivors", "stop_problem", "watchdog_
 _ADDED_SETTINGS: Final = frozenset(  # Settings introduced after 0.1.0.
     {
         "exit_codes",
+        *("sockets", "socket_access", "socket_stdin"),
         *("stop_as_group", "umask", "nice", "capability_add", "capability_drop", "notify"),
         *("notify_timeout", "runtime_directories", "runtime_directory_mode", "wait_for_children"),
         *("log_targets", "path_rules", "sandbox", "stop_command", "watchdog"),
@@ -250,8 +261,9 @@ class Changes:
     whole: bool
     programs: list[ProgramStatus]
     shortage: str = ""  # why no task can start; only `getChanges` returns it
+    sockets: list[HeldSocket] = field(default_factory=list)  # all of them; likewise
 
-    def to_json(self, **extensions: str) -> str:
+    def to_json(self, **extensions: object) -> str:
         programs = [status.to_dict() for status in self.programs]
         return json.dumps(_non_default_fields(self) | {"programs": programs} | extensions)
 
@@ -259,7 +271,8 @@ class Changes:
     def from_json(cls, text: str) -> Self:
         received = json.loads(text)
         programs = [ProgramStatus.from_dict(status) for status in received["programs"]]
-        return cls(**_known_fields(cls, received) | {"programs": programs})
+        sockets = [HeldSocket(*entry) for entry in received.get("sockets", ())]
+        return cls(**_known_fields(cls, received) | {"programs": programs, "sockets": sockets})
 
 
 @functools.cache

@@ -30,6 +30,7 @@ from workers.agent.executors.exec import ExecProcess
 from workers.agent.executors.health import HealthCheck
 from workers.agent.executors.path_calls import STALL_SECONDS, TaskCalls
 from workers.agent.executors.supervisor import (
+    activation,
     directories,
     exec_process,
     lookup,
@@ -218,6 +219,7 @@ class Planner:
         plan = self._resolve(host)
         container, settings, context = plan.container, plan.settings, plan.context
         file = self._system.find_command(settings, context)
+        settings = activation.add_sockets(settings, options.of_task(self._task), host.uid)
         mounts = program.mounts(container, self._volumes, host.uid)
         self._make_directories()
         mounts += self._network.mounts(host.uid)

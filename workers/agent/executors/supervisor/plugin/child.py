@@ -4,6 +4,7 @@ This runs in a child of supervisord. The signals that supervisord handles are bl
 fork, so that an early stop signal is not lost. The agent has already resolved all names.
 """
 
+import fcntl
 import os
 import resource
 import signal
@@ -23,6 +24,7 @@ from workers.agent.executors.supervisor.plugin import (
 from workers.agent.executors.supervisor.plugin.execute import explain
 
 _PR_SET_NO_NEW_PRIVS: Final = 38
+_FIRST_SOCKET: Final = 3
 _MAX_DESCRIPTORS: Final = 1 << 20
 _GRANTS: Final = (RuleKind.HOST, RuleKind.BIND, RuleKind.VOLUME, RuleKind.TMPFS)
 _prctl = LIBC.prctl
@@ -56,6 +58,19 @@ class Descriptors(NamedTuple):
     stdout: int
     stderr: int
     errors: int
+    sockets: tuple[int, ...] = ()
+    """The listening sockets to pass with LISTEN_FDS. Only a task's main process has any."""
+
+    def clear_of_sockets(self) -> Self:
+        """Return copies of those that are in the way of the sockets' final numbers."""
+        if not self.sockets:
+            return self
+        end = _FIRST_SOCKET + len(self.sockets)
+        errors, *sockets = (
+            fcntl.fcntl(number, fcntl.F_DUPFD_CLOEXEC, end) if number < end else number
+            for number in (self.errors, *self.sockets)
+        )
+        return self._replace(errors=errors, sockets=tuple(sockets))
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +103,7 @@ class Child:
         """Set up the process and exec the command, or exit. Call `reset_signals` first."""
         try:
             os.setsid()
+            descriptors = descriptors.clear_of_sockets()
             self._redirect_streams(descriptors)
             self._enter_network()  # The task's limits must not apply to the setup.
             self._apply_limits()
@@ -95,6 +111,8 @@ class Child:
             self._set_up_mounts()
             self._restrict()
             self._switch_user()
+            if count := len(descriptors.sockets):
+                self.marks.update(LISTEN_FDS=str(count), LISTEN_PID=str(os.getpid()))
             self._exec()
         except BaseException as error:  # noqa: BLE001 - must never return into supervisord's code
             os.write(descriptors.errors, str(error).encode()[:4000])
@@ -106,10 +124,11 @@ class Child:
             (descriptors.stdin, 0),
             (descriptors.stdout, 1),
             (descriptors.stderr, 2),
+            *((socket, n) for n, socket in enumerate(descriptors.sockets, _FIRST_SOCKET)),
         ):
             os.dup2(descriptor, target)
         os.set_inheritable(descriptors.errors, False)
-        closerange(3, descriptors.errors)
+        closerange(_FIRST_SOCKET + len(descriptors.sockets), descriptors.errors)
         closerange(descriptors.errors + 1, _MAX_DESCRIPTORS)
 
     def _enter_network(self) -> None:

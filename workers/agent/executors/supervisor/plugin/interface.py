@@ -22,7 +22,12 @@ from supervisor.xmlrpc import Faults, RPCError
 
 import swarmd
 from workers.agent.executors.supervisor.leftovers import instance_id
-from workers.agent.executors.supervisor.messages import Changes, PluginInfo, ProgramSettings
+from workers.agent.executors.supervisor.messages import (
+    Changes,
+    HeldSocket,
+    PluginInfo,
+    ProgramSettings,
+)
 from workers.agent.executors.supervisor.plugin.tasks import Tasks
 
 _TASKS_ATTRIBUTE = "swarmd_tasks"
@@ -133,14 +138,25 @@ class SwarmdInterface:
         return changes.to_json()
 
     def getChanges(self, boot: str, number: int, notify_path: str) -> str:
-        """Like `changes`, but also return the reason if no task can start at present.
+        """Like `changes`, but also return the held sockets, and the reason if no task can start.
 
         @param string boot        As for `changes`
         @param int number         As for `changes`
         @param string notify_path As for `changes`
         @return string result     JSON
         """
-        return self._changes(boot, number, notify_path).to_json(shortage=self._tasks.shortage)
+        changes = self._changes(boot, number, notify_path)
+        return changes.to_json(shortage=self._tasks.shortage, sockets=self._tasks.listeners.held())
+
+    def closeSockets(self, sockets: str) -> bool:
+        """Close held sockets, except those that a running task uses.
+
+        @param string sockets     A JSON array of entries from `getChanges`
+        @return boolean result    Always true
+        """
+        self._tasks.listeners.close_idle(HeldSocket(*entry) for entry in json.loads(sockets))
+        self._tasks.notifier.notify()
+        return True
 
     def getUnwrittenLog(self, path: str) -> str:
         """Return the latest output of a configured program that could not be written to its log.

@@ -87,6 +87,10 @@ class RuntimeDirectories:
             except OSError as error:
                 raise OSError(f"runtime directory {path}: {error.strerror}") from error
 
+    def keep(self, holder: str, path: str) -> None:
+        """Keep the directories above a path until `holder` is released like a task."""
+        self._in_use[holder] = [Path(path)]
+
     def release(self, task_id: str) -> None:
         """Remove the directories that no other task uses, except those that existed before."""
         if not self._in_use.pop(task_id, None):

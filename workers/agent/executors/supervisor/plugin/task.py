@@ -38,6 +38,7 @@ from workers.agent.executors.supervisor.plugin.child import (
     Descriptors,
     reset_signals,
 )
+from workers.agent.executors.supervisor.plugin.listeners import Listeners
 from workers.agent.executors.supervisor.plugin.log_forwarder import LogForwarder
 from workers.agent.executors.supervisor.plugin.manual_restarts import PendingRestart
 from workers.agent.executors.supervisor.plugin.network_namespace import NetworkNamespace
@@ -94,6 +95,7 @@ class Owner(Protocol):
     tree: CgroupTree
     zygote: Zygote
     runtime_directories: RuntimeDirectories
+    listeners: Listeners
     log_queue: WorkQueue
     log_forwarder: LogForwarder
 
@@ -259,6 +261,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         self.notify: NotifySocket | None = None
         self.network: NetworkNamespace | None = None
         self._init_pipe: int | None = None  # Closing it ends the sandbox's PID namespace.
+        self._sockets: tuple[int, ...] = ()
         self.parent = 0
         self.wait_status = 0
         self.is_killed = False
@@ -321,6 +324,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             Path(self.settings.started_mark).touch()
         try:
             self.config.owner.runtime_directories.acquire(self.settings)
+            self._sockets = self.config.owner.listeners.acquire(self.settings)
             self.cgroup = self.config.owner.tree.create(self.settings.id, self.settings.limits)
             self.network = NetworkNamespace() if self.settings.network_setup else None
         except OSError as error:
@@ -388,7 +392,10 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
 
     def _child_descriptors(self) -> Descriptors:
         names = ("stdin", "stdout", "stderr", "exec")
-        return Descriptors(*(self.pipes[f"child_{name}"] for name in names))
+        stdin, stdout, stderr, errors = (self.pipes[f"child_{name}"] for name in names)
+        if self.settings.socket_stdin:
+            return Descriptors(self._sockets[0], stdout, stderr, errors)
+        return Descriptors(stdin, stdout, stderr, errors, self._sockets)
 
     def change_state(self, new_state: int, expected: bool = True) -> bool:
         changed: bool = super().change_state(new_state, expected)

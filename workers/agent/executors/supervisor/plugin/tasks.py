@@ -31,6 +31,7 @@ from workers.agent.executors.supervisor.messages import (
 from workers.agent.executors.supervisor.plugin import manual_restarts
 from workers.agent.executors.supervisor.plugin.descendants import Descendants
 from workers.agent.executors.supervisor.plugin.groups import TaskGroups
+from workers.agent.executors.supervisor.plugin.listeners import Listeners
 from workers.agent.executors.supervisor.plugin.log_forwarder import LogForwarder
 from workers.agent.executors.supervisor.plugin.notifier import ChangeNotifier
 from workers.agent.executors.supervisor.plugin.own_logs import OwnLogs
@@ -76,6 +77,7 @@ class Tasks:
         # A separate queue, because tasks wait for their credentials to be deleted.
         deletions = Deletions(self._add_queue("deletions"), self._log.warn, of_task=True)
         self.runtime_directories = RuntimeDirectories(deletions)
+        self.listeners = Listeners(self.runtime_directories)
         self.processes: dict[str, TaskProcess] = {}
         self.notifier = ChangeNotifier()
         self.shortage = ""
@@ -152,11 +154,13 @@ class Tasks:
         for task_id in list(self.processes):
             self.stop(task_id)
         if remove:
+            self.listeners.close()
             self._to_remove.update(self.processes)
             self._wakeup.now()
 
     def discard(self, task_id: str) -> None:
-        self.processes.pop(task_id, None)
+        if process := self.processes.pop(task_id, None):
+            self.listeners.release(process.settings)
         self._ending.pop(task_id, None)
         self._held.discard(task_id)
         self._to_remove.discard(task_id)
@@ -192,6 +196,7 @@ class Tasks:
 
     def watch_descendants(self, process: TaskProcess) -> bool:
         """Watch the processes that outlive the main one, and stop them unless they may stay."""
+        self.listeners.repair(process.settings)
         if process.cgroup and process.cgroup.is_empty():
             return False
         if process.state == ProcessStates.STOPPING or not process.settings.wait_for_children:
@@ -319,6 +324,7 @@ class Tasks:
 
     def _mark_ended(self, process: TaskProcess) -> None:
         self._ending.pop(process.settings.id, None)
+        self.listeners.release(process.settings)
         process.settled = True
         process.group.processes.hide(process.settings.name)
         self.on_change(process)
@@ -338,6 +344,7 @@ class Tasks:
         with contextlib.suppress(OSError):
             self._sweep()
         self.tree.close()
+        self.listeners.close()
         for process in list(self.processes.values()):
             self.discard(process.settings.id)
             if process.settings.credentials:

@@ -32,7 +32,7 @@ _CLONE_PARENT: Final = 0x8000
 _SYS_CLONE: Final = 56 if platform.machine() == "x86_64" else 220
 _MAX_REQUEST_BYTES: Final = 64 << 10  # Always fits in the socket buffer.
 _RESPONSE_TIMEOUT: Final = 2.0  # A fork normally takes about a millisecond.
-_DESCRIPTORS: Final = 5
+_DESCRIPTORS: Final = 64
 _syscall = libc.LIBC.syscall
 
 
@@ -53,12 +53,13 @@ class Zygote:
         A child may exist even after an OSError, and the caller must ensure that it is killed.
         A sandbox needs an `init_pipe`; see `pid_namespace`.
         """
-        request = json.dumps(child.to_dict()).encode()
+        streams, sockets = descriptors[:4], descriptors.sockets
+        request = bytes([len(sockets)]) + json.dumps(child.to_dict()).encode()
         if not _IS_SUPPORTED or len(request) > _MAX_REQUEST_BYTES:
             raise NoZygoteError("unsupported architecture or request too large")
         requests = self._socket or self._start()
         try:
-            socket.send_fds(requests, [request], [*descriptors, *init_pipe])
+            socket.send_fds(requests, [request], [*sockets, *streams, *init_pipe])
         except OSError as error:
             self.close()
             raise NoZygoteError(str(error)) from error
@@ -119,13 +120,15 @@ def _serve(requests: socket.socket, supervisord: int) -> NoReturn:
 
 def _fork(request: bytes, descriptors: list[int]) -> int:
     """Fork in the zygote, and return the child's PID or a negative errno."""
-    stdin, stdout, stderr, errors, *init_pipe = descriptors
+    sockets = tuple(descriptors[: request[0]])
+    stdin, stdout, stderr, errors, *init_pipe = descriptors[len(sockets) :]
     try:
         pid = pid_namespace.fork_into_new(_clone, *init_pipe) if init_pipe else _clone()
     except OSError as error:
         pid = -(error.errno or errno.EIO)
     if pid == 0:
-        Child.from_dict(json.loads(request)).run(Descriptors(stdin, stdout, stderr, errors))
+        child = Child.from_dict(json.loads(request[1:]))
+        child.run(Descriptors(stdin, stdout, stderr, errors, sockets))
     for descriptor in descriptors:
         os.close(descriptor)
     return pid
