@@ -79,6 +79,8 @@ class Cases:
         if self._overlay:
             seconds = self._crash("attached", has_overlay=True)
             yield "Crash until executing, with an overlay network", 0.25, seconds
+            seconds = self._crash("private", has_overlay=True, is_private=True)
+            yield "Crash until executing, with a private network", 0.25, seconds
 
     def many(self) -> Results:
         """Start many processes."""
@@ -105,11 +107,11 @@ class Cases:
         self._programs |= {program.name: program for program in programs}
         self._manager.write(*self._programs.values())
 
-    def _crash(self, name: str, *, has_overlay: bool) -> float:
+    def _crash(self, name: str, *, has_overlay: bool, is_private: bool = False) -> float:
         directory = self._manager.directory / name  # identifies it, as a sandbox has its own PIDs
         directory.mkdir()
         script = f"{_REPORT} && cd {name} && exec {SLEEP}"
-        self._edit(Program(name, script, has_overlay=has_overlay))
+        self._edit(Program(name, script, has_overlay=has_overlay, has_private_network=is_private))
         self._time(self._manager.apply, 1)
         time.sleep(restarts.HOST_STABLE_SECONDS)
         processes = psutil.process_iter(["cwd"])

@@ -47,6 +47,7 @@ class Program:
     settings: Sequence[str] = ()
     has_overlay: bool = False
     """Whether to delete `network_mode` from the converted service."""
+    has_private_network: bool = False
 
     def section(self) -> str:
         lines = [f"[program:{self.name}]", f"command=sh -c {shlex.quote(self.script)}"]
@@ -123,6 +124,8 @@ class Swarmd(Manager):
             service = stack["services"][program.name]
             if program.has_overlay:
                 del service["network_mode"]
+            if program.has_private_network:
+                service.setdefault("x-swarmd", {})["private_network"] = True
             if self._sandbox:
                 options = service.setdefault("x-swarmd", {})
                 options |= {"sandbox": True, "writable_path": [str(self.directory)]}

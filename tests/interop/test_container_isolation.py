@@ -53,5 +53,26 @@ def test_container_reaches_only_its_own_network(manager):
         assert "response" in output, port
 
 
+def test_private_network_connects_to_containers_on_its_network_only(manager):
+    ctl(manager, "network", "create", "team")
+    for name, *flags in (
+        ("box", "--network=team", "busybox"),
+        ("unattached", "busybox"),
+        ("process", "--network=team", "--private-network", "host"),
+    ):
+        options = (f"--name={name}", "--update-monitor=100ms", "--constraint=node.role==manager")
+        ctl(manager, "service", "create", *options, *flags, "sh", "-c", SERVE)
+    wait(lambda: "response" in manager.http_get("box", "process"), "a response from the process")
+
+    def get(address):
+        return manager.ctl_process("exec", "process", "curl", "-sm5", f"http://{address}").stdout
+
+    assert get("box") == "response\n"
+    template = "--format={{.NetworkSettings.Networks.bridge.IPAddress}}"
+    address = manager.engine.docker("inspect", template, manager.container("unattached")).strip()
+    assert manager.sh("curl", "-sm5", f"http://{address}") == "response\n"
+    assert get(address) == ""
+
+
 def test_node_check_includes_nodes_without_docker(manager):
     assert ctl(manager, "node", "check") == "all 2 nodes can reach each other\n"

@@ -1,5 +1,6 @@
 """The manual's recipes and the fixes from `swarmd doctor`, with Debian 13's ufw and firewalld."""
 
+import itertools
 import json
 
 import pytest
@@ -9,7 +10,14 @@ from tests.packages.two_servers import ADDRESSES, FIREWALLS, SUBNET, recipe, sta
 
 @pytest.fixture(scope="module")
 def servers(cloud):
-    return start_cluster(cloud)
+    servers = start_cluster(cloud)
+    servers[0].check("""
+        systemd-run busybox nc -ll -s 127.0.0.1 -p 25 -e cat
+        swarmctl service create --name private --private-network --host-port 25 --sandbox \
+          --user nobody --network back --constraint node.role==manager --publish 8081:80 \
+          host busybox nc -ll -p 80 -e cat
+    """)
+    return servers
 
 
 def findings(server):
@@ -30,8 +38,11 @@ def test_rules_open_published_ports_and_names(cloud, servers, name, source):
         server.check(reload)
         (finding,) = findings(server)
         assert f"open even if {name} does not list them" in finding["message"]
-    for address in ADDRESSES:
-        cloud.client.wait(f"echo ping | busybox nc -w 2 {address} 8080 | grep ping", 60)
+    for address, port in itertools.product(ADDRESSES, (8080, 8081)):
+        cloud.client.wait(f"echo ping | busybox nc -w 2 {address} {port} | grep ping", 60)
+    for target in ("web 80", "127.0.0.1 25", f"{ADDRESSES[1]} 8080"):
+        script = f"echo ping | busybox nc -w 2 {target}"
+        servers[0].wait(f"swarmctl exec private sh -c '{script}' | grep ping", 60)
     assert servers[0].check("swarmctl node check") == "all 2 nodes can reach each other"
     for server in servers:
         server.check(reset)

@@ -55,12 +55,12 @@ def mark(spec: api.ServiceSpec, old: api.ServiceSpec | None = None) -> None:
         container.isolation = marker
 
 
-def _marker_of(spec: api.ServiceSpec) -> api.ContainerSpec.Isolation:
+def _marker_of(spec: api.ServiceSpec) -> api.ContainerSpec.Isolation.ValueType:
     is_process = images.is_host(spec.task.container.image)
     return _marker(options.of_service(spec)) if is_process else _UNMARKED
 
 
-def _marker(values: ServiceOptions) -> api.ContainerSpec.Isolation:
+def _marker(values: ServiceOptions) -> api.ContainerSpec.Isolation.ValueType:
     if values.private_network:
         return _NETWORK_MARKER
     return MARKER if _has_options(values) else _UNMARKED

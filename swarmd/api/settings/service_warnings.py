@@ -89,12 +89,12 @@ def _options(spec: api.ServiceSpec) -> Iterator[str]:
 
 def _bind_addresses(spec: api.ServiceSpec) -> Iterator[str]:
     ports = {listening.key(port): port for port in spec.endpoint.ports}
-    for key, address in options.of_service(spec).listen.items():
+    values = options.of_service(spec)
+    shares_network = images.is_host(spec.task.container.image) and not values.private_network
+    for key, address in values.listen.items():
         if key not in ports:
             yield f"{labels.LISTEN} is ignored for port {key}, which the service does not publish"
-        elif address in listening.WILDCARD_ADDRESSES or not images.is_host(
-            spec.task.container.image
-        ):
+        elif address in listening.WILDCARD_ADDRESSES or not shares_network:
             continue
         elif ports[key].protocol == api.PortConfig.SCTP:
             yield (
@@ -189,7 +189,7 @@ def _host_process(spec: api.ServiceSpec) -> Iterator[str]:
         elif supported and name not in supported:
             names = f"{', '.join(supported[:-1])} and {supported[-1]}"
             yield f"log option {name} is ignored: host processes support {names}"
-    for port in spec.endpoint.ports:
+    for port in () if options.of_service(spec).private_network else spec.endpoint.ports:
         is_mapped = port.published_port not in (0, port.target_port)
         if is_mapped and port.publish_mode == api.PortConfig.PublishMode.HOST:
             yield (

@@ -150,7 +150,8 @@ def _default_network_hint(
         for service in services.values()
     ):
         return
-    if any(spec.task.networks for spec in specs.values()):
+    is_private = any(options.of_service(spec).private_network for spec in specs.values())
+    if any(spec.task.networks for spec in specs.values()) and not is_private:
         yield (
             f"host processes join the overlay network {stack}_default. If they do not use service"
             " names, set `network_mode: host` on each; to keep it, set `networks: [default]`"

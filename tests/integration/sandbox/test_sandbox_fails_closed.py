@@ -5,6 +5,7 @@ import pytest
 from swarmd import api
 from tests.fakes.running_node import is_alive
 from tests.support.cluster import RealNode, wait
+from tests.support.networks import NetNode, lan
 from tests.support.paths import ROOT
 from tests.support.releases import UpgradableNode, check_out, install_release
 from tests.support.sandbox import SECONDS, Service, ctl
@@ -15,6 +16,10 @@ class RestrictedNode(RealNode):
 
     def argv(self, *args):
         return ["setpriv", "--bounding-set=-sys_admin", *super().argv(*args)]
+
+
+class UpgradableNetNode(NetNode, UpgradableNode):
+    pass
 
 
 def assert_is_explained(service, reason):
@@ -75,6 +80,25 @@ def test_older_release_never_starts_the_task(area, tmp_path):
 
         ctl(node, "service", "update", "--detach", "--isolation=default", service.id)
         wait((area / "x").exists, "the operator's override to apply", SECONDS)
+
+
+def test_older_release_never_puts_a_private_task_on_the_hosts_network(area, tmp_path):
+    """0.4.0 accepts the sandbox, and does not know the other option."""
+    old = install_release(check_out("0b20e5c0", tmp_path / "source"), tmp_path / "old")
+    with lan() as net, UpgradableNetNode(net.host(), "--networks=auto") as node:
+        node.use(install_release(ROOT, tmp_path / "new"))
+        node.start()
+        service = Service(node, "--sandbox", "--private-network")
+        assert service.pid
+        assert 0 == node.swarmd("stop", "--tasks").returncode
+        node.use(old)
+        node.start()
+
+        def is_rejected():
+            return any("isolation" in task.status.err for task in node.tasks(service.id))
+
+        wait(is_rejected, "the old agent to reject the task", SECONDS)
+        assert {} == node.task_processes()
 
 
 def test_manager_marks_the_spec_of_any_client(node):
