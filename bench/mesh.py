@@ -21,6 +21,7 @@ import psutil
 from bench.figures import Figure, show
 from tests.support.mesh import MeshLan, MeshNode, Server, mesh
 from tests.support.networks import Host
+from tests.support.two_hosts import Namespaces
 
 SERVER = """
 import socket, sys, threading
@@ -173,7 +174,11 @@ def _time_update(net: MeshLan, node: MeshNode, runs: int) -> float:
 
 
 def run_client(
-    client: Host | MeshNode | Server, address: str, port: int, kind: str, seconds: float
+    client: Host | MeshNode | Server | Namespaces,
+    address: str,
+    port: int,
+    kind: str,
+    seconds: float,
 ) -> float:
     argv = (sys.executable, "-Sc", _CLIENT, address, str(port), kind, str(seconds))
     result = subprocess.run(client.enter(*argv), capture_output=True, text=True, check=True)

@@ -23,8 +23,9 @@ _FIRST_EPHEMERAL_PORT: Final = 32768
 
 def may_overlap(task: api.Task) -> bool:
     """Return whether a task without data can be reported as exited while some of them remain."""
-    # The packet filter covers only tasks that have not exited.
-    return options.of_task(task).node_loss is NodeLoss.REPLACE and not is_isolated(task)
+    values = options.of_task(task)
+    is_filtered = values.private_network or is_isolated(task)  # only until the task has exited
+    return values.node_loss is NodeLoss.REPLACE and not is_filtered
 
 
 def kill_listeners(pids: Iterable[int]) -> set[int]:
