@@ -21,6 +21,7 @@ from swarmd.errors import UnavailableError
 from swarmd.rpc import accounts
 from swarmd.rpc.lists import call_with_retry
 from swarmd.security.identity import UnixAccount
+from workers.web.engine_api.engine import EngineClient
 from workers.web.host import Host
 
 _RPC_TIMEOUT: Final = 30.0
@@ -58,6 +59,12 @@ class UserHost(Host):
         self.engine, self.is_limited = None, True
         self.highest_role = Grant.NONE
         self.sees_all_stacks = False
+        self.deploys_containers = False
+
+    @property
+    def registry_engine(self) -> EngineClient | None:
+        """The engine that may contact registries for the user. It must get no other requests."""
+        return self._host.engine if self.deploys_containers else None
 
     def report(self) -> dict[str, Any]:
         return self._host.report()
@@ -102,5 +109,8 @@ async def identify(host: Host, uid: int) -> UserHost:
     )
     user.sees_all_stacks = identity.has_control_socket or any(
         not grant.stack for grant in identity.grants
+    )
+    user.deploys_containers = any(
+        name.isdecimal() for grant in identity.grants for name in grant.run_as
     )
     return user

@@ -10,6 +10,7 @@ from typing import Final
 
 from swarmd.api.protos.access_pb2 import Grant
 from workers.web import users
+from workers.web.engine_api import registries
 from workers.web.http.messages import HttpError
 from workers.web.http.routes import Call, Route
 
@@ -100,10 +101,14 @@ async def authorize(call: Call, route: Route | None, uid: int) -> Call:
     host = await users.identify(call.host, uid)
     scope = ROUTES.get(f"{route.method} {route.path}" if route else "", Scope.ADMIN)
     is_admin = host.highest_role == Grant.ADMIN
-    if not is_admin and call.path.startswith("/distribution/"):
+    if not is_admin and (call.path == "/auth" or call.path.startswith("/distribution/")):
+        if host.deploys_containers and registries.is_request(call):
+            return replace(call, host=host)
         # The Docker CLI tries this for each service that it deploys, so it is not journaled.
         raise HttpError(
-            403, f"permission denied: {host.user} cannot query a registry: requires the admin role"
+            403,
+            f"permission denied: {host.user} cannot query this registry: requires a deployer grant"
+            " with a numeric user ID in --run-as, or the admin role",
         )
     if scope is Scope.ADMIN or (scope is Scope.MIXED and is_admin):
         action = f"call {call.request.method} {call.path[:_MAX_PATH_CHARS]} in the Engine API"

@@ -93,6 +93,10 @@ class EngineApi:
             result = await route.handler(call)
         elif request.method == "OPTIONS":
             return Response()
+        elif call.host.is_limited:  # `authorize` admits no other request without a route
+            from workers.web.engine_api import registries  # noqa: PLC0415  it loads gRPC
+
+            result = await registries.serve(call)
         elif path.split("/")[1] in passthrough.PATH_PREFIXES:
             result = await passthrough.forward(call)
         else:

@@ -5,6 +5,7 @@ import contextlib
 import json
 import re
 from collections.abc import AsyncGenerator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
@@ -22,6 +23,7 @@ from workers.web.http.messages import Hijack, HttpError, RawStream, Request
 _SOCKET: Final = Path("/var/run/docker.sock")
 _SCHEMES: Final = frozenset({"unix", "tcp", "http"})
 _TIMEOUT: Final = 30.0
+_REGISTRY_THREADS: Final = 4
 _EXCHANGE_TIMEOUT: Final = 900.0  # computing sizes or populating a volume can take minutes
 _VERSIONED_PATH: Final = re.compile(r"/v([\d.]+)(/.*)")
 
@@ -33,6 +35,7 @@ class EngineClient:
         self.address = address
         self._endpoint = EngineAddress(address)
         self._versions: list[str] | None = None
+        self._registry_threads = ThreadPoolExecutor(_REGISTRY_THREADS)
 
     @classmethod
     def from_config(cls, config: NodeConfig) -> Self | None:
@@ -49,7 +52,17 @@ class EngineClient:
     ) -> tuple[int, Any]:
         """Send a non-streaming request, and return the status and JSON body."""
         try:
-            return await asyncio.to_thread(self._request_blocking, method, path, body, seconds)
+            return await asyncio.to_thread(self._request_blocking, method, path, body, seconds, {})
+        except (OSError, HTTPException, ValueError) as error:
+            raise self._unavailable_error(error) from error
+
+    async def query_registry(
+        self, method: str, path: str, body: Any, headers: Mapping[str, str]
+    ) -> tuple[int, Any]:
+        """Send a request that waits for a registry, which must not occupy the shared threads."""
+        send = partial(self._request_blocking, method, path, body, _TIMEOUT, headers)
+        try:
+            return await asyncio.get_running_loop().run_in_executor(self._registry_threads, send)
         except (OSError, HTTPException, ValueError) as error:
             raise self._unavailable_error(error) from error
 
@@ -102,13 +115,13 @@ class EngineClient:
             raise self._unavailable_error(error) from error
 
     def _request_blocking(
-        self, method: str, path: str, body: Any, seconds: float
+        self, method: str, path: str, body: Any, seconds: float, extra: Mapping[str, str]
     ) -> tuple[int, Any]:
         with contextlib.closing(self._create_connection()) as connection:
             connection.timeout = seconds
             headers = {"Content-Type": "application/json"} if body is not None else {}
             data = json.dumps(body) if body is not None else None
-            connection.request(method, path, data, headers)
+            connection.request(method, path, data, {**headers, **extra})
             response = connection.getresponse()
             text = response.read()
             return response.status, json.loads(text) if text.strip() else None
