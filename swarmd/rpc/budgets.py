@@ -25,6 +25,10 @@ SMALL_CALL_BYTES: Final = 4 * _KIB
 ANONYMOUS, LOCAL, USER = "anonymous", "local", "user"
 # Counted separately, so that long-lived streams cannot crowd out heartbeats.
 UNARY, SERVER_STREAMING, CLIENT_STREAMING = "unary", "server-streaming", "client-streaming"
+_DEPLOYMENT_METHODS: Final = (
+    "/swarmd.v1.Deployments/GetDeploymentCheck",
+    "/swarmd.v1.Deployments/StartDeployment",
+)
 _WARNING_INTERVAL_SECONDS: Final = 60.0
 
 
@@ -51,7 +55,7 @@ class Budget:
     can_deploy: bool = False
 
     def max_request_bytes(self, method: str) -> int:
-        is_deployment = self.can_deploy and method == "/swarmd.v1.Deployments/StartDeployment"
+        is_deployment = self.can_deploy and method in _DEPLOYMENT_METHODS
         return MAX_DEPLOYMENT_BYTES if is_deployment else self.message_bytes
 
 

@@ -19,6 +19,7 @@ from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from workers.manager.access.audit import Audit
 from workers.manager.access.gate import Gate
+from workers.manager.access.supplies import Supplies
 from workers.manager.access.user_sockets import UserSockets
 from workers.manager.addresses import listens_everywhere
 from workers.manager.alone_marker import AloneMarker
@@ -72,6 +73,7 @@ class Manager:
         is_wildcard = listens_everywhere(self._config)
         uploads = Uploads(ArtifactDirs(state_dir).uploads, self._store, self._clock)
         await asyncio.to_thread(uploads.delete_partial)
+        supplies = Supplies(self._store, self._mode.leader)
         servicers = Servicers(
             self._store,
             self._clock,
@@ -82,6 +84,7 @@ class Manager:
             wildcard_port=port if is_wildcard else 0,
             why_single_manager=self._mode.why_single_manager,
             uploads=uploads,
+            supplies=supplies,
         )
         certificates = await asyncio.to_thread(NodeCertificates.load, state_dir)
         server = make_server(
@@ -91,7 +94,7 @@ class Manager:
             clock=self._clock,
             rng=self._rng,
             leader=self._mode.leader,
-            policy=Gate(self._store, Audit(self._store, self._mode.leader)).wrap,
+            policy=Gate(self._store, Audit(self._store, self._mode.leader), supplies).wrap,
             handover_socket=self._mode.handoff_socket,
         )
         await self._ports.serve_remote(server)

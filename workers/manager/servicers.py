@@ -10,6 +10,7 @@ from swarmd.security.identity import UnixAccount
 from swarmd.store import Store
 from workers.manager.access.permissions import Permissions
 from workers.manager.access.server import AccessApi
+from workers.manager.access.supplies import Supplies
 from workers.manager.alerts.server import AlertsApi
 from workers.manager.apis.attachments import Attachments
 from workers.manager.apis.backup import BackupApi
@@ -62,6 +63,7 @@ class Servicers:
         wildcard_port: int,
         why_single_manager: Callable[[], str],
         uploads: Uploads,
+        supplies: Supplies,
     ) -> None:
         self.signer = signer = Signer(
             store, clock, rng, partial(external_ca, load_certificates=load_certificates)
@@ -115,7 +117,7 @@ class Servicers:
             RetentionApi(store),
             BackupApi(store, clock),
             SettingsApi(store),
-            AccessApi(store, rng),
+            AccessApi(store, rng, supplies),
             alerts,
             ConditionApi(
                 store,

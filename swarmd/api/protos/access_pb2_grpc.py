@@ -64,6 +64,11 @@ class AccessStub:
                 request_serializer=swarmd_dot_api_dot_protos_dot_access__pb2.RecordRefusalRequest.SerializeToString,
                 response_deserializer=swarmd_dot_api_dot_protos_dot_access__pb2.RecordRefusalResponse.FromString,
                 _registered_method=True)
+        self.RecordSupply = channel.unary_unary(
+                '/swarmd.v1.Access/RecordSupply',
+                request_serializer=swarmd_dot_api_dot_protos_dot_access__pb2.RecordSupplyRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_access__pb2.RecordSupplyResponse.FromString,
+                _registered_method=True)
 
 
 class AccessServicer:
@@ -111,6 +116,13 @@ class AccessServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RecordSupply(self, request, context):
+        """Tells the leader that a follower has verified a limited user's upload or download.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_AccessServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -143,6 +155,11 @@ def add_AccessServicer_to_server(servicer, server):
                     servicer.RecordRefusal,
                     request_deserializer=swarmd_dot_api_dot_protos_dot_access__pb2.RecordRefusalRequest.FromString,
                     response_serializer=swarmd_dot_api_dot_protos_dot_access__pb2.RecordRefusalResponse.SerializeToString,
+            ),
+            'RecordSupply': grpc.unary_unary_rpc_method_handler(
+                    servicer.RecordSupply,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_access__pb2.RecordSupplyRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_access__pb2.RecordSupplyResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -307,6 +324,33 @@ class Access:
             '/swarmd.v1.Access/RecordRefusal',
             swarmd_dot_api_dot_protos_dot_access__pb2.RecordRefusalRequest.SerializeToString,
             swarmd_dot_api_dot_protos_dot_access__pb2.RecordRefusalResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RecordSupply(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/swarmd.v1.Access/RecordSupply',
+            swarmd_dot_api_dot_protos_dot_access__pb2.RecordSupplyRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_access__pb2.RecordSupplyResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -44,6 +44,8 @@ class AccessStub:
     """
     RecordRefusal: _grpc.UnaryUnaryMultiCallable[_access_pb2.RecordRefusalRequest, _access_pb2.RecordRefusalResponse]
     """Records a refusal in the journal. Followers call it for the methods that they serve."""
+    RecordSupply: _grpc.UnaryUnaryMultiCallable[_access_pb2.RecordSupplyRequest, _access_pb2.RecordSupplyResponse]
+    """Tells the leader that a follower has verified a limited user's upload or download."""
 
 @_typing.type_check_only
 class AccessAsyncStub(AccessStub):
@@ -61,6 +63,8 @@ class AccessAsyncStub(AccessStub):
     """
     RecordRefusal: _aio.UnaryUnaryMultiCallable[_access_pb2.RecordRefusalRequest, _access_pb2.RecordRefusalResponse]  # type: ignore[assignment]
     """Records a refusal in the journal. Followers call it for the methods that they serve."""
+    RecordSupply: _aio.UnaryUnaryMultiCallable[_access_pb2.RecordSupplyRequest, _access_pb2.RecordSupplyResponse]  # type: ignore[assignment]
+    """Tells the leader that a follower has verified a limited user's upload or download."""
 
 class AccessServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -111,5 +115,13 @@ class AccessServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_access_pb2.RecordRefusalResponse, _abc.Awaitable[_access_pb2.RecordRefusalResponse]]:
         """Records a refusal in the journal. Followers call it for the methods that they serve."""
+
+    @_abc_1.abstractmethod
+    def RecordSupply(
+        self,
+        request: _access_pb2.RecordSupplyRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_access_pb2.RecordSupplyResponse, _abc.Awaitable[_access_pb2.RecordSupplyResponse]]:
+        """Tells the leader that a follower has verified a limited user's upload or download."""
 
 def add_AccessServicer_to_server(servicer: AccessServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -43,15 +43,20 @@ class FindUploadResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     EXISTS_FIELD_NUMBER: _builtins.int
+    NEEDS_SUPPLY_FIELD_NUMBER: _builtins.int
     exists: _builtins.bool
+    """For a limited user, only an upload that one of its stacks uses exists."""
+    needs_supply: _builtins.bool
+    """Only other stacks use the digest, so the caller must first call Upload or Resolve for it."""
     def __init__(
         self,
         *,
         exists: _builtins.bool = ...,
+        needs_supply: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["exists", b"exists"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["exists", b"exists", "needs_supply", b"needs_supply"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -431,6 +431,64 @@ class StartDeploymentResponse(_message.Message):
 Global___StartDeploymentResponse: _TypeAlias = StartDeploymentResponse  # noqa: Y015
 
 @_typing.final
+class GetDeploymentCheckRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    SPECS_FIELD_NUMBER: _builtins.int
+    PRUNE_FIELD_NUMBER: _builtins.int
+    NETWORKS_FIELD_NUMBER: _builtins.int
+    SECRETS_FIELD_NUMBER: _builtins.int
+    CONFIGS_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """The name of the stack."""
+    prune: _builtins.bool
+    @_builtins.property
+    def specs(self) -> _containers.RepeatedCompositeFieldContainer[_specs_pb2.ServiceSpec]:
+        """All services. A reference to an object that does not exist yet needs no ID."""
+
+    @_builtins.property
+    def networks(self) -> _containers.RepeatedCompositeFieldContainer[_specs_pb2.NetworkSpec]:
+        """The objects that the client would create first, without their data."""
+
+    @_builtins.property
+    def secrets(self) -> _containers.RepeatedCompositeFieldContainer[_specs_pb2.SecretSpec]: ...
+    @_builtins.property
+    def configs(self) -> _containers.RepeatedCompositeFieldContainer[_specs_pb2.ConfigSpec]: ...
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        specs: _abc.Iterable[_specs_pb2.ServiceSpec] | None = ...,
+        prune: _builtins.bool = ...,
+        networks: _abc.Iterable[_specs_pb2.NetworkSpec] | None = ...,
+        secrets: _abc.Iterable[_specs_pb2.SecretSpec] | None = ...,
+        configs: _abc.Iterable[_specs_pb2.ConfigSpec] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "name", b"name", "networks", b"networks", "prune", b"prune", "secrets", b"secrets", "specs", b"specs"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetDeploymentCheckRequest: _TypeAlias = GetDeploymentCheckRequest  # noqa: Y015
+
+@_typing.final
+class GetDeploymentCheckResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetDeploymentCheckResponse: _TypeAlias = GetDeploymentCheckResponse  # noqa: Y015
+
+@_typing.final
 class RejectDeploymentRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -39,6 +39,11 @@ class DeploymentsStub:
                 request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.SerializeToString,
                 response_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
                 _registered_method=True)
+        self.GetDeploymentCheck = channel.unary_unary(
+                '/swarmd.v1.Deployments/GetDeploymentCheck',
+                request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.GetDeploymentCheckRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.GetDeploymentCheckResponse.FromString,
+                _registered_method=True)
         self.RejectDeployment = channel.unary_unary(
                 '/swarmd.v1.Deployments/RejectDeployment',
                 request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.RejectDeploymentRequest.SerializeToString,
@@ -66,6 +71,13 @@ class DeploymentsServicer:
 
     def StartDeployment(self, request, context):
         """Starts a deployment, unless another one or a running migration is in the way.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetDeploymentCheck(self, request, context):
+        """Fails with everything in a planned deployment that the caller's roles do not allow.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -106,6 +118,11 @@ def add_DeploymentsServicer_to_server(servicer, server):
                     servicer.StartDeployment,
                     request_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.FromString,
                     response_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.SerializeToString,
+            ),
+            'GetDeploymentCheck': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetDeploymentCheck,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.GetDeploymentCheckRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.GetDeploymentCheckResponse.SerializeToString,
             ),
             'RejectDeployment': grpc.unary_unary_rpc_method_handler(
                     servicer.RejectDeployment,
@@ -155,6 +172,33 @@ class Deployments:
             '/swarmd.v1.Deployments/StartDeployment',
             swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.SerializeToString,
             swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetDeploymentCheck(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/swarmd.v1.Deployments/GetDeploymentCheck',
+            swarmd_dot_api_dot_protos_dot_deployments__pb2.GetDeploymentCheckRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_deployments__pb2.GetDeploymentCheckResponse.FromString,
             options,
             channel_credentials,
             insecure,

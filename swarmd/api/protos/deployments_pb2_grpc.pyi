@@ -33,6 +33,8 @@ class DeploymentsStub:
     def __new__(cls, channel: _aio.Channel) -> DeploymentsAsyncStub: ...
     StartDeployment: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.StartDeploymentRequest, _deployments_pb2.StartDeploymentResponse]
     """Starts a deployment, unless another one or a running migration is in the way."""
+    GetDeploymentCheck: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.GetDeploymentCheckRequest, _deployments_pb2.GetDeploymentCheckResponse]
+    """Fails with everything in a planned deployment that the caller's roles do not allow."""
     RejectDeployment: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.RejectDeploymentRequest, _deployments_pb2.RejectDeploymentResponse]
     """Records that a stack's deployment failed before it started, so that a rollback undoes nothing."""
     GetDeployment: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.GetDeploymentRequest, _deployments_pb2.GetDeploymentResponse]
@@ -47,6 +49,8 @@ class DeploymentsAsyncStub(DeploymentsStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     StartDeployment: _aio.UnaryUnaryMultiCallable[_deployments_pb2.StartDeploymentRequest, _deployments_pb2.StartDeploymentResponse]  # type: ignore[assignment]
     """Starts a deployment, unless another one or a running migration is in the way."""
+    GetDeploymentCheck: _aio.UnaryUnaryMultiCallable[_deployments_pb2.GetDeploymentCheckRequest, _deployments_pb2.GetDeploymentCheckResponse]  # type: ignore[assignment]
+    """Fails with everything in a planned deployment that the caller's roles do not allow."""
     RejectDeployment: _aio.UnaryUnaryMultiCallable[_deployments_pb2.RejectDeploymentRequest, _deployments_pb2.RejectDeploymentResponse]  # type: ignore[assignment]
     """Records that a stack's deployment failed before it started, so that a rollback undoes nothing."""
     GetDeployment: _aio.UnaryUnaryMultiCallable[_deployments_pb2.GetDeploymentRequest, _deployments_pb2.GetDeploymentResponse]  # type: ignore[assignment]
@@ -64,6 +68,14 @@ class DeploymentsServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_deployments_pb2.StartDeploymentResponse, _abc.Awaitable[_deployments_pb2.StartDeploymentResponse]]:
         """Starts a deployment, unless another one or a running migration is in the way."""
+
+    @_abc_1.abstractmethod
+    def GetDeploymentCheck(
+        self,
+        request: _deployments_pb2.GetDeploymentCheckRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_deployments_pb2.GetDeploymentCheckResponse, _abc.Awaitable[_deployments_pb2.GetDeploymentCheckResponse]]:
+        """Fails with everything in a planned deployment that the caller's roles do not allow."""
 
     @_abc_1.abstractmethod
     def RejectDeployment(

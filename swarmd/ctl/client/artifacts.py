@@ -25,7 +25,7 @@ from swarmd.errors import SwarmError, UnimplementedError
 
 TYPE_CHECKING = False  # most commands need neither tarfile nor these messages
 if TYPE_CHECKING:
-    from swarmd.api.protos.artifacts_pb2 import UploadRequest
+    from swarmd.api.protos.artifacts_pb2 import FindUploadResponse, UploadRequest
     from swarmd.artifacts.pack import LocalArtifact
 
 _OPTION: Final = options.OPTIONS["artifact"]
@@ -53,7 +53,8 @@ async def pin_artifacts(
 ) -> None:
     """Pin the artifact of each new spec, or raise SwarmError.
 
-    Without `upload`, nothing is stored on the manager.
+    Without `upload`, nothing new is stored on the manager. A deployer must still send the files
+    of an artifact that only other stacks use.
     """
     pinned: dict[tuple[Source, str], Source] = {}
     for spec, current in changes:
@@ -99,7 +100,9 @@ async def _pin(
     if source.is_local:
         return await _pin_local(control, source, upload=upload)
     if source.digest:
-        await _find_upload(control, source.digest)  # an older manager would ignore the option
+        found = await _find_upload(control, source.digest)  # an older manager fails here
+        if found.needs_supply and source.is_url:
+            _check_digest(source, await _resolve(control, source, secret_id))
         return source
     from grpc import StatusCode, aio  # noqa: PLC0415 - deferred for startup time
 
@@ -131,11 +134,21 @@ async def _resolve(control: Control, source: Source, secret_id: str) -> str:
     return digest
 
 
-async def _find_upload(control: Control, digest: str) -> bool:
+async def _find_upload(control: Control, digest: str) -> "FindUploadResponse":
     from swarmd.api.protos.artifacts_pb2 import FindUploadRequest  # noqa: PLC0415
 
     request = FindUploadRequest(digest=digest)
-    return bool((await control.artifacts.FindUpload(request, timeout=CALL_TIMEOUT_SECONDS)).exists)
+    response: FindUploadResponse = await control.artifacts.FindUpload(
+        request, timeout=CALL_TIMEOUT_SECONDS
+    )
+    return response
+
+
+def _check_digest(source: Source, digest: str) -> None:
+    if source.digest not in ("", digest):
+        raise SwarmError(
+            f"checksum mismatch: expected sha256:{source.digest}, but it has sha256:{digest}"
+        )
 
 
 async def _pin_local(control: Control, source: Source, *, upload: bool) -> Source:
@@ -149,11 +162,9 @@ async def _pin_local(control: Control, source: Source, *, upload: bool) -> Sourc
     async for data in _read(local, f"Reading {name}"):
         content_hash.update(data)
     digest = content_hash.hexdigest()
-    if source.digest not in ("", digest):
-        raise SwarmError(
-            f"checksum mismatch: expected sha256:{source.digest}, but it has sha256:{digest}"
-        )
-    if not await _find_upload(control, digest) and upload:
+    _check_digest(source, digest)
+    found = await _find_upload(control, digest)
+    if not found.exists and (upload or found.needs_supply):
         await _upload(control, local, name, digest)
     return Source(f"{UPLOAD}{name}", digest, directory)
 

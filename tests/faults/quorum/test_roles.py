@@ -8,6 +8,7 @@ import grpc
 import pytest
 
 from swarmd import api
+from swarmd.api import labels
 from swarmd.rpc.channel import dial_control
 from tests.support.cluster import RealNode, wait
 from tests.support.quorum import Managers, node_id, skip_reason
@@ -53,6 +54,21 @@ def test_follower_applies_roles_and_reports_refusals(managers: Managers):
         wait(
             lambda text=text: text in ctl(leader, "explain", "--last=200", node_id(follower)), text
         )
+
+
+def test_leader_accepts_an_artifact_that_was_supplied_to_a_follower(managers: Managers, tmp_path):
+    follower = managers.followers[0]
+    open_to_users(follower)
+    (tmp_path / "code").write_text("shared release\n")
+    create = ("service", "create", "--detach", "--replicas=0", f"--artifact={tmp_path}")
+    ctl(follower, *create, "--name=staging_web", "host", "true")
+    user = User(follower, "games").grant("deployer", "--stack=shop", "--run-as=www-data")
+    confined = ("--sandbox", "--user=www-data", f"--label={labels.STACK}=shop")
+    try:
+        user.output(*create, "--name=shop_web", *confined, "host", "true")
+    finally:
+        follower.ctl("role", "revoke", "--user=games")
+        follower.ctl("service", "rm", "staging_web", "shop_web")
 
 
 @pytest.mark.skipif(bool(skip_reason()), reason=skip_reason())

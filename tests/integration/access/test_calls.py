@@ -243,3 +243,24 @@ async def test_repeated_refusals_cannot_flood_the_journal(admin):
 def test_invalid_grant_is_rejected(fields, message):
     with pytest.raises(InvalidArgumentError, match=message):
         grants.validate(Grant(**{"user": "anna", **fields}))
+
+
+async def test_simultaneous_calls_cannot_exceed_the_replica_cap(admin):
+    limits = Grant.Limits(max_replicas=2)
+    grant = Grant(user="anna", role=Grant.DEPLOYER, run_as=["www-data"], limits=limits)
+    (stored,) = (await admin.call("Access.CreateGrants", grants=[grant])).grants
+    assert Grant.VIEWER == stored.role  # for release 0.4.0
+    deployer = Client(admin.channel, "anna")
+
+    async def accepted(calls):
+        results = await asyncio.gather(*calls, return_exceptions=True)
+        assert all("at most 2" in str(item) for item in results if isinstance(item, Exception))
+        return [item for item in results if not isinstance(item, Exception)]
+
+    created = await accepted(
+        deployer.create_service("shop", name, user="www-data", sandbox="true")
+        for name in "abcdefgh"
+    )
+    assert 2 == len(created)
+    streams = [deployer.start("OneOffTasks.RunOneOff", service_id=created[0].id) for _ in range(8)]
+    assert 2 == len(await accepted(stream.read() for stream in streams))

@@ -61,9 +61,9 @@ def _check_label(scope: Scope, label: str, text: str) -> None:
 FIELDS: Final[Mapping[str, Mapping[str, Rule]]] = {
     # Services
     "ServiceSpec": _allowed(
-        "annotations task replicated global replicated_job global_job update rollback networks"
-        " endpoint"
-    ),
+        "annotations task replicated global replicated_job global_job update rollback endpoint"
+    )
+    | {"networks": rules.check_aliases},
     "Annotations": {
         "name": allow,  # `specs` checks the names of new objects
         "labels": check_labels,
@@ -78,12 +78,13 @@ FIELDS: Final[Mapping[str, Mapping[str, Rule]]] = {
     "PortConfig": _allowed("name protocol target_port published_port publish_mode"),
     "NetworkAttachmentConfig": {
         "target": rules.check_attachment,
-        "aliases": allow,  # they resolve only on that network
+        "aliases": allow,  # `check_aliases` checks them with their network
         "addresses": AdminOnly("a fixed address"),
         "driver_attachment_opts": AdminOnly("driver options for a network"),
     },
     "TaskSpec": {
-        **_allowed("resources restart placement networks force_update"),
+        **_allowed("resources restart placement force_update"),
+        "networks": rules.check_aliases,
         "container": allow,  # `specs` applies `check_confined`, even if the field is unset
         "log_driver": rules.check_log_driver,
         # A resource reference sends any secret or config to the task's node.

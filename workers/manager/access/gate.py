@@ -21,6 +21,7 @@ from workers.manager.access.audit import Audit
 from workers.manager.access.permissions import Permissions, RefusedError
 from workers.manager.access.requests import Request
 from workers.manager.access.responses import Filter
+from workers.manager.access.supplies import Supplies
 from workers.manager.control.service_writes import get_origin
 
 _INLINE_BYTES: Final = 64 << 10  # filtering a larger response would stall the event loop
@@ -29,9 +30,10 @@ _INLINE_BYTES: Final = 64 << 10  # filtering a larger response would stall the e
 class Gate:
     """The policy of a manager's server, for callers on the control socket and the user socket."""
 
-    def __init__(self, store: Store, audit: Audit) -> None:
+    def __init__(self, store: Store, audit: Audit, supplies: Supplies) -> None:
         self._store = store
         self._audit = audit
+        self._supplies = supplies
         self._filter_thread = asyncio.Lock()  # leaves the other threads to the store
         self._capacity = asyncio.Lock()  # held from a check of --max-replicas until the change
 
@@ -76,7 +78,7 @@ class Gate:
             change = self._describe_change(method, request)
             response = await implementation(argument, context)
             await self._record(change, response, context)
-            return await self._filter(response, limits)
+            return await self._filter(request, response, limits)
 
     async def _stream(
         self,
@@ -93,7 +95,7 @@ class Gate:
             async with contextlib.aclosing(implementation(argument, context)) as responses:
                 async for response in responses:
                     await creation.aclose()
-                    if (visible := await self._filter(response, limits)) is not None:
+                    if (visible := await self._filter(request, response, limits)) is not None:
                         yield visible
 
     async def _admit(
@@ -114,6 +116,7 @@ class Gate:
             return request, argument, None
         if not permissions.grants:
             raise permissions.refuse("use this cluster", "a role (`swarmctl role grant`)")
+        permissions.supplied = self._supplies.of_user(permissions.user)
         await self._check(Request(tx, permissions, method, request))
         return request, argument, permissions
 
@@ -133,9 +136,10 @@ class Gate:
                 f"permission denied: a role of {permissions.user} was revoked or changed"
             )
 
-    async def _filter(self, response: Any, limits: Permissions | None) -> Any:
+    async def _filter(self, request: Any, response: Any, limits: Permissions | None) -> Any:
         if limits is None:
             return response
+        await self._supplies.observe(limits, request, response)
         apply = Filter(self._store.view(), limits).apply
         if response.ByteSize() <= _INLINE_BYTES:
             return apply(response)

@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 
 from swarmd.api.grants import covers
 from swarmd.api.protos.access_pb2 import Grant
+from swarmd.api.releases.payload_versions import base_name
 from swarmd.store import ReadTx
 from workers.manager.access import grants
 from workers.manager.access.permissions import describe_scope
-from workers.manager.access.scope import is_shared
 
 
 def find(tx: ReadTx, requested: Sequence[Grant]) -> Iterator[str]:
@@ -51,10 +51,12 @@ def _find_uid(name: str) -> int | None:
 
 def _check_shared(tx: ReadTx, grant: Grant) -> Iterator[str]:
     for kind in ("network", "secret", "config"):
-        for name in getattr(grant.limits, f"{kind}s"):
-            only = [Grant(limits=Grant.Limits(**{f"{kind}s": [name]}))]
-            if not any(is_shared(item, only) for item in getattr(tx, f"{kind}s").find()):
-                yield f"{kind} {name} does not exist: create it before a deployment uses it"
+        objects = getattr(tx, f"{kind}s").find()
+        names = {
+            item.spec.annotations.name if kind == "network" else base_name(item) for item in objects
+        }
+        for name in set(getattr(grant.limits, f"{kind}s")) - names:
+            yield f"{kind} {name} does not exist: create it before a deployment uses it"
 
 
 def _check_cpus(tx: ReadTx, grant: Grant) -> Iterator[str]:

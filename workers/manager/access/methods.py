@@ -42,6 +42,7 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
         "HoldAdmin": Rule(requests.hold_admin),
         "ListGrants": _ADMIN,
         "RecordRefusal": _ADMIN,
+        "RecordSupply": _ADMIN,
     },
     "Alerts": {"ListAlerts": _FILTERED, "TestAlert": _ADMIN},
     "ArtifactRetention": {"ListRetained": _ADMIN},
@@ -104,6 +105,7 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
     },
     "Deployments": {
         "CancelDeployment": _change(requests.cancel_deployment),
+        "GetDeploymentCheck": Rule(requests.check_deployment),
         "GetDeployment": _FILTERED,
         "ListDeployments": _FILTERED,
         "RejectDeployment": Rule(requests.named_stack(_OPERATOR)),

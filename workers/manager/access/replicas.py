@@ -39,11 +39,10 @@ def check_one_off(tx: ReadTx, permissions: Permissions, service: api.Service) ->
     if not (capped := _capped_grants(permissions, stack_of(service.spec.annotations))):
         return
     stacks = [stack_of(task.service_annotations) for task in tx.tasks.find() if _is_one_off(task)]
-    for grant in capped:
-        total = 1 + sum(grants.covers(grant.stack, stack) for stack in stacks)
-        if total <= grant.limits.max_replicas:
-            return
-    raise permissions.refuse(f"run {total} one-off commands at once", _describe_cap(grant))
+    counts = [sum(grants.covers(grant.stack, stack) for stack in stacks) for grant in capped]
+    if all(count >= grant.limits.max_replicas for grant, count in zip(capped, counts, strict=True)):
+        action = f"run {counts[0] + 1} one-off commands at once"
+        raise permissions.refuse(action, _describe_cap(capped[0]))
 
 
 def _is_one_off(task: api.Task) -> bool:

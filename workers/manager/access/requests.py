@@ -186,17 +186,31 @@ def start_deployment(request: Request) -> None:
         request.require(Grant.OPERATOR, subject)
     elif action == Deployment.DEPLOY:
         request.require(Grant.DEPLOYER, subject)
-        names = {spec.annotations.name for spec in request.message.specs}
-        pruned = stack_history.list_services(request.tx, subject) if request.message.prune else []
-        _check_services(
-            request, {item.id for item in pruned if item.spec.annotations.name not in names}
-        )
+        _check_services(request, _pruned_ids(request, subject))
     elif action == Deployment.UPDATE_SECRET:
         _check_rotation(request, request.tx.secrets.find(), by.referenced_secret)
     elif action == Deployment.UPDATE_CONFIG:
         _check_rotation(request, request.tx.configs.find(), by.referenced_config)
     else:
         request.require(Grant.ADMIN, "")
+
+
+def check_deployment(request: Request) -> None:
+    message = request.message
+    request.require(Grant.DEPLOYER, message.name)
+    check_all(
+        *(
+            partial(_SPEC_CHECKS[type(spec)], request.tx, request.permissions, spec, None)
+            for spec in (*message.networks, *message.secrets, *message.configs)
+        ),
+        partial(_check_services, request, _pruned_ids(request, message.name)),
+    )
+
+
+def _pruned_ids(request: Request, stack: str) -> set[str]:
+    kept = {spec.annotations.name for spec in request.message.specs}
+    existing = stack_history.list_services(request.tx, stack) if request.message.prune else []
+    return {service.id for service in existing if service.spec.annotations.name not in kept}
 
 
 def _check_rotation(request: Request, stored: Any, used_by: Callable[[str], Any]) -> None:

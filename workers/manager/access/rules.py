@@ -10,13 +10,13 @@ from urllib.parse import urlsplit
 from swarmd import api
 from swarmd.api import labels, networks
 from swarmd.api.networking.sockets import UnixAddress
-from swarmd.api.releases import artifacts
 from swarmd.api.runtime import images, log_drivers
 from swarmd.api.settings import options
 from swarmd.store import by
 from workers.manager.access import paths, ports
-from workers.manager.access.permissions import check_all, check_each, raise_all
+from workers.manager.access.permissions import check_all, check_each, raise_all, stack_of
 from workers.manager.access.scope import Scope
+from workers.manager.access.supplies import has_digest
 
 _PRIVATE_MOUNT_POINTS: Final = ("/tmp", "/var/tmp", "/dev/shm")  # noqa: S108 - mount points
 _ULIMITS: Final = ("as", "core", "cpu", "data", "fsize", "nofile", "nproc", "stack")
@@ -166,8 +166,7 @@ def check_configs(scope: Scope, references: Iterable[api.ConfigReference]) -> No
 
 def check_attachment(scope: Scope, target: str) -> None:
     """Allow only the overlay networks of the deployer's stacks, and those in its grants."""
-    table = scope.tx.networks
-    network = table.get(target) or next(iter(table.find(by.name(target))), None)
+    network = _find_network(scope, target)
     setting = f"network {network.spec.annotations.name if network else target}"
     if network is not None and (
         networks.is_ingress(network)
@@ -176,6 +175,31 @@ def check_attachment(scope: Scope, target: str) -> None:
     ):
         raise scope.refuse(setting)
     _check_reference(scope, setting, network)
+
+
+def _find_network(scope: Scope, target: str) -> api.Network | None:
+    table = scope.tx.networks
+    return table.get(target) or next(iter(table.find(by.name(target))), None)
+
+
+def check_aliases(scope: Scope, attachments: Iterable[api.NetworkAttachmentConfig]) -> None:
+    """Keep a new alias on a shared network from attracting the traffic of other stacks."""
+    kept = {(item.target, alias) for item in scope.stored.task.networks for alias in item.aliases}
+    short_name = scope.service.annotations.name.removeprefix(f"{scope.stack}_")
+
+    def check(target: str, alias: str) -> None:
+        network = _find_network(scope, target)
+        if network is None or scope.can_deploy(stack_of(network.spec.annotations)):
+            return
+        setting = f"the alias {alias} on the shared network {network.spec.annotations.name}"
+        if alias != short_name:  # Compose always adds this one
+            scope.require_name(setting, alias)
+        for service in scope.tx.services.find(by.name(alias)):
+            if any(item.target == network.id for item in service.spec.task.networks):
+                scope.require_object(setting, service.spec.annotations, "another name, or ")
+
+    aliases = {(item.target, alias) for item in attachments for alias in item.aliases}
+    check_each(sorted(aliases - kept), lambda pair: check(*pair))
 
 
 def _check_reference(scope: Scope, setting: str, target: Any) -> None:
@@ -236,18 +260,18 @@ def check_dependencies(scope: Scope, _text: str) -> None:
 
 
 def check_artifact(scope: Scope, _text: str) -> None:
-    """Refuse another stack's code. Nodes and managers find their copies by the digest alone."""
+    """Refuse another stack's code, unless the user has supplied it: a digest alone finds it."""
     source = scope.options.artifact
     if source is None or source == options.of_service(scope.stored).artifact:
         return
     if source.is_url:
         check_url(scope, source.location)
-
-    def has_digest(spec: api.ServiceSpec) -> bool:
-        release = artifacts.of_service(spec)
-        return release is not None and release.source.digest == source.digest
-
-    scope.require_unclaimed(f"the artifact sha256:{source.digest[:12]}", has_digest)
+    if source.digest not in scope.permissions.supplied:
+        scope.require_unclaimed(
+            f"the artifact sha256:{source.digest[:12]}",
+            partial(has_digest, digest=source.digest),
+            "its files or its URL in `swarmctl`, or ",
+        )
 
 
 def check_url(scope: Scope, url: str) -> None:

@@ -81,11 +81,15 @@ class Scope:
             if is_closer and name.lower().startswith(f"{other.lower()}_"):
                 self.permissions.require(Grant.DEPLOYER, other, f"{self.action} with {setting}")
 
-    def require_unclaimed(self, setting: str, uses: Callable[[api.ServiceSpec], bool]) -> None:
+    def require_unclaimed(
+        self, setting: str, uses: Callable[[api.ServiceSpec], bool], other: str = ""
+    ) -> None:
         """Refuse something on the nodes' disks that only the revisions of other stacks use."""
         stacks = {stack_of(spec.annotations) for spec in retained_specs(self.tx) if uses(spec)}
         if stacks and not any(map(self.can_deploy, stacks)):
-            raise self.refuse(setting, "the deployer role for the stack that already uses it")
+            raise self.refuse(
+                setting, f"{other}the deployer role for the stack that already uses it"
+            )
 
     def _known_stacks(self) -> Iterator[str]:
         tx = self.tx

@@ -18,15 +18,17 @@ from swarmd.rpc.authorize import get_caller
 from swarmd.store import ReadTx, Store, WriteTx, by
 from workers.manager.access import audit, grant_warnings, grants
 from workers.manager.access.permissions import Permissions
+from workers.manager.access.supplies import Supplies
 from workers.manager.control.service_writes import get_origin
 
 
 class AccessApi(AccessServicer):
     """Handlers that read and update the store. `Gate` has already authorized the caller."""
 
-    def __init__(self, store: Store, rng: Random) -> None:
+    def __init__(self, store: Store, rng: Random, supplies: Supplies) -> None:
         self._store = store
         self._rng = rng
+        self._supplies = supplies
 
     async def ListGrants(self, request: pb.ListGrantsRequest, context: Any) -> pb.GrantsResponse:
         return pb.GrantsResponse(grants=sorted(self._store.view().grants.find(), key=grants.key))
@@ -103,6 +105,12 @@ class AccessApi(AccessServicer):
         entry = audit.refusal_entry(request.message, get_caller(context).node_id)
         await self._store.update(partial(audit.write, entry=entry))
         return pb.RecordRefusalResponse()
+
+    async def RecordSupply(
+        self, request: pb.RecordSupplyRequest, context: Any
+    ) -> pb.RecordSupplyResponse:
+        self._supplies.add(request.user, request.digest)
+        return pb.RecordSupplyResponse()
 
 
 def _record(tx: WriteTx, context: Any, action: str) -> None:

@@ -28,6 +28,7 @@ _TABLE_BY_FIELD: Final = {
     "task_ids": "tasks",
 }
 _VERBS: Final = {
+    "GetDeploymentCheck": "deploy stack",
     "GetSecretMatch": "compare secret",
     "GetPreview": "preview a deployment",
     "Take": "take a backup",

@@ -77,6 +77,12 @@ class DeploymentsApi(DeploymentsServicer):
                 deployment = await self._store.update(partial(self._fail, request.id, str(error)))
         return messages.StartDeploymentResponse(deployment=deployment)
 
+    async def GetDeploymentCheck(
+        self, request: messages.GetDeploymentCheckRequest, context: Context
+    ) -> messages.GetDeploymentCheckResponse:
+        """Succeed, because the caller's roles were checked before the call got here."""
+        return messages.GetDeploymentCheckResponse()
+
     async def RejectDeployment(
         self, request: messages.RejectDeploymentRequest, context: Context
     ) -> messages.RejectDeploymentResponse:

@@ -6,20 +6,21 @@ Nothing here affects a service, so an interrupted preparation does no harm.
 
 import contextlib
 import hashlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 import click
 from grpc import aio
 
 from swarmd import api
-from swarmd.api import networks
+from swarmd.api import grants, networks
 from swarmd.api.labels import VERSION_OF
 from swarmd.api.lifecycle import manual_changes
+from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.revisions_pb2 import GetSecretMatchRequest
 from swarmd.api.releases import canaries
 from swarmd.api.releases.equivalence import keep_stored_form
-from swarmd.api.releases.payload_versions import base_name
+from swarmd.api.releases.payload_versions import base_name, next_version
 from swarmd.api.runtime import confinement
 from swarmd.api.settings import option_support, service_warnings
 from swarmd.ctl.client import secret_versions
@@ -27,7 +28,7 @@ from swarmd.ctl.client.artifacts import pin_artifacts
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.image_digests import keep_digest, pin_images
 from swarmd.ctl.client.releases import call_releases
-from swarmd.ctl.client.resolve import list_named, list_stack_objects
+from swarmd.ctl.client.resolve import display_name, list_all, list_named, list_stack_objects
 from swarmd.ctl.compose.objects import IMAGE_LABEL, LOCAL_NETWORKS
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.table import printable
@@ -62,6 +63,8 @@ class DeploySettings(NamedTuple):
     """Encoded registry credentials, by image. Other images keep their current credentials."""
     resolve_image: str
     """When to pin image tags to digests: always, changed or never."""
+    grants: Sequence[Grant] = ()
+    """The grants of a deployer, whose defaults the manager adds to each spec."""
 
 
 async def prepare(
@@ -108,13 +111,13 @@ def obsolete_services(stack: Stack, existing: Mapping[str, api.Service]) -> list
 
 async def check_external(control: Control, stack: Stack) -> None:
     """Raise InvalidArgumentError if an external object does not exist."""
+    problems = []
     for kind, names in stack.external.items():
         fetch = secret_versions.latest_versions if kind in PAYLOAD_KINDS else list_named
-        missing = set(names) - set(await fetch(control, kind, names))
-        if missing:
-            raise InvalidArgumentError(
-                f"external {kind} not found: {', '.join(sorted(missing))}; create it first"
-            )
+        if missing := set(names) - set(await fetch(control, kind, names)):
+            problems.append(f"external {kind} not found: {', '.join(sorted(missing))}")
+    if problems:
+        raise InvalidArgumentError(f"{'; '.join(problems)}; create it first")
 
 
 async def _create_networks(control: Control, stack: Stack, report: Reporter) -> None:
@@ -200,7 +203,36 @@ async def _update_payload(
     return current
 
 
-async def keeps_secret(control: Control, current: api.Secret, data: bytes) -> bool:
+async def plan_payloads(
+    control: Control, kind: str, stack: Stack, *, warn: bool = True
+) -> dict[str, Any]:
+    """Return the specs of the secrets or configs that a deployment would create, by base name."""
+    specs: Mapping[str, Any] = getattr(stack, f"{kind}s")
+    latest = await secret_versions.latest_versions(control, kind, specs)
+    planned = {}
+    for name, spec in specs.items():
+        if name not in latest:
+            planned[name] = spec
+        elif not await _has_data(control, latest[name], spec.data, warn=warn):
+            taken = map(display_name, await list_all(control, kind))
+            planned[name] = next_version(spec, latest[name], taken)
+    return planned
+
+
+async def _has_data(
+    control: Control, current: api.Secret | api.Config, data: bytes, *, warn: bool
+) -> bool:
+    if isinstance(current, api.Config):
+        return current.spec.data == data
+    request = GetSecretMatchRequest(secret_id=current.id, sha256=hashlib.sha256(data).digest())
+    return bool(
+        (await call_releases(control, "GetSecretMatch", request)).matches
+    ) or await keeps_secret(control, current, data, warn=warn)
+
+
+async def keeps_secret(
+    control: Control, current: api.Secret, data: bytes, *, warn: bool = True
+) -> bool:
     """Return whether a file's changed data is stale. Warn if an earlier version had that data."""
     if VERSION_OF not in current.spec.annotations.labels:
         return False
@@ -215,7 +247,7 @@ async def keeps_secret(control: Control, current: api.Secret, data: bytes) -> bo
             f"the stack keeps {current.spec.annotations.name}: update the file, or return to its"
             f" value with `swarmctl secret update {name} FILE`"
         )
-    if match.superseded:
+    if match.superseded and warn:
         text = f"warning: the file of secret {name} has a superseded value, so {effect}"
         click.echo(printable(text), err=True)
     return bool(match.retired)
@@ -224,7 +256,7 @@ async def keeps_secret(control: Control, current: api.Secret, data: bytes) -> bo
 async def fetch_references(control: Control, stack: Stack) -> dict[str, dict[str, Any]]:
     """Fetch the secrets, configs and networks that the services use, by kind and name."""
     objects = {
-        kind: await secret_versions.latest_versions(control, kind, _referenced_names(stack, kind))
+        kind: await secret_versions.latest_versions(control, kind, referenced_names(stack, kind))
         for kind in PAYLOAD_KINDS
     }
     network_names = {
@@ -243,6 +275,34 @@ async def resolve_specs(
     upload: bool,
 ) -> dict[str, api.ServiceSpec]:
     """Return the specs to send, by name, with dependencies first."""
+    desired = await resolve_references(stack, objects, existing, settings)
+    current_specs = {name: service.spec for name, service in existing.items()}
+    changes = [(spec, current_specs.get(name)) for name, spec in desired.items()]
+    await pin_artifacts(control, changes, upload=upload)
+    changed = set[str]()
+    for name, spec in desired.items():
+        stored = current_specs.get(name, api.ServiceSpec())
+        keep_stored_form(spec, stored)
+        # If the stored spec lacks the defaults, it may be an admin's, so the manager decides.
+        if grants.with_defaults(stored, stored, settings.grants) == stored:
+            spec.CopyFrom(grants.with_defaults(spec, stored, settings.grants))
+        if (current := existing.get(name)) is None:
+            continue
+        if stack.restarted_with[name] & changed:
+            spec.task.force_update += 1
+        if current.spec != manual_changes.keep(spec, current):
+            changed.add(name)
+            canaries.only_scales(current, spec)  # fail before any service is updated
+    return desired
+
+
+async def resolve_references(
+    stack: Stack,
+    objects: Mapping[str, Mapping[str, Any]],
+    existing: Mapping[str, api.Service],
+    settings: DeploySettings,
+) -> dict[str, api.ServiceSpec]:
+    """Return the specs with the IDs of their objects and the digests of their images."""
     desired = {}
     for name, spec in stack.services.items():
         login = settings.credentials.get(spec.task.container.image, "")
@@ -250,19 +310,6 @@ async def resolve_specs(
         _resolve_payload_ids(desired[name], objects)
         _resolve_network_ids(desired[name], objects["network"])
     await _pin_images(desired, existing, settings.resolve_image)
-    current_specs = {name: service.spec for name, service in existing.items()}
-    changes = [(spec, current_specs.get(name)) for name, spec in desired.items()]
-    await pin_artifacts(control, changes, upload=upload)
-    changed = set[str]()
-    for name, spec in desired.items():
-        if (current := existing.get(name)) is None:
-            continue
-        keep_stored_form(spec, current.spec)
-        if stack.restarted_with[name] & changed:
-            spec.task.force_update += 1
-        if current.spec != manual_changes.keep(spec, current):
-            changed.add(name)
-            canaries.only_scales(current, spec)  # fail before any service is updated
     return desired
 
 
@@ -300,7 +347,7 @@ def desired_spec(
     return desired
 
 
-def _referenced_names(stack: Stack, kind: str) -> set[str]:
+def referenced_names(stack: Stack, kind: str) -> set[str]:
     return {
         getattr(reference, f"{kind}_name")
         for spec in stack.services.values()

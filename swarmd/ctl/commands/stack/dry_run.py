@@ -1,6 +1,5 @@
 """Describe what `swarmctl stack deploy` would do, without changing or uploading anything."""
 
-import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
@@ -11,14 +10,11 @@ from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import manual_changes, reloads
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.releases import revisions, spec_diff
-from swarmd.api.releases.payload_versions import next_version
 from swarmd.api.settings import options
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import display_name, list_all, list_stack_objects, list_tasks
-from swarmd.ctl.client.secret_versions import latest_versions
 from swarmd.ctl.commands.stack import deploy
-from swarmd.ctl.commands.stack.deploy import keeps_secret
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.history import format_differences
 from swarmd.ctl.output.rows import natural_sort_key
@@ -92,34 +88,14 @@ async def _plan_payloads(
     control: Control, kind: str, stack: Stack, referenced: dict[str, Any]
 ) -> list[str]:
     """Describe the new secrets or configs, and put stand-ins for them into `referenced`."""
-    specs: Mapping[str, Any] = getattr(stack, f"{kind}s")
-    latest = await latest_versions(control, kind, specs)
     lines = []
-    for name, spec in specs.items():
-        if name not in latest:
-            planned, reason = spec, ""
-        elif await _has_data(control, latest[name], spec.data):
-            continue
-        else:
-            taken = map(display_name, await list_all(control, kind))
-            planned, reason = next_version(spec, latest[name], taken), ": its data has changed"
-        annotations = planned.annotations
-        lines.append(f"Would create {kind} {annotations.name}{reason}")
+    for name, planned in (await deploy.plan_payloads(control, kind, stack)).items():
+        created = planned.annotations.name
+        reason = "" if created == name else ": its data has changed"
+        lines.append(f"Would create {kind} {created}{reason}")
         message = api.Secret if kind == "secret" else api.Config
-        referenced[name] = message(
-            id="" if kind == "secret" else _NEW + annotations.name, spec=planned
-        )
+        referenced[name] = message(id="" if kind == "secret" else _NEW + created, spec=planned)
     return lines
-
-
-async def _has_data(control: Control, current: api.Secret | api.Config, data: bytes) -> bool:
-    if isinstance(current, api.Config):
-        return current.spec.data == data
-    digest = hashlib.sha256(data).digest()
-    request = messages.GetSecretMatchRequest(secret_id=current.id, sha256=digest)
-    return bool(
-        (await call_releases(control, "GetSecretMatch", request)).matches
-    ) or await keeps_secret(control, current, data)
 
 
 def _blank(spec: api.ServiceSpec) -> api.ServiceSpec:

@@ -22,7 +22,7 @@ from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.image_digests import RESOLVE_IMAGE_ENV
 from swarmd.ctl.client.references import find_registry_auth
 from swarmd.ctl.client.resolve import list_all, list_stack_objects
-from swarmd.ctl.commands.stack import attempts
+from swarmd.ctl.commands.stack import attempts, limited
 from swarmd.ctl.commands.stack.deploy import (
     DeploySettings,
     network_warnings,
@@ -139,6 +139,7 @@ async def deploy_command(
         click.echo(f"warning: {printable(notice)}", err=True)
     credentials = await _find_credentials(desired) if with_registry_auth else {}
     settings = DeploySettings(prune, credentials, resolve_image)
+    settings = await limited.check(control, desired, settings)
     if dry_run:
         from swarmd.ctl.commands.stack.dry_run import describe_deployment  # noqa: PLC0415
 

@@ -196,6 +196,23 @@ async def test_shared_object_can_be_used_but_not_changed(store, kind, owner):
 
 
 @pytest.mark.parametrize(
+    ("name", "alias", "message"),
+    [
+        ("shop_web", "web", ""),
+        ("shop_web", "shop_www", ""),
+        ("shop_web", "example.com", "starts with shop_"),
+        ("shop_blog_db", "blog_db", "another name"),
+    ],
+)
+async def test_alias_on_a_shared_network_is_the_stacks_own(store, name, alias, message):
+    proxy = builders.network("proxy")
+    other = service("blog_db", "blog", task={"networks": [{"target": proxy.id}]})
+    await add(store, grant(networks=["proxy"]), proxy, other)
+    new = service(name, task={"networks": [{"target": proxy.id, "aliases": [alias]}]})
+    expect(message, create(store, new))
+
+
+@pytest.mark.parametrize(
     ("stack", "message"),
     [("blog-pr-7", ""), ("blog", "role for stack blog"), ("Blog-pr-7", "role for stack Blog")],
 )
