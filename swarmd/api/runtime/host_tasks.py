@@ -78,7 +78,7 @@ def check_spec(
     if values.private_network:
         _check_private_network(ports, networked=networked)
     if values.auto_port:
-        _check_auto_port(ports, networked=networked)
+        _check_auto_port(ports, networked=networked, is_private=values.private_network)
     if not (container.command or container.args):
         raise InvalidArgumentError("command: a host process needs a command or args")
     stop_signal(container.stop_signal)
@@ -149,11 +149,11 @@ def _check_private_network(ports: Sequence[api.PortConfig], *, networked: bool) 
             )
 
 
-def _check_auto_port(ports: Sequence[api.PortConfig], *, networked: bool) -> None:
+def _check_auto_port(ports: Sequence[api.PortConfig], *, networked: bool, is_private: bool) -> None:
     if len({port.target_port for port in ports}) > 1:
         raise InvalidArgumentError(f"ports: {labels.PORT} gives a process one port, not several")
     fixed = [port for port in ports if port.publish_mode == _HOST and port.published_port]
-    if fixed:
+    if fixed and not is_private:
         fix = (
             "use mode ingress, or omit the published port"
             if networked

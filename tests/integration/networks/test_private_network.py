@@ -8,8 +8,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+import psutil
 import pytest
 
+from tests.fakes.running_node import is_alive
 from tests.integration.networks.cluster import Cluster, connects, sh
 from tests.support.cluster import wait
 from tests.support.networks import Host, NetNode, lan
@@ -211,6 +213,27 @@ def test_host_mode_ports_are_forwarded_on_the_tasks_node(cluster):
     cluster.ctl("service", "rm", "direct")
 
 
+def test_published_udp_port(cluster):
+    echo = (
+        "import socket; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('', 53))\n"
+        "while True: s.sendto(*s.recvfrom(9))"
+    )
+    cluster.start("echo", *PRIVATE, "--publish=5353:53/udp", command=(PYTHON, "-Sc", echo))
+    for node in cluster.nodes:
+        request = f"exec 3<>/dev/udp/{node.host.address}/5353; echo hi >&3; timeout 1 head -n1 <&3"
+        script = f"bash -c '{request}' || true"
+        wait(lambda script=script: sh(cluster.outsider, script) == "hi\n", "the reply")
+    cluster.ctl("service", "rm", "echo")
+
+
+def test_node_holds_a_socket_for_a_private_task(cluster):
+    server = "import socket\ns = socket.socket(fileno=3)\nwhile True: s.accept()[0].send(b'held')"
+    flags = ("--socket=127.0.0.1:7070", "--health-tcp=7070", "--health-interval=200ms")
+    cluster.start("held", *PRIVATE, *flags, command=(PYTHON, "-Sc", server))
+    assert ask(cluster.nodes[0].host, "127.0.0.1", 7070) == ["held"]
+    cluster.ctl("service", "rm", "held")
+
+
 def test_start_first_update_of_a_fixed_port(cluster):
     flags = ("--publish=8090:80", "--update-order=start-first", "--update-monitor=1s")
     checks = ("--health-tcp=80", "--health-interval=200ms", "--health-retries=5")
@@ -249,6 +272,29 @@ def test_every_command_of_a_task_runs_in_its_network(cluster, tmp_path):
     cluster.ctl("service", "rm", "app")
 
 
+def test_sandboxed_setup_command_resolves_names(cluster, tmp_path):
+    (tmp_path / "client.py").write_text(CLIENT)
+    flags = (f"--artifact={tmp_path}", f"--artifact-setup={PYTHON} client.py db 80 >found")
+    cluster.nodes[0].root.chmod(0o755)
+    cluster.start("built", *PRIVATE, "--network=back", *flags)
+    assert cluster.exec("built", "cat", "found").split()[0] == cluster.task("db").id
+    cluster.ctl("service", "rm", "built")
+
+
+def test_replacement_waits_for_the_children_of_a_crashed_task(cluster, tmp_path):
+    """They keep the task's address, so the node must keep filtering them."""
+    child = f"trap '' TERM; echo started >>{tmp_path}/log; sleep 1000"
+    flags = ("--private-network", "--stop-grace-period=2s")
+    cluster.start("parent", *flags, command=("sh", "-c", f"({child}) & wait"))
+    task, node = cluster.task("parent"), cluster.nodes[0]
+    wait((tmp_path / "log").exists, "the child")
+    children = psutil.Process(task.status.container.pid).children()
+    os.kill(task.status.container.pid, signal.SIGKILL)
+    node.wait_running(task.service_id, 1, exclude=[task.id])
+    assert not any(is_alive(process.pid) for process in children)
+    cluster.ctl("service", "rm", "parent")
+
+
 def test_devices_end_with_the_task(cluster):
     host = cluster.nodes[1].host
     before = sh(host, "ip -brief link show type veth")
@@ -273,4 +319,17 @@ def test_tasks_are_adopted_and_restarted_without_a_manager(cluster):
     with cluster.net.partition(manager.host), Path(f"/proc/{pid}/ns/net").open("rb"):
         os.kill(pid, signal.SIGKILL)
         wait(lambda: pid not in worker.task_processes(), "the exit")
+        wait(lambda: ask(worker.host, address, 80)[:1] == [task.id], "the restart")
+
+
+def test_tasks_return_after_a_reboot_without_a_manager(cluster):
+    manager, worker = cluster.nodes
+    pin = ("--pin", "--network=back")
+    cluster.start("pinned", *PRIVATE, *pin, node=1)
+    task, address = cluster.task("pinned"), cluster.address("pinned")
+    with cluster.net.partition(manager.host):
+        worker.kill_all()
+        bridges = "$(ip -brief link | grep -Eo '^(sw|vx)[0-9]+')"
+        sh(worker.host, f"nft flush ruleset; for name in {bridges}; do ip link del $name; done")
+        worker.spawn()
         wait(lambda: ask(worker.host, address, 80)[:1] == [task.id], "the restart")

@@ -131,6 +131,8 @@ def has_exclusive_resource(task: Processes) -> bool:
     if task.has_own_network and task.container_id:  # A host process still shares files.
         return False
     try:
+        if task.has_own_network and listeners(task).paths:  # psutil sees only the host's sockets
+            return True
         return not task.pid or any(_is_exclusive(pid, task.port) for pid in _list_pids(task))
     except (OSError, psutil.Error):
         return True

@@ -112,10 +112,10 @@ class SimulatedProcessHost(ProcessHost):
         """Do nothing, because simulated processes have neither files nor cgroups."""
 
     async def _skip_mounts(self, *_: Any, **__: Any) -> None:
-        """Do nothing, because simulated processes have no mounts."""
+        """Do nothing, because simulated processes have neither mounts nor DNS."""
 
-    create_cgroup = prepare_directories = _skip
-    maintain_resolvers = follow_paths = _skip_mounts
+    create_cgroup = prepare_directories = check_namespaces = _skip
+    maintain_resolvers = follow_paths = wait_for_dns = _skip_mounts
 
     def look_up(self, *_: Any, **__: Any) -> TaskContext:
         return TaskContext(Account(UID, UID, (), "simulated", "/"))

@@ -10,6 +10,7 @@ from swarmd.config import NodeConfig
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import Dependencies, dns_server
+from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import TaskCalls
 from workers.agent.executors.supervisor import (
     checks,
@@ -66,6 +67,11 @@ class ProcessHost:
         self, describe: Callable[[], Awaitable[Child]], calls: TaskCalls, clock: Clock
     ) -> None:
         await replaced_paths.follow(describe, calls, clock)
+
+    def check_namespaces(self, info: HostInfo) -> None:
+        """Raise RejectedError if supervisord cannot create network namespaces."""
+        if info.uid:
+            raise RejectedError("private-network: supervisord must run as root")
 
     # Blocking calls
 

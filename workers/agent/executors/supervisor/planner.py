@@ -208,7 +208,8 @@ class Planner:
         context = self._system.look_up(container, options.of_task(self._task), host)
         settings = self._settings(container, context, host.unavailable)
         if self._network.is_private:
-            settings = replace(settings, network_setup=self._network.setup_script(host.uid))
+            self._system.check_namespaces(host)
+            settings = replace(settings, network_setup=self._network.setup_script())
         self._system.prepare_directories(container, options.of_task(self._task), settings)
         if targets := self._log_targets(self._task):
             settings = replace(settings, log_targets=targets)

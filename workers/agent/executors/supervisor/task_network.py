@@ -84,12 +84,10 @@ class TaskNetwork:
             self.port = self._ports.allocate(self._task.id)
             self._record_port(self.port)
 
-    def setup_script(self, supervisor_uid: int) -> str:
+    def setup_script(self) -> str:
         """Return the script for the task's private network, or raise RejectedError."""
-        if supervisor_uid:
-            raise RejectedError("private-network: supervisord must run as root")
         if not self._networks or len(self._networks) < len(self._task.networks):
-            raise RejectedError("private-network: all networks must be swarmd overlay networks")
+            raise RejectedError("private-network: remove the network host, or this option")
         host_ports = options.of_task(self._task).host_port
         return private_network.setup_script(self._networks, self._task.endpoint.ports, host_ports)
 
