@@ -24,7 +24,14 @@ from swarmd.rpc import task_stats
 from swarmd.rpc.node_calls import decode
 from swarmd.store import ReadTx, by
 from workers.manager.access import operations, replicas, specs, targets
-from workers.manager.access.permissions import Permissions, RefusedError, Role, check_all, stack_of
+from workers.manager.access.permissions import (
+    Permissions,
+    RefusedError,
+    Role,
+    check_all,
+    check_each,
+    stack_of,
+)
 from workers.manager.access.scope import is_shared
 from workers.manager.history import service_history, stack_history
 
@@ -223,8 +230,8 @@ def _check_rotation(request: Request, stored: Any, used_by: Callable[[str], Any]
     for version in versions:
         request.require(Grant.DEPLOYER, targets.stack(version))
         _SPEC_CHECKS[type(version.spec)](tx, request.permissions, version.spec, version)
-        for service in tx.services.find(used_by(version.id)):
-            specs.check_service(tx, request.permissions, service.spec, service)
+    users = (service for version in versions for service in tx.services.find(used_by(version.id)))
+    check_each(users, lambda item: specs.check_service(tx, request.permissions, item.spec, item))
 
 
 def cancel_deployment(request: Request) -> None:
