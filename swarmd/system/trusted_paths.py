@@ -63,6 +63,21 @@ def resolve(path: str, *, owner: int = 0) -> str:
         return "/" + "/".join(walk.names + tail)
 
 
+def look_up(path: str) -> tuple[str, bool]:
+    """Like `resolve`, but also return whether the path exists."""
+    with _Walk(path) as walk:
+        tail = walk.advance()
+        return "/" + "/".join(walk.names + tail), not tail or walk.entry is not None
+
+
+def open_path(path: str) -> int:
+    """Return an O_PATH descriptor of an existing file or directory, or raise OSError."""
+    with _Walk(path) as walk:
+        if walk.advance(enters_last=True):
+            raise _error(errno.ENOENT)
+        return os.dup(walk.directory)
+
+
 def is_protected(path: str) -> bool:
     """Return whether only an administrator can create or replace any part of the path."""
     with contextlib.suppress(OSError), _Walk(path) as walk:
@@ -130,8 +145,11 @@ class _Walk:
             raise _error(errno.ENOENT if tail else errno.EISDIR)
         return tail[0]
 
-    def advance(self, *, create: bool = False) -> list[str]:
-        """Stop before the last name or the first missing one, and return the rest of the path."""
+    def advance(self, *, create: bool = False, enters_last: bool = False) -> list[str]:
+        """Stop before the last name or the first missing one, and return the rest of the path.
+
+        With `enters_last`, the last name becomes `directory`, even if it is a file.
+        """
         while self._remaining:
             name = self._remaining.pop()
             if name == "..":  # The kernel's parent differs if the directory has been moved.
@@ -151,9 +169,9 @@ class _Walk:
                 self.entry = info = os.fstat(descriptor)
                 if stat.S_ISLNK(info.st_mode):
                     self._follow(name, descriptor, info)
-                elif not self._remaining:
+                elif not (self._remaining or enters_last):
                     return [name]
-                elif stat.S_ISDIR(info.st_mode):
+                elif not self._remaining or stat.S_ISDIR(info.st_mode):
                     self.directory, descriptor = descriptor, self.directory
                     self.names.append(name)
                     self._ancestors.append(info)

@@ -90,3 +90,22 @@ def test_parents_are_created_regardless_of_the_umask(top: Path) -> None:
     os.close(directory)
     assert "file" == name
     assert [0o40755] * 2 == [path.stat().st_mode for path in (top / "../target").rglob("*")]
+
+
+def test_existing_path_is_opened_through_trusted_links_only(tmp_path):
+    (tmp_path / "file").touch()
+    (tmp_path / "link").symlink_to("file")
+    (tmp_path / "dangling").symlink_to("missing")
+    for path in ("/", f"{tmp_path}/link", f"{tmp_path}/..", f"{tmp_path}/."):
+        descriptor = trusted_paths.open_path(path)
+        assert os.path.samestat(os.fstat(descriptor), Path(path).stat())
+        os.close(descriptor)
+        assert (os.path.realpath(path), True) == trusted_paths.look_up(path)
+    assert (f"{tmp_path}/missing", False) == trusted_paths.look_up(f"{tmp_path}/dangling")
+    with pytest.raises(FileNotFoundError):
+        trusted_paths.open_path(f"{tmp_path}/dangling")
+    with pytest.raises(NotADirectoryError):
+        trusted_paths.open_path(f"{tmp_path}/file/name")
+    tmp_path.chmod(0o777)
+    with pytest.raises(trusted_paths.UnsafePathError):
+        trusted_paths.open_path(f"{tmp_path}/link")

@@ -12,6 +12,8 @@ Resolve = Callable[[str], tuple[str, bool]]
 """Return the canonical form of a path on the host, and whether it exists."""
 
 HIDING: Final = (RuleKind.HIDDEN, RuleKind.PRIVATE)
+FROM_HOST: Final = (RuleKind.HOST, RuleKind.BIND)
+_BIND, _LINK = RuleKind.BIND, RuleKind.LINK  # An enum's attributes are slow in Python 3.11.
 
 
 class MountError(Exception):
@@ -31,36 +33,40 @@ def enclosing(rules: Iterable[PathRule], path: str) -> PathRule | None:
 
 def host_path(rules: Iterable[PathRule], path: str) -> str:
     """Return where the host has a path that a task may see through a bind mount."""
-    bind = enclosing((rule for rule in rules if rule.kind == RuleKind.BIND), f"{path}/")
+    binds = [rule for rule in rules if rule.kind == _BIND]
+    bind = enclosing(binds, f"{path}/") if binds else None
     return _rebase(path, bind.target, bind.source) if bind else path
 
 
 def plan(rules: Sequence[PathRule], resolve: Resolve) -> list[PathRule]:
     """Return rules with canonical paths, parents first and links last. Raise MountError."""
-    resolved = [entry for rule in rules for entry in _resolve(rule, rules, resolve)]
-    links = [rule for rule in resolved if rule.kind == RuleKind.LINK]
-    mounts = [rule for rule in resolved if rule.kind != RuleKind.LINK]
+    binds = [rule for rule in rules if rule.kind == _BIND]
+    resolved = [entry for rule in rules for entry in _resolve(rule, rules, binds, resolve)]
+    links = [rule for rule in resolved if rule.kind == _LINK]
+    mounts = [rule for rule in resolved if rule.kind != _LINK]
     by_target = {rule.target: rule for rule in (*_hide_through_binds(mounts), *mounts)}
     return [by_target[target] for target in sorted(by_target)] + sorted(links)
 
 
-def _resolve(rule: PathRule, rules: Sequence[PathRule], resolve: Resolve) -> Iterator[PathRule]:
-    if rule.kind == RuleKind.LINK:
+def _resolve(
+    rule: PathRule, rules: Sequence[PathRule], binds: Sequence[PathRule], resolve: Resolve
+) -> Iterator[PathRule]:
+    if rule.kind == _LINK:
         yield rule
-    if rule.kind in (RuleKind.LINK, RuleKind.VOLUME):
+    if rule.kind in (_LINK, RuleKind.VOLUME):
         return
     target, exists = resolve(rule.target)
-    original = rule.source or host_path(rules, rule.target)
+    original = rule.source or host_path(binds, rule.target)
     source, exists = (target, exists) if original == rule.target else resolve(original)
     if not exists and rule.optional:
         return
-    if not exists and rule.kind in (RuleKind.HOST, RuleKind.BIND, *HIDING):
+    if not exists and rule.kind in FROM_HOST + HIDING:
         raise MountError(f"{original} does not exist on this node")
     if target == "/" and not (rule.kind == RuleKind.HOST and rule.read_only):
         raise MountError(f"{rule.target}: the root directory can only be made read-only")
-    if source != original and rule.kind in (RuleKind.HOST, RuleKind.BIND):
+    if source != original and rule.kind in FROM_HOST:
         _check_link(original, source, rules, resolve)
-    yield rule._replace(target=target, source=source)
+    yield PathRule(rule.kind, target, source, *rule[3:])
     if target != rule.target and rule.kind not in HIDING:  # Another rule may hide the link.
         yield PathRule(RuleKind.LINK, rule.target, target)
 
@@ -71,7 +77,7 @@ def _check_link(path: str, canonical: str, rules: Sequence[PathRule], resolve: R
         return
     for rule in rules:
         top = rule.source or rule.target
-        is_writable = rule.kind in (RuleKind.HOST, RuleKind.BIND) and not rule.read_only
+        is_writable = rule.kind in FROM_HOST and not rule.read_only
         if is_writable and is_inside(path, top) and not is_inside(canonical, resolve(top)[0]):
             raise MountError(
                 f"{path} is a link out of {top}, which the task can write to; name {canonical}"
@@ -83,12 +89,14 @@ def _hide_through_binds(rules: Sequence[PathRule]) -> Iterator[PathRule]:
     """Hide the node's directories in every other place where a rule would show them."""
     private = [rule.target for rule in rules if rule.kind == RuleKind.PRIVATE]
     for rule in rules:
-        if rule.kind in (RuleKind.HOST, RuleKind.BIND):
+        if rule.kind in FROM_HOST:
             if rule.source in private:
                 raise MountError(
                     f"{rule.source} contains the node's sockets or files, so a sandbox cannot"
                     " include it; name a path inside it instead"
                 )
+            if rule.source == rule.target:
+                continue  # Their own rules hide them there.
             for path in private:
                 if is_inside(path, rule.source):
                     yield PathRule(RuleKind.PRIVATE, _rebase(path, rule.source, rule.target))

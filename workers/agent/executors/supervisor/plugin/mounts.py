@@ -15,9 +15,10 @@ from swarmd.system import namespaces, trusted_paths
 from swarmd.system.namespaces import NO_DEVICES, NO_EXEC, NO_SUID, READ_ONLY
 from workers.agent.executors.supervisor.messages import PathRule, ProgramSettings, RuleKind
 from workers.agent.executors.supervisor.plugin import mount_plan
-from workers.agent.executors.supervisor.plugin.mount_plan import HIDING, MountError
+from workers.agent.executors.supervisor.plugin.mount_plan import FROM_HOST, HIDING, MountError
 
 _LOOKUP: Final = os.O_PATH | os.O_NOFOLLOW
+_CREATING: Final = (RuleKind.BIND, RuleKind.TMPFS)
 _RESOLVER_FILES: Final = ("/etc/resolv.conf", "/etc/nsswitch.conf")
 
 
@@ -98,7 +99,7 @@ def refresh(pid: int, settings: ProgramSettings, paths: Iterable[str]) -> None:
         clones = {
             rule: builder.clone(rule.source)
             for rule in plan
-            if rule.kind in (RuleKind.HOST, RuleKind.BIND)
+            if rule.kind in FROM_HOST
             and rule.target in selected
             and not any(mount_plan.is_inside(target, rule.target) for target in targets)
         }
@@ -130,39 +131,45 @@ class _Builder:
 
     def run(self) -> None:
         sources = []
-        for rule in self._rules:  # First, while the host's paths are still visible and writable.
-            with _step(f"cannot mount {rule.target}"):
-                sources.append(self._prepare(rule))
-        for rule, source in zip(self._rules, sources, strict=True):
-            with _step(f"cannot mount {rule.target}"):
+        try:
+            for rule in self._rules:  # First, while the host's paths are visible and writable.
+                sources.append(self._prepare(rule))  # noqa: PERF401 - the error names the rule
+            for rule, source in zip(self._rules, sources, strict=True):
                 self._apply(rule, source)
+        except OSError as error:
+            raise MountError(f"cannot mount {rule.target}: {error.strerror}") from error
         with _step("cannot make a mount read-only"):
             for mount, restrictions in self._unsealed:
                 namespaces.remount(mount, restrictions | READ_ONLY)
 
     def clone(self, path: str) -> int:
         """Return a detached mount of a canonical path."""
-        with _open(path) as source:
+        source = trusted_paths.open_path(path)
+        try:
             if os.readlink(f"/proc/self/fd/{source}") != path:  # noqa: PTH115 - avoids pathlib after fork
                 raise OSError(errno.EAGAIN, "its path changed while the task was starting")
             return self._keep(namespaces.clone_mount(source))
+        finally:
+            os.close(source)
 
     def attach(self, mount: int, path: str) -> None:
-        _create(path, is_directory=_is_directory(mount))
-        with _open(path) as target:
+        target = _open_target(path, mount)
+        try:
             namespaces.attach(mount, target)
+        finally:
+            os.close(target)
 
     def _prepare(self, rule: PathRule) -> int | None:
         """Create the rule's mount point if it is on the host, and return a mount of its source."""
         source = None
-        if rule.kind in (RuleKind.HOST, RuleKind.BIND) and rule.target != "/":
+        if rule.kind in FROM_HOST and rule.target != "/":
             source = self.clone(rule.source)
         elif rule.kind == RuleKind.HIDDEN and not os.path.isdir(rule.source):  # noqa: PTH112 - avoids pathlib after fork
             source = self.clone(os.devnull)
-        if rule.kind in (RuleKind.BIND, RuleKind.TMPFS):
+        if rule.kind in _CREATING and not _exists(rule.target):
             parent = mount_plan.enclosing(self._rules, rule.target)
             if parent is None or parent.kind == RuleKind.HOST:
-                _create(rule.target, is_directory=source is None or _is_directory(source))
+                os.close(_open_target(rule.target, source))
         return source
 
     def _apply(self, rule: PathRule, source: int | None) -> None:
@@ -181,15 +188,15 @@ class _Builder:
                 _make_read_only(source)
 
     def _hide(self, rule: PathRule, null_device: int | None) -> None:
-        if not _resolve(rule.target)[1]:
+        if not _exists(rule.target):
             return  # A parent is hidden already.
         if null_device is not None:
             namespaces.restrict_tree(null_device, READ_ONLY | NO_DEVICES)  # Even root cannot open.
             self.attach(null_device, rule.target)
             return
+        prefix = f"{rule.target}/"
         has_entries = any(
-            other.kind not in HIDING and mount_plan.is_inside(other.target, rule.target)
-            for other in self._rules
+            other.target.startswith(prefix) and other.kind not in HIDING for other in self._rules
         )
         mode = "mode=755" if has_entries else "mode=0"
         self._mount_new(PathRule(RuleKind.TMPFS, rule.target, read_only=True, options=mode))
@@ -218,13 +225,10 @@ def _make_read_only(mount: int) -> None:
 
 
 def _resolve(path: str) -> tuple[str, bool]:
-    with _step(f"cannot mount {path}"):
-        canonical = trusted_paths.resolve(path)
-        try:
-            os.lstat(canonical)
-        except FileNotFoundError:
-            return canonical, False
-        return canonical, True
+    try:
+        return trusted_paths.look_up(path)
+    except OSError as error:
+        raise MountError(f"cannot mount {path}: {error.strerror}") from error
 
 
 @contextmanager
@@ -238,27 +242,32 @@ def _parent(path: str, *, create: bool) -> Iterator[tuple[int, str]]:
 
 @contextmanager
 def _open(path: str) -> Iterator[int]:
-    if path == "/":
-        descriptor = os.open(path, _LOOKUP)
-    else:
-        with _parent(path, create=False) as (directory, name):
-            descriptor = os.open(name, _LOOKUP, dir_fd=directory)
+    descriptor = trusted_paths.open_path(path)
     try:
-        if stat.S_ISLNK(os.fstat(descriptor).st_mode):
-            raise OSError(errno.ELOOP, "it was replaced with a symbolic link")
         yield descriptor
     finally:
         os.close(descriptor)
 
 
-def _create(path: str, *, is_directory: bool) -> None:
-    if os.path.lexists(path):  # On a stalled disk, mkdir blocks even then.
-        return
-    with _parent(path, create=True) as (directory, name), suppress(FileExistsError):
-        if is_directory:
-            os.mkdir(name, 0o755, dir_fd=directory)
-        else:
-            os.mknod(name, stat.S_IFREG | 0o600, dir_fd=directory)
+def _exists(path: str) -> bool:
+    return os.access(path, os.F_OK, follow_symlinks=False)  # cheaper than a failing lstat
+
+
+def _open_target(path: str, mount: int | None) -> int:
+    """Open a mount point. A missing one is created, as a directory unless the mount is a file."""
+    if _exists(path):  # On a stalled disk, mkdir blocks even then.
+        return trusted_paths.open_path(path)
+    with _parent(path, create=True) as (directory, name):
+        with suppress(FileExistsError):
+            if mount is None or _is_directory(mount):
+                os.mkdir(name, 0o755, dir_fd=directory)
+            else:
+                os.mknod(name, stat.S_IFREG | 0o600, dir_fd=directory)
+        target = os.open(name, _LOOKUP, dir_fd=directory)
+    if stat.S_ISLNK(os.fstat(target).st_mode):
+        os.close(target)
+        raise OSError(errno.ELOOP, "it was replaced with a symbolic link")
+    return target
 
 
 def _link(path: str, destination: str) -> None:
