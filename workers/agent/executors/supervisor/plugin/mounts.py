@@ -131,13 +131,16 @@ class _Builder:
 
     def run(self) -> None:
         sources = []
-        try:
-            for rule in self._rules:  # First, while the host's paths are visible and writable.
-                sources.append(self._prepare(rule))  # noqa: PERF401 - the error names the rule
-            for rule, source in zip(self._rules, sources, strict=True):
+        for rule in self._rules:  # First, while the host's paths are still visible and writable.
+            try:
+                sources.append(self._prepare(rule))
+            except OSError as error:
+                raise _mount_error(rule.target, error) from error
+        for rule, source in zip(self._rules, sources, strict=True):
+            try:
                 self._apply(rule, source)
-        except OSError as error:
-            raise MountError(f"cannot mount {rule.target}: {error.strerror}") from error
+            except OSError as error:
+                raise _mount_error(rule.target, error) from error
         with _step("cannot make a mount read-only"):
             for mount, restrictions in self._unsealed:
                 namespaces.remount(mount, restrictions | READ_ONLY)
@@ -228,7 +231,12 @@ def _resolve(path: str) -> tuple[str, bool]:
     try:
         return trusted_paths.look_up(path)
     except OSError as error:
-        raise MountError(f"cannot mount {path}: {error.strerror}") from error
+        raise _mount_error(path, error) from error
+
+
+def _mount_error(path: str, error: OSError) -> MountError:
+    """Return the error for a path. `_step` would be too slow for every rule of a sandbox."""
+    return MountError(f"cannot mount {path}: {error.strerror}")
 
 
 @contextmanager
