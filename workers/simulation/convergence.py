@@ -300,13 +300,21 @@ def _is_blocked(cluster: ClusterModel, task: api.Task) -> bool:
 
 
 def _fits(cluster: ClusterModel, node: api.Node, task: api.Task) -> bool:
+    # A task that was rejected while it waits for a dependency keeps its replica's reservation.
+    held = [
+        other
+        for other in cluster.tasks.values()
+        if other.node_id == node.id
+        and other.desired_state == model.READY
+        and other.status.state > model.RUNNING
+    ]
     others = cluster.competitors(node.id, task)
     if not model.takes_tasks(node) or not model.meets_constraints(
         node, task.spec.placement.constraints
     ):
         return False
     ports = model.host_ports(task)
-    if any(ports & model.host_ports(other) for other in others):
+    if any(ports & model.host_ports(other) for other in others + held):
         return False
     attached = {attachment.network.id for attachment in node.attachments}
     needed = [
@@ -322,7 +330,7 @@ def _fits(cluster: ClusterModel, node: api.Node, task: api.Task) -> bool:
     ]
     if limit and len(replicas) >= limit:
         return False
-    return not model.insufficient_resource(node, others, task)
+    return not model.insufficient_resource(node, others + held, task)
 
 
 def _check_cleanup(cluster: ClusterModel, task: api.Task) -> Iterator[str]:
