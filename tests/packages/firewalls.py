@@ -12,7 +12,7 @@ from tests.packages.two_servers import ADDRESSES, FIREWALLS, SUBNET, recipe, sta
 def servers(cloud):
     servers = start_cluster(cloud)
     servers[0].check("""
-        systemd-run busybox nc -ll -s 127.0.0.1 -p 25 -e cat
+        systemd-run busybox httpd -f -p 127.0.0.1:25
         swarmctl service create --name private --private-network --host-port 25 --sandbox \
           --user nobody --network back --constraint node.role==manager --publish 8081:80 \
           host busybox nc -ll -p 80 -e cat
@@ -40,9 +40,8 @@ def test_rules_open_published_ports_and_names(cloud, servers, name, source):
         assert f"open even if {name} does not list them" in finding["message"]
     for address, port in itertools.product(ADDRESSES, (8080, 8081)):
         cloud.client.wait(f"echo ping | busybox nc -w 2 {address} {port} | grep ping", 60)
-    for target in ("web 80", "127.0.0.1 25", f"{ADDRESSES[1]} 8080"):
-        script = f"echo ping | busybox nc -w 2 {target}"
-        servers[0].wait(f"swarmctl exec private sh -c '{script}' | grep ping", 60)
+    for target in ("web 80", "localhost 25", f"{ADDRESSES[1]} 8080"):
+        servers[0].wait(f"swarmctl exec private busybox nc -w 2 {target} -e true", 60)
     assert servers[0].check("swarmctl node check") == "all 2 nodes can reach each other"
     for server in servers:
         server.check(reset)

@@ -168,6 +168,7 @@ def test_only_named_ports_of_the_node_are_reachable(cluster):
         targets = (f"{address}:{port}" for address in own for port in ports)
         assert cluster.reachable(name, *targets) == []
     assert "eth" not in cluster.exec("web", "cat", "/proc/net/if_inet6")
+    assert cluster.exec("alone", "cat", "/proc/net/if_inet6") == ""  # or localhost would be ::1
 
 
 def test_outbound_connections_use_the_nodes_address(cluster):

@@ -28,10 +28,12 @@ def setup_script(
     host_ports: Collection[int],
 ) -> str:
     """Return a shell script that runs on the host, with the path of the namespace in $1."""
+    # A link-local address would reach the host's listeners, because the rules cover only IPv4. The
+    # redirects do too, and some clients try only the first address of `localhost`.
+    without_ipv6 = "*" if host_ports else "eth*"
     inside = [
         *(f"echo {value} >/proc/sys/net/ipv4/{name}" for name, value in _SYSCTLS.items()),
-        # A link-local address would reach the host's listeners, because the rules cover only IPv4.
-        "for file in /proc/sys/net/ipv6/conf/eth*/disable_ipv6; do",
+        f"for file in /proc/sys/net/ipv6/conf/{without_ipv6}/disable_ipv6; do",
         '  [ ! -e "$file" ] || echo 1 >"$file"',
         "done",
         f"nft {shlex.quote(_table(networks, published, host_ports))}",
