@@ -83,7 +83,7 @@ def site() -> Iterator[Site]:
         for name in ("node2", "node3"):  # one node is enough to build the tutorial's code
             site.as_root("node", "update", "--availability=pause", name)
         site.as_root("role", "grant", "admin", "--user", admin.pw_name)
-        grant = ("--stack", "shop", "--run-as", "www-data", "--port", "8000")
+        grant = ("--stack", "shop", "--run-as", "www-data", "--port", "8000", "--private-network")
         site.as_root("role", "grant", "deployer", "--user", ci.pw_name, *grant)
         site.as_root("service", "create", "--name=counter", "host", "sh", "-c", COUNTER)
         yield site
@@ -116,6 +116,11 @@ def write_tutorial_project(laptop: Laptop) -> None:
 def test_deployer_ships_and_rolls_back_the_tutorial_stack(site: Site):
     laptop, shop = site.laptop, "http://10.0.0.1:8000"
     write_tutorial_project(laptop)
+    block, inline = (
+        "s/^  sandbox: true/&\\n  private_network: true/",
+        "s/}$/, private_network: true}/",
+    )
+    laptop.run("sed", "-i", "-e", block, "-e", f"/sandbox: true/{inline}", "shop/compose.yml")
     ctl = (f"SWARM_HOST={site.first.url(site.ci)}", "swarmctl")
     deploy = (*ctl, "stack", "deploy", "-c", "shop/compose.yml", "shop")
 
