@@ -43,6 +43,7 @@ REVIEWED = {
     "supervisor/cgroup.py": "mkdir open read_text walk write_text",
     "supervisor/isolation.py": "mkdir",
     "supervisor/plugin/child.py": "open",
+    "supervisor/plugin/network_namespace.py": "open",
     "supervisor/resolver.py": "read_text",
     "supervisor/system_locale.py": "read_bytes",
     # One name in an open directory, with flags that follow no link.
