@@ -133,9 +133,9 @@ def from_supervisor(file: Path, run_as: str) -> Draft:
 @_timezone_option
 @_converter
 def from_systemd(units: tuple[str, ...], run_as: str, timezone: str) -> Draft:
-    """Convert systemd services and timers to a Compose file
+    """Convert systemd services, timers and sockets to a Compose file
 
-    Each unit is a file or the name of an installed unit. A timer includes its service.
+    Each unit is a file or the name of an installed unit. A timer or socket includes its service.
     """
     return systemd.convert(systemd_file.load_all(units, run_as), _timezone(timezone))
 

@@ -12,6 +12,8 @@ from typing import Any, Final
 from supervisor.datatypes import RestartUnconditionally, RestartWhenExitUnexpected
 
 from swarmd.api import labels
+from swarmd.api.networking import sockets
+from swarmd.api.settings.options import OPTIONS
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.short_syntax import split_command
 from swarmd.ctl.importers import supervisor_logging
@@ -26,7 +28,7 @@ from swarmd.ctl.importers.draft import (
 )
 from swarmd.ctl.importers.owners import ROOT, Owner
 from swarmd.ctl.importers.placeholders import render_templates, split_variables, variable_names
-from swarmd.ctl.importers.supervisor_file import Config, Program
+from swarmd.ctl.importers.supervisor_file import PROGRAM_SECTIONS, Config, Program
 
 _DEFAULT_UMASK: Final = 0o022
 _COMMAND_PIECE: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|(?:\\.|[^\s'"\\])+""", re.DOTALL)
@@ -38,7 +40,6 @@ _PROGRAM_HINTS: Final = {
 }
 _SECTION_HINTS: Final = {
     "eventlistener": "Supervisor events are not generated; use `swarmctl explain` or metrics",
-    "fcgi-program": "no FastCGI socket is passed; make the program listen on its own socket",
     "inet_http_server": "use `swarmctl ui` for a web interface",
 }
 # These configure supervisord and supervisorctl themselves and do not affect any program.
@@ -74,7 +75,8 @@ def _definition(program: Program, config: Config, owner: Owner) -> dict[str, Any
         "working_dir": _directory(program, config),
         "user": _user(program, owner),
         "environment": _environment(program, config),
-        "stdin_open": True,  # Some programs exit at the end of their input.
+        # Some programs exit at the end of their input.
+        "stdin_open": None if program.process.socket else True,
         "labels": {
             labels.STOP_AS_GROUP: "true" if program.take("stopasgroup") else None,
             labels.UMASK: _umask(program, config),
@@ -84,7 +86,11 @@ def _definition(program: Program, config: Config, owner: Owner) -> dict[str, Any
         "stop_grace_period": f"{program.take('stopwaitsecs')}s" if has_grace_period else None,
         "ulimits": dict(_ulimits(config)),
         "logging": supervisor_logging.logging(program),
-        "x-swarmd": {"run_at_boot": autostart or None, "min_uptime": duration(start_seconds)},
+        "x-swarmd": {
+            "run_at_boot": autostart or None,
+            "min_uptime": duration(start_seconds),
+            **_fastcgi(program),
+        },
         "deploy": {
             "replicas": None if replicas == 1 else replicas,
             "labels": {
@@ -95,6 +101,31 @@ def _definition(program: Program, config: Config, owner: Owner) -> dict[str, Any
             **restart_together(start_seconds),
         },
     }
+
+
+def _fastcgi(program: Program) -> dict[str, Any]:
+    """Return the options that pass the socket of an [fcgi-program:x] as standard input."""
+    if not program.process.socket:
+        return {}
+    section, url = program.section, program.take("socket")
+    section.consume("socket_backlog")  # The backlog is the kernel's maximum.
+    with section.converting(section.peek("socket")[-1]):
+        scheme, _, text = url.partition("://")
+        if scheme == "unix" and text.startswith("/") and "," not in text:
+            address = sockets.parse("/" + posixpath.normpath(text).lstrip("/"))
+        elif scheme == "tcp" and not text.startswith("/"):
+            address = sockets.parse(re.sub("^localhost:", "127.0.0.1:", text))
+        else:
+            raise ValueError("must be tcp://IP:PORT, or unix:///PATH without a comma")
+    values = {"socket": [str(address)], "socket_stdin": True}
+    if scheme == "unix":
+        values["socket_mode"] = "700"
+        for name in ("socket_owner", "socket_mode"):
+            if value := program.take(name):
+                with section.converting(section.peek(name)[-1]):
+                    OPTIONS[name].type.parse(value)
+                values[name] = value
+    return values
 
 
 def _command(program: Program) -> str | list[str]:
@@ -221,6 +252,6 @@ def _other_sections(config: Config) -> Iterator[Notice]:
     for name, section in config.sections.items():
         if name in ("supervisord", "include") or name.startswith("group:"):
             yield from section.notices(hints if config.programs else {"*": "there are no programs"})
-        elif not name.startswith("program:") and name not in _CONTROL_SECTIONS:
+        elif not name.startswith(PROGRAM_SECTIONS) and name not in _CONTROL_SECTIONS:
             hint = _SECTION_HINTS.get(name.partition(":")[0], "unknown or unsupported section")
             yield Notice(config.headers[name], f"[{name}] is not converted: {hint}")

@@ -24,6 +24,7 @@ from swarmd.ctl.importers import placeholders, sources
 from swarmd.ctl.importers.directives import Directive, Notice, Section
 from swarmd.ctl.importers.sources import ConversionError, Location, Source
 
+PROGRAM_SECTIONS: Final = ("program:", "fcgi-program:")
 _DEFAULT_PRIORITY: Final = 999
 _EXPANSION: Final = re.compile(r"%%|%\((\w+)\)([-+ #0-9.]*)([a-zA-Z])", re.ASCII)
 _UNSET: Final = re.compile(r"for '(?:.*\.)?(\w+)' contains names \('ENV_(.+?)'\)", re.DOTALL)
@@ -201,7 +202,7 @@ def _apply_defaults(config: Config) -> None:
     """Copy the options of [DEFAULT] to each program, so that they are accounted for there."""
     defaults = config.sections.pop("DEFAULT", Section()).peek("*")
     for name, section in config.sections.items():
-        if name.startswith("program:"):
+        if name.startswith(PROGRAM_SECTIONS):
             config.sections[name] = Section([*defaults, *section.peek("*")])
 
 
@@ -234,13 +235,16 @@ def _members(config: Config, parser: _Parser) -> Iterator[tuple[str, str, int | 
         config.sections[section].consume("programs", "priority")
         priority = datatypes.integer(parser.saneget(section, "priority", _DEFAULT_PRIORITY))
         for name in datatypes.list_of_strings(parser.saneget(section, "programs", None)):
-            if parser.has_section(member := f"program:{name}"):
-                grouped.add(member)
-                yield member, _name(section), priority
-            elif not parser.has_section(f"fcgi-{member}"):
-                raise ConversionError(f"there is no [{member}]", config.locate(section, "programs"))
+            member = next(
+                filter(parser.has_section, (kind + name for kind in PROGRAM_SECTIONS)), ""
+            )
+            if not member:
+                location = config.locate(section, "programs")
+                raise ConversionError(f"there is no [program:{name}]", location)
+            grouped.add(member)
+            yield member, _name(section), priority
     for section in parser.sections():
-        if section.startswith("program:") and section not in grouped:
+        if section.startswith(PROGRAM_SECTIONS) and section not in grouped:
             parser.last_requested = section, ""
             yield section, _name(section), None
 
@@ -280,6 +284,13 @@ def _program(
         defined = inherited if option == "user" else inherited.union(own)
         text = _defer(text, option, defined, first_number)
         setattr(process, option, expand(text, expansions, option))
+    process.socket = ""
+    if section.startswith("fcgi-"):
+        process.socket = parser.saneget(section, "socket", "", expansions={"program_name": name})
+        if not process.socket:
+            raise ValueError(f"[{section}] has no socket=")
+        for option in ("socket_owner", "socket_mode"):
+            setattr(process, option, parser.saneget(section, option, ""))
     config.sections[section].consume("numprocs", "numprocs_start", "priority")
     priority = (process.priority if group_priority is None else group_priority, process.priority)
     return Program(name, group, config.sections[section], process, max(count, 0), priority)

@@ -9,7 +9,13 @@ from swarmd.api import labels
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.runtime import host_tasks
 from swarmd.api.settings.options import OPTIONS
-from swarmd.ctl.importers import systemd_calendar, systemd_command, systemd_logging, systemd_process
+from swarmd.ctl.importers import (
+    systemd_calendar,
+    systemd_command,
+    systemd_logging,
+    systemd_process,
+    systemd_sockets,
+)
 from swarmd.ctl.importers import systemd_syntax as syntax
 from swarmd.ctl.importers.directives import Directive, Notice, Section, UnsupportedValueError
 from swarmd.ctl.importers.draft import Draft, Service, duration, restart_together, service_name
@@ -70,6 +76,7 @@ _DEFAULT_VALUES: Final = {
 }
 _SANDBOX_SWITCHES: Final = "Private* Protect* Restrict* LockPersonality MemoryDenyWriteExecute"
 _HINTS: Final = {
+    **systemd_sockets.HINTS,
     f"{_SANDBOX_SWITCHES} SystemCall* *Paths Device* IPAddress* Root* ProcSubset"
     " SecureBits RemoveIPC AppArmorProfile SELinuxContext": (
         "the service runs without this protection"
@@ -92,7 +99,7 @@ _HINTS: Final = {
 
 
 def convert(units: Sequence[Unit], zone: str) -> Draft:
-    """Convert services and their timers. `zone` applies to timers that name no time zone."""
+    """Convert services, timers and sockets. `zone` applies to timers that name no time zone."""
     services: dict[str, Service] = {}
     for unit in units:
         name = service_name(unit.stem, (service.name for service in services.values()))
@@ -102,13 +109,13 @@ def convert(units: Sequence[Unit], zone: str) -> Draft:
     for unit in units:
         if _type(unit) == "oneshot" and not unit.timers:
             if _runs_at_boot(unit, units):
-                services[unit.name].definition["x-swarmd"] = {"run_at_boot": True}
+                services[unit.name].definition["x-swarmd"]["run_at_boot"] = True
             else:
                 unit.warn(_NOT_AT_BOOT)
         if job := _post_start_job(unit, services[unit.name]):
             name = service_name(f"{unit.stem}-post", (other.name for other in services.values()))
             services[name] = Service(name, job)
-        for part in (unit, *unit.timers):
+        for part in (unit, *unit.timers, *unit.sockets):
             services[unit.name].notices += _notices(part)
             files += part.files
     return Draft(files, list(services.values()))
@@ -121,7 +128,8 @@ def _definition(unit: Unit, zone: str) -> dict[str, Any]:
     file_system = FileSystem(unit)
     directory, setup = systemd_process.working_directory(unit)
     success_codes = sorted(set(_success_codes(unit)) - {0})
-    restart_policy, repeat_after = _restart_policy(unit)
+    is_activated = unit.sockets and not unit.timers and kind != "oneshot"
+    restart_policy, repeat_after = (_always(unit), None) if is_activated else _restart_policy(unit)
     is_job = kind == "oneshot" or bool(unit.timers)
     stop_timeout = section.parse(_timeout, "TimeoutStopSec", "TimeoutSec")
     return {
@@ -151,7 +159,7 @@ def _definition(unit: Unit, zone: str) -> dict[str, Any]:
         "oom_score_adj": systemd_process.oom_score(unit),
         "ulimits": systemd_process.ulimits(section),
         "logging": systemd_logging.logging(unit),
-        "x-swarmd": {} if is_job else _lifecycle(unit, setup),
+        "x-swarmd": ({} if is_job else _lifecycle(unit, setup)) | systemd_sockets.options(unit),
         "deploy": {
             "mode": "replicated-job" if is_job else None,
             "labels": {
@@ -277,6 +285,14 @@ def _success_codes(unit: Unit) -> Iterator[int]:
                 raise UnsupportedValueError(f"{status} counts as a failure")
 
 
+def _always(unit: Unit) -> dict[str, str]:
+    """Return the policy of a service that systemd would start again at the next connection."""
+    unit.service.consume("Restart")
+    delay = unit.service.parse(syntax.seconds, "RestartSec")
+    policy = {"condition": "any"}
+    return policy | {"delay": duration(min(delay, syntax.YEAR_SECONDS))} if delay else policy
+
+
 def _restart_policy(unit: Unit) -> tuple[dict[str, str], float | None]:
     """Return the policy and, for Restart=on-success, the delay of the loop that replaces it."""
     section = unit.service
@@ -368,7 +384,8 @@ def _references(
         missing = [
             name
             for name in names
-            if name not in units and (directive.key == "Before" or not _BOOT_TARGET.fullmatch(name))
+            if name not in (*units, *(socket.name for socket in unit.sockets))
+            and (directive.key == "Before" or not _BOOT_TARGET.fullmatch(name))
         ]
         if missing:
             text = f"is not converted for units outside this stack: {', '.join(missing)}"
@@ -381,11 +398,13 @@ def _references(
 def _notices(unit: Unit) -> Iterator[Notice]:
     """Consume the directives that need no conversion, and report all that remain."""
     unit.sections["Unit"].consume("Description", "Documentation")
+    if unit.name.endswith(".socket"):
+        unit.sections["Unit"].consume("PartOf", "Before")  # It exists as long as its service.
     # Deploying a stack is the equivalent of enabling its units.
     unit.sections["Install"].consume("Alias", "DefaultInstance")
     for directive in unit.sections["Install"].take_list("WantedBy"):
         if not re.fullmatch(
-            r"((multi-user|default|graphical|timers)\.target\s*)+", directive.value
+            r"((multi-user|default|graphical|sockets|timers)\.target\s*)+", directive.value
         ):
             text = "is not converted: the service starts when it is deployed"
             unit.sections["Install"].warn(directive, text)

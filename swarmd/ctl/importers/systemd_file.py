@@ -74,6 +74,7 @@ class Unit:
     sections: dict[str, Section] = field(default_factory=lambda: defaultdict(Section))
     notices: list[Notice] = field(default_factory=list)
     timers: list["Unit"] = field(default_factory=list)
+    sockets: list["Unit"] = field(default_factory=list)
 
     @property
     def stem(self) -> str:
@@ -165,25 +166,41 @@ def _user_specifiers(account: pwd.struct_passwd) -> dict[str, str]:
 
 
 def load_all(arguments: Sequence[str], run_as: str = "") -> list[Unit]:
-    """Load units by path or name, and return the services with their timers attached."""
+    """Load units by path or name, and return the services with their timers and sockets."""
     loaded = {}
     for argument in arguments:
-        if not argument.endswith((".service", ".timer")):
-            raise ConversionError("is neither a .service nor a .timer", Location(argument))
+        if not argument.endswith((".service", ".timer", ".socket")):
+            raise ConversionError("is not a .service, .timer or .socket", Location(argument))
         loader = _Loader(argument, run_as)
         unit = loader.load(Path(argument).name)
         loaded[unit.name] = unit, loader
     services = {name: entry for name, entry in loaded.items() if name.endswith(".service")}
-    for timer, loader in loaded.values():
-        if timer.name.endswith(".timer"):
-            name = timer.sections["Timer"].parse(timer.expand, "Unit") or f"{timer.stem}.service"
-            if not name.endswith(".service"):
-                raise ConversionError(f"starts {name}, which is not a service", timer.location)
-            unit = services[name][0] if name in services else loader.load(name)
-            services.setdefault(unit.name, (unit, loader))[0].timers.append(timer)
+    for activator, loader in loaded.values():
+        if activator.name.endswith(".service"):
+            continue
+        is_timer = activator.name.endswith(".timer")
+        if not is_timer:
+            _check_socket(activator)
+        section, key = ("Timer", "Unit") if is_timer else ("Socket", "Service")
+        name = (
+            activator.sections[section].parse(activator.expand, key) or f"{activator.stem}.service"
+        )
+        if not name.endswith(".service"):
+            raise ConversionError(f"starts {name}, which is not a service", activator.location)
+        unit = services[name][0] if name in services else loader.load(name)
+        unit = services.setdefault(unit.name, (unit, loader))[0]
+        (unit.timers if is_timer else unit.sockets).append(activator)
     for unit, loader in services.values():
         loader.report_activators(unit)
     return [unit for unit, _ in services.values()]
+
+
+def _check_socket(unit: Unit) -> None:
+    if not unit.sections["Socket"].peek("ListenStream"):
+        raise ConversionError("has no ListenStream=, so there is no socket to pass", unit.location)
+    if unit.sections["Socket"].parse(systemd_syntax.boolean, "Accept"):
+        reason = "has Accept=yes, but a task cannot be started for each connection"
+        raise ConversionError(reason, unit.location)
 
 
 class _Loader:
@@ -273,12 +290,12 @@ class _Loader:
     def report_activators(self, unit: Unit) -> None:
         """Warn about other units that start this service."""
         for kind, advice in (
-            ("socket", "the program must open its own socket"),
+            ("socket", "pass it as an argument, unless the program opens its own socket"),
             ("path", "file changes do not start the service"),
             ("timer", "pass the timer as an argument to keep the schedule"),
         ):
             path = _find(self._path, f"{unit.stem}.{kind}")
-            if path and not (kind == "timer" and unit.timers):
+            if path and not {"timer": unit.timers, "socket": unit.sockets}.get(kind):
                 unit.warn(f"{path.name} is not converted: {advice}")
 
 
