@@ -19,14 +19,16 @@ from tests.support.cluster import RealNode, wait
 from tests.support.http_traffic import get
 from tests.support.ports import free_port
 
+CLIENTS = 2
 IS_ROOT = os.geteuid() == 0
 GUNICORN = "/usr/bin/python3 -m gunicorn --workers 2"
 PHP_FPM = next(iter(glob.glob("/usr/sbin/php-fpm[0-9]*")), "php-fpm")  # noqa: PTH207
 START_FIRST = "--update-order start-first --update-monitor 100ms"
 FAST_CHECKS = "--health-interval 500ms --health-timeout 5s --health-retries 4"
-_APP = """import os
+_APP = """import os, time
 def app(environ, start):
     release = os.environ["V"]
+    time.sleep(0.02)
     start("500 Error" if release == "bad" else "200 OK", [])
     return [release.encode()]
 """
@@ -62,7 +64,7 @@ class Site:
     def __post_init__(self) -> None:
         self.directory.chmod(0o755)
         (self.directory / "app.py").write_text(_APP)
-        (self.directory / "index.php").write_text('<?php echo getenv("V");')
+        (self.directory / "index.php").write_text('<?php usleep(20000); echo getenv("V");')
 
     def ctl(self, command: str, code: int = 0) -> str:
         result = self.node.ctl(*shlex.split(command))
@@ -101,18 +103,19 @@ class Site:
 
 @contextlib.contextmanager
 def traffic(address: str, *, may_fail: int = 0) -> Iterator[Counter[str]]:
-    """Count the responses to one request after another, of which only `may_fail` may fail."""
+    """Count the responses to two clients' requests, of which only `may_fail` may fail."""
     counts, stop = Counter[str](), threading.Event()
 
     def send() -> None:
-        while not stop.wait(0.01):
+        while not stop.is_set():
             counts.update([get(address, "/")])
 
-    with ThreadPoolExecutor(1) as thread:
-        sender = thread.submit(send)
+    with ThreadPoolExecutor(CLIENTS) as threads:
+        senders = [threads.submit(send) for _ in range(CLIENTS)]
         try:
             yield counts
         finally:
             stop.set()
-        sender.result()
+        for sender in senders:
+            sender.result()
     assert sum(count for key, count in counts.items() if "failed" in key) <= may_fail, counts

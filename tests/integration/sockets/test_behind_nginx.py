@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.sockets.sites import (
+    CLIENTS,
     GUNICORN,
     IS_ROOT,
     PHP_FPM,
@@ -36,7 +37,7 @@ def survives_everything(site: Site, socket: str, location: str, broken: str):
             assert 0 == site.node.swarmd("restart").returncode
             site.update("--env-add V=4 --update-order stop-first")
             wait(lambda: counts["4"], "the release after the restart")
-        with traffic(address, may_fail=1):
+        with traffic(address, may_fail=CLIENTS):
             (pid,) = site.pids()
             os.killpg(pid, signal.SIGKILL)
             wait(lambda: site.pids() - {pid}, "the replacement")

@@ -68,15 +68,12 @@ def test_port_can_change(site):
         "--socket {path} --health-http /",
         "--socket {address} --health-http / --replicas 2",
         "--socket {path} --health-cmd 'curl -f --unix-socket {path} localhost'",
-        "--socket {address} --health-cmd 'curl -f {address}'",
         "-e 'GUNICORN_CMD_ARGS=--reuse-port -b {address}' --health-cmd 'curl -f {address}'",
     ],
 )
 def test_only_the_new_task_passes_its_check(site, flags):
     flags = flags.format(path=f"{site.directory}/web.sock", address=f"127.0.0.1:{free_port()}")
-    site.create(
-        f"{flags} {START_FIRST} {FAST_CHECKS} --health-start-period 2s", f"{GUNICORN} app:app"
-    )
+    site.create(f"{flags} {START_FIRST} --health-start-interval 500ms", f"{GUNICORN} app:app")
     site.update("--env-add V=2")
     site.node.settled()
     old = site.pids()

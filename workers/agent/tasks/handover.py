@@ -7,6 +7,7 @@ must first show that it gets connections itself, and only its own responses pass
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Collection, Iterable
+from dataclasses import replace
 from random import Random
 from typing import Final, NamedTuple, Protocol
 
@@ -17,13 +18,14 @@ from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.concurrency import time_limit
 from workers.agent.executors import health
-from workers.agent.executors.errors import ExecutorError
-from workers.agent.executors.health import Processes, Result
+from workers.agent.executors.errors import GoneError, RejectedError, TemporaryError
+from workers.agent.executors.health import HealthCheck, Processes, Result
 from workers.agent.probes import Prober, acceptance
 from workers.agent.probes.acceptance import Acceptor
 from workers.agent.tasks import shared_addresses
 
 _MIN_WAIT_SECONDS: Final = 30.0
+_LOCATE_SECONDS: Final = 30.0
 _POLL_SECONDS: Final = 0.1
 _UNKNOWN_SECONDS: Final = 10.0  # after this long, a connection without a known server counts
 _SAMPLES: Final = 20
@@ -89,6 +91,12 @@ class Handover:
             return self._sockets[0]
         return self._reused
 
+    def schedule(self, check: HealthCheck) -> HealthCheck:
+        """Shorten the checks of a starting task that already takes clients from a working one."""
+        if self._has_predecessor and self.may_share:
+            return replace(check, interval=min(check.interval, check.start_interval))
+        return check
+
     def trusts_unknown(self) -> bool:
         """Return whether a connection counts although its server cannot be identified."""
         is_old = self._clock.monotonic() - self._began >= _UNKNOWN_SECONDS
@@ -97,16 +105,20 @@ class Handover:
     async def inspect_peers(self) -> str:
         """Record the addresses of the peers, and return why the task must not start, or ""."""
         task = self._task
-        if tasks.belongs_to_job(task):
+        on_host = any(item.network.spec.annotations.name == "host" for item in task.networks)
+        if tasks.belongs_to_job(task) or not (on_host or tasks.is_host_process(task)):
             return ""
         predecessors = {peer.task.id for peer in self._find_peers(task, all_slots=False)}
         self._has_predecessor = bool(predecessors)
         all_slots = shared_addresses.may_check_fixed_port(task)
         for peer in list(self._find_peers(task, all_slots=all_slots)):
             try:
-                processes = await peer.locate()
-            except ExecutorError:
-                continue  # It has exited.
+                async with time_limit(_LOCATE_SECONDS):
+                    processes = await peer.locate()
+            except (GoneError, RejectedError):
+                continue
+            except TimeoutError as error:
+                raise TemporaryError(f"cannot inspect task {tasks.name(peer.task)}") from error
             listeners = await self._prober.listeners(processes)
             ports = shared_addresses.fixed_ports(task, peer.task, listeners, processes.port)
             if peer.task.id not in predecessors:

@@ -132,7 +132,9 @@ class TaskWatch:
             return await controller.watch_health(Health(state))
         started_at = (await controller.processes()).started_at
         retrying = partial(health.probe_until_result, probe, task, self._clock)
-        return health.monitor(Health(state), check, retrying, self._clock, started_at)
+        return health.monitor(
+            Health(state), handover.schedule(check), retrying, self._clock, started_at
+        )
 
     async def _check(
         self, controller: Monitored, request: Request, seconds: float, handover: Handover
