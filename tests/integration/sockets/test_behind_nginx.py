@@ -66,9 +66,9 @@ def test_php_fpm(site):
     socket = f"{site.directory}/run/php.sock"
     (site.directory / "fpm.conf").write_text(
         "[global]\nerror_log = /proc/self/fd/2\nprocess_control_timeout = 10s\n"
-        f"[www]\nlisten = {socket}\npm = static\npm.max_children = 2\nclear_env = no\n"
+        "[www]\nlisten = /proc/self/fd/3\npm = static\npm.max_children = 2\nclear_env = no\n"
     )
-    flags = f"-e FPM_SOCKETS={socket}=3 --stop-signal QUIT"
+    flags = "-e FPM_SOCKETS=/proc/self/fd/3=3 --stop-signal QUIT"
     command = f"{PHP_FPM} -F -y {site.directory}/fpm.conf"
     site.create(f"{USER} --socket {socket} {flags} {START_FIRST}", command)
     survives_everything(site, socket, site.fastcgi(socket), f"{PHP_FPM} -F -y missing.conf")
