@@ -10,8 +10,8 @@ from swarmd.api.settings import options
 from swarmd.api.settings.options import ServiceOptions
 from swarmd.errors import InvalidArgumentError
 
-PACKET_MARK: Final = 0x5F000000
-"""The firewall mark of a check's connection, which the routing mesh must not redirect."""
+PACKET_MARK: Final = 0x5F000001
+"""The firewall mark of a check's connection, which no rule may redirect or masquerade."""
 
 
 class Request(NamedTuple):

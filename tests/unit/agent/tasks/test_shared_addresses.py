@@ -3,8 +3,10 @@
 import pytest
 
 from swarmd import api
+from swarmd.api.lifecycle.health_checks import PACKET_MARK
 from tests.support import builders
 from workers.agent.executors.supervisor.messages import HeldSocket
+from workers.agent.networks.isolation.private_tasks import OUTBOUND_MARK
 from workers.agent.probes.ownership import Listeners
 from workers.agent.tasks import shared_addresses
 from workers.agent.tasks.socket_retention import LINGER_SECONDS, SocketRetention
@@ -80,3 +82,7 @@ def test_socket_outlasts_a_task_that_may_be_replaced(desired, has_exited, closed
     user.desired_state = desired
     times = (now for now in range(60) if retention.due(held, [(user, has_exited)], now))
     assert closed_after == next(times, None)
+
+
+def test_health_checks_are_not_masqueraded():
+    assert PACKET_MARK != OUTBOUND_MARK
