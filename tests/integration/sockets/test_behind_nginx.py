@@ -72,3 +72,16 @@ def test_php_fpm(site):
     command = f"{PHP_FPM} -F -y {site.directory}/fpm.conf"
     site.create(f"{USER} --socket {socket} {flags} {START_FIRST}", command)
     survives_everything(site, socket, site.fastcgi(socket), f"{PHP_FPM} -F -y missing.conf")
+
+
+@needs_gunicorn
+def test_own_upgrade_of_gunicorn(site):
+    socket, script = f"{site.directory}/web.sock", site.directory / "gunicorn"
+    script.write_text("from gunicorn.app.wsgiapp import run\nrun()\n")
+    site.create(f"{USER} --socket {socket}", f"/usr/bin/python3 {script} app:app")
+    with site.nginx(f"proxy_pass http://unix:{socket};") as address, traffic(address):
+        (pid,) = site.pids()
+        os.kill(pid, signal.SIGUSR2)
+        os.kill(pid, signal.SIGTERM)
+        wait(lambda: site.pids() - {pid}, "the replacement")
+        assert "1" == get(address, "/")

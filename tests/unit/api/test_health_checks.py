@@ -32,7 +32,9 @@ def build(settings, targets=(), image="host", test=()):
     ],
 )
 def test_request(arguments, expected):
-    assert expected == health_checks.request_of(build(*arguments))
+    assert (expected and health_checks.Request(*expected)) == health_checks.request_of(
+        build(*arguments)
+    )
 
 
 @pytest.mark.parametrize(
