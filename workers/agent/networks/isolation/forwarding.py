@@ -5,6 +5,7 @@ Docker Engine wants the host to be a router, so swarmd neither restricts nor dis
 """
 
 import contextlib
+import re
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
@@ -13,7 +14,8 @@ from swarmd.state.mirror import MirroredFile
 
 _IPV4: Final = Path("/proc/sys/net/ipv4")
 _BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
-_SKIPPED: Final = frozenset({"all", "default", "lo"})
+# A task's veth is a bridge port, which does not route, and a node can have hundreds.
+_SKIPPED: Final = re.compile(r"all|default|lo|veth[0-9a-f]{7,8}")
 
 
 class Forwarding:
@@ -26,7 +28,8 @@ class Forwarding:
         """Return the interfaces that would not forward packets without swarmd."""
         if _is_set(_IPV4 / "ip_forward"):
             return frozenset()
-        names = {path.name for path in (_IPV4 / "conf").iterdir()} - _SKIPPED
+        names = {path.name for path in (_IPV4 / "conf").iterdir()}
+        names -= set(filter(_SKIPPED.fullmatch, names))
         changed = self._load()
         return frozenset(name for name in names if name in changed or not _is_set(_setting(name)))
 
