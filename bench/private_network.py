@@ -27,8 +27,8 @@ _KINDS = {"process": ("--private-network", "host"), "container": (*_MOUNTS, "bus
 
 @click.command()
 @click.option("--json", "as_json", is_flag=True, help="Print JSON instead of a table.")
-@click.option("--runs", default=7, show_default=True, help="Runs to take the median of.")
-@click.option("--seconds", default=0.5, show_default=True, help="Duration of each run.")
+@click.option("--runs", default=31, show_default=True, help="Runs to take the median of.")
+@click.option("--seconds", default=0.2, show_default=True, help="Duration of each run.")
 @click.option("--tasks", default=200, show_default=True, help="Other tasks in the second round.")
 def main(as_json: bool, runs: int, seconds: float, tasks: int) -> None:
     """Benchmark a published port and a virtual IP, on an idle and on a full node."""

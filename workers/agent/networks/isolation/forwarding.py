@@ -28,8 +28,8 @@ class Forwarding:
         """Return the interfaces that would not forward packets without swarmd."""
         if _is_set(_IPV4 / "ip_forward"):
             return frozenset()
-        names = {path.name for path in (_IPV4 / "conf").iterdir()}
-        names -= set(filter(_SKIPPED.fullmatch, names))
+        paths = (_IPV4 / "conf").iterdir()
+        names = {path.name for path in paths if not _SKIPPED.fullmatch(path.name)}
         changed = self._load()
         return frozenset(name for name in names if name in changed or not _is_set(_setting(name)))
 
