@@ -194,10 +194,13 @@ def test_outbound_connections_pass_dockers_firewall(cluster):
 
 def test_processes_on_the_hosts_network_remain_reachable(cluster):
     flags = ("--network=front", "--publish=published=91,target=91,mode=host")
+    flags += ("--publish=127.0.0.1:9002:92",)
     cluster.start("shared", *flags, command=(PYTHON, "-Sc", SERVER, "91", "92"))
     assert cluster.ask("web", "shared", 92)[0] == cluster.task("shared").id
     assert cluster.ask("alone", cluster.nodes[0].host.address, 91)
     assert cluster.ask("shared", "web", 81)
+    wait(lambda: ask(cluster.nodes[0].host, "127.0.0.1", 9002), "the loopback port")
+    assert cluster.reachable("alone", f"{FORWARD_ADDRESS}:9002") == []
     cluster.ctl("service", "rm", "shared")
 
 
@@ -210,7 +213,7 @@ def test_host_mode_ports_are_forwarded_on_the_tasks_node(cluster):
     assert ask(first, "127.0.0.1", 9000)
     assert not ask(cluster.outsider, second.address, 9000)
     assert ask(first, "127.0.0.1", 9001)
-    assert cluster.reachable("alone", f"{first.address}:9001", f"{FORWARD_ADDRESS}:9001") == []
+    assert cluster.reachable("alone", f"{first.address}:9001") == []
     cluster.ctl("service", "rm", "direct")
 
 
