@@ -59,6 +59,11 @@ _OUT_OF_SEQUENCE: Final = str(OutOfSequenceError())
 _NOT_LEADER: Final = str(NotLeaderError())
 
 
+def is_status_lost(error: aio.AioRpcError) -> bool:
+    """Return whether grpcio discarded a call's status, because a write failed before it arrived."""
+    return "Internal error from Core" in (error.details() or "")
+
+
 def to_status(method: str, error: Exception) -> tuple[Status, str]:
     """Return the status and message to send for a handler's exception.
 

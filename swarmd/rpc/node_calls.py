@@ -24,7 +24,7 @@ from swarmd.errors import (
     UnavailableError,
     UnimplementedError,
 )
-from swarmd.rpc.errors import from_rpc_error, from_status
+from swarmd.rpc.errors import from_rpc_error, from_status, is_status_lost
 
 MAX_MESSAGE_BYTES: Final = 1 << 20
 _TIMEOUT_SECONDS: Final = 30.0
@@ -96,7 +96,7 @@ class NodeStream:
         try:
             frame = await self._call.read()
         except aio.AioRpcError as error:
-            if "Internal error from Core" in (error.details() or ""):
+            if is_status_lost(error):
                 return _StatusLostError(_CONNECTION_LOST)
             return from_rpc_error(error)
         except asyncio.CancelledError:  # grpcio raises this if the channel is closed

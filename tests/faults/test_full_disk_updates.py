@@ -51,7 +51,7 @@ def test_canary_is_restarted_promoted_and_rolled_back(node: RealNode, mount, tmp
         os.kill(pid, signal.SIGKILL)
     wait_versions(node, "1", "2", exclude=crashed)
     refused = deploy("3", "update", "app")
-    assert (1, True) == (refused.returncode, "no space left" in refused.stderr)
+    assert (1, True) == (refused.returncode, "no space left" in refused.stderr), refused.stderr
     assert 0 == node.ctl("service", "promote", "--force", "app").returncode
     promoted = wait_versions(node, "2", "2")
 
@@ -66,3 +66,15 @@ def test_canary_is_restarted_promoted_and_rolled_back(node: RealNode, mount, tmp
     assert set(restored) == node.task_processes().keys()
     assert 0 == deploy("3", "update", "app").returncode
     wait_versions(node, "3", "3")
+
+
+def test_every_refused_upload_names_the_full_disk(node: RealNode, mount, tmp_path) -> None:
+    """The refusal races with the client's writes, which decides whether grpcio reports it."""
+    disk = mount("size=96m")
+    node.state_dir = disk / "state"
+    node.run()
+    (tmp_path / "data").write_bytes(bytes(4 << 20))
+    fill(disk)
+    for _ in range(150):
+        refused = node.ctl("service", "create", f"--artifact={tmp_path}", "host", "true")
+        assert "no space left" in refused.stderr

@@ -5,7 +5,7 @@ import hashlib
 import sys
 import time
 from collections.abc import AsyncIterator, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, Self
@@ -21,7 +21,7 @@ from swarmd.ctl.client.connection import CALL_TIMEOUT_SECONDS, Control
 from swarmd.ctl.client.image_digests import SpecChange
 from swarmd.ctl.client.references import add_references
 from swarmd.ctl.output.table import printable
-from swarmd.errors import SwarmError, UnimplementedError
+from swarmd.errors import SwarmError, UnavailableError, UnimplementedError
 
 TYPE_CHECKING = False  # most commands need neither tarfile nor these messages
 if TYPE_CHECKING:
@@ -32,6 +32,7 @@ _OPTION: Final = options.OPTIONS["artifact"]
 _QUIET_SECONDS: Final = 1.0
 _TERMINAL_SECONDS: Final = 0.2
 _LOG_SECONDS: Final = 5.0
+_REFUSAL_SECONDS: Final = 5.0
 _MAX_LISTED_PATHS: Final = 10
 
 
@@ -200,12 +201,16 @@ def _absolute(location: str) -> Path:
 
 
 async def _upload(control: Control, local: "LocalArtifact", name: str, digest: str) -> None:
-    from swarmd.api.protos.artifacts_pb2 import UploadRequest  # noqa: PLC0415
+    from grpc import aio  # noqa: PLC0415 - deferred for startup time
 
+    from swarmd.api.protos.artifacts_pb2 import UploadRequest  # noqa: PLC0415
+    from swarmd.rpc.errors import is_status_lost  # noqa: PLC0415
+
+    header = UploadRequest(digest=digest, size=local.size)
     read_errors: list[Exception] = []
 
     async def requests() -> AsyncIterator["UploadRequest"]:
-        yield UploadRequest(digest=digest, size=local.size)
+        yield header
         try:
             async for data in _read(local, f"Uploading {name}"):
                 yield UploadRequest(data=data)
@@ -214,9 +219,28 @@ async def _upload(control: Control, local: "LocalArtifact", name: str, digest: s
 
     try:
         await control.artifacts.Upload(requests())
+    except aio.AioRpcError as error:
+        if not is_status_lost(error):
+            raise
+        await _raise_refusal(control, header)
+        raise UnavailableError("the upload was interrupted: try again") from error
     finally:
         if read_errors:
             raise read_errors.pop()
+
+
+async def _raise_refusal(control: Control, header: "UploadRequest") -> None:
+    """Announce an upload without sending data, so that no write can hide the manager's error."""
+    from grpc import StatusCode, aio  # noqa: PLC0415 - deferred for startup time
+
+    call = control.artifacts.Upload(timeout=_REFUSAL_SECONDS)
+    try:
+        with suppress(asyncio.InvalidStateError):  # the call has already ended
+            await call.write(header)
+        await call
+    except aio.AioRpcError as error:
+        if error.code() is not StatusCode.DEADLINE_EXCEEDED:
+            raise
 
 
 async def _read(local: "LocalArtifact", title: str) -> AsyncIterator[bytes]:
