@@ -3,6 +3,7 @@
 from swarmd import api
 from swarmd.api.settings import options
 from swarmd.api.settings.options import OPTIONS, Scope
+from workers.simulation.fakes.supervisord import UID
 
 # The table's example is used unless it needs files, other services or more time than a test has.
 _VALUES = {
@@ -10,6 +11,7 @@ _VALUES = {
     "artifact_setup_env": "RELEASE",
     "depends_on": "db=healthy",
     "schedule": "@every 10s",
+    "socket_owner": f":{UID}",  # A simulated node is not root.
 }
 _NEEDS_CONTAINER = {"docker_socket", "listen"}
 REPLICAS = 3
