@@ -98,7 +98,9 @@ def test_every_service_option_has_a_flag(swarm: Swarm):
     swarm("docker service create --name plain host true")
     swarm("docker service create --name job --mode replicated-job --detach host true")
     resolved_by_client = ("artifact", "artifact_secret")  # see test_artifacts.py
-    stored_as_given = [item for item in OPTIONS.values() if item.name not in resolved_by_client]
+    needs_node = ("private_network",)  # see test_private_network.py
+    elsewhere = resolved_by_client + needs_node
+    stored_as_given = [item for item in OPTIONS.values() if item.name not in elsewhere]
     for option in stored_as_given:
         switch = option.type.switch
         value = option.example == switch[True] if switch else shlex.quote(option.example)
