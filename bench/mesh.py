@@ -185,6 +185,28 @@ def run_client(
     return float(result.stdout)
 
 
+def compare_targets(
+    name: str,
+    client: Host | MeshNode | Server | Namespaces,
+    targets: dict[str, tuple[str, int]],
+    times: list[float],
+) -> Iterator[Figure]:
+    """Alternate between two named targets, and yield the second's results relative to the first."""
+    baseline, other = targets
+    for kind, metric, unit, scale in (
+        ("s", "throughput", "MiB/s", 1 << 20),
+        ("c", "connections", "1/s", 1),
+    ):
+        pairs = [
+            [run_client(client, *target, kind, seconds) for target in targets.values()]
+            for seconds in times
+        ]
+        rate = statistics.median(first for first, _ in pairs) / scale
+        ratio = statistics.median(second / first for first, second in pairs)
+        yield Figure(f"{name}: {baseline} {metric}", rate, unit)
+        yield Figure(f"{name}: {other} {metric}", 100 * ratio, f"% of {baseline}")
+
+
 def _cpu_seconds(proxy: psutil.Process | None) -> float:
     """Return the CPU time of a proxy, or 0 if the path has no proxy process."""
     times = proxy.cpu_times() if proxy else None

@@ -4,7 +4,6 @@ One node runs the same server as a host process with a private network, and in a
 alternate between the two, and each ratio is the median over these pairs.
 """
 
-import statistics
 import time
 from collections.abc import Iterator
 from functools import partial
@@ -12,17 +11,17 @@ from functools import partial
 import click
 
 from bench.figures import Figure, show
-from bench.mesh import SERVER, run_client
+from bench.mesh import SERVER, compare_targets
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
 from tests.interop.net_nodes import ctl
-from tests.support.networks import Host, lan
+from tests.support.networks import lan
 from tests.support.two_hosts import Namespaces
 
 _PYTHON = "/usr/bin/python3"
 _MOUNTS = [
     f"--mount=type=bind,src={path},dst={path},readonly" for path in ("/usr", "/lib", "/lib64")
 ]
-_KINDS = {"process": ("--private-network", "host"), "container": (*_MOUNTS, "busybox")}
+_KINDS = {"container": (*_MOUNTS, "busybox"), "process": ("--private-network", "host")}
 
 
 @click.command()
@@ -48,33 +47,20 @@ def measure(times: list[float], tasks: int) -> Iterator[Figure]:
         (client,) = (task for task in node.tasks() if task.service_annotations.name == "client")
         inside = Namespaces(client.status.container.pid)
         paths = {
-            "published port": (outsider, [(node.host.address, port) for port in (8080, 8081)]),
-            "virtual IP": (inside, [(name, 80) for name in _KINDS]),
+            "published port": (
+                outsider,
+                {name: (node.host.address, port) for port, name in enumerate(_KINDS, 8080)},
+            ),
+            "virtual IP": (inside, {name: (name, 80) for name in _KINDS}),
         }
         for name, (source, targets) in paths.items():
-            yield from _compare(name, source, targets, times)
+            yield from compare_targets(name, source, targets, times)
         begin = time.monotonic()
         flags = ("--name=idle", "--detach", f"--replicas={tasks}", *_KINDS["process"])
         node.wait_running(create(*flags, "sleep", "1d").strip(), tasks)
         yield Figure(f"start {tasks} tasks with a private network", time.monotonic() - begin, "s")
         for name, (source, targets) in paths.items():
-            yield from _compare(f"{name}, {tasks} other tasks", source, targets, times)
-
-
-def _compare(
-    name: str, client: Host | Namespaces, targets: list[tuple[str, int]], times: list[float]
-) -> Iterator[Figure]:
-    for kind, metric, unit, scale in (
-        ("s", "throughput", "MiB/s", 1 << 20),
-        ("c", "connections", "1/s", 1),
-    ):
-        pairs = [
-            [run_client(client, *target, kind, seconds) for target in targets] for seconds in times
-        ]
-        baseline = statistics.median(container for _, container in pairs) / scale
-        ratio = statistics.median(process / container for process, container in pairs)
-        yield Figure(f"{name}: container {metric}", baseline, unit)
-        yield Figure(f"{name}: private network {metric}", 100 * ratio, "% of container")
+            yield from compare_targets(f"{name}, {tasks} other tasks", source, targets, times)
 
 
 if __name__ == "__main__":

@@ -4,7 +4,6 @@ The client and the server are on different nodes. Runs alternate between the two
 see the same load, and each ratio is the median over these pairs.
 """
 
-import statistics
 import sys
 import tempfile
 from collections.abc import Iterator
@@ -13,8 +12,8 @@ from pathlib import Path
 import click
 
 from bench.figures import Figure, show
-from bench.mesh import SERVER, run_client, run_process
-from tests.support.mesh import VIRTUAL_IP, MeshNode, Server, mesh
+from bench.mesh import SERVER, compare_targets, run_process
+from tests.support.mesh import VIRTUAL_IP, mesh
 
 _PORT = 82
 
@@ -34,28 +33,12 @@ def measure(times: list[float]) -> Iterator[Figure]:
         local, remote = net.nodes
         server, container = net.process(remote), net.container(local)
         net.publish(8080, server)
+        targets = {"direct": (server.address, _PORT), "virtual IP": (VIRTUAL_IP, _PORT)}
         with run_process(remote, sys.executable, "-c", SERVER, str(_PORT)):
             for name, others in (("1 service", 0), ("500 services", 499)):
                 net.publish_many(others, server)
-                yield from _compare(f"{name}, container", container, server.address, times)
-                yield from _compare(f"{name}, host process", local, server.address, times)
-
-
-def _compare(
-    name: str, client: MeshNode | Server, address: str, times: list[float]
-) -> Iterator[Figure]:
-    for kind, metric, unit, scale in (
-        ("s", "throughput", "MiB/s", 1 << 20),
-        ("c", "connections", "1/s", 1),
-    ):
-        pairs = [
-            [run_client(client, path, _PORT, kind, seconds) for path in (address, VIRTUAL_IP)]
-            for seconds in times
-        ]
-        baseline = statistics.median(direct for direct, _ in pairs) / scale
-        ratio = statistics.median(virtual / direct for direct, virtual in pairs)
-        yield Figure(f"{name}: direct {metric}", baseline, unit)
-        yield Figure(f"{name}: virtual IP {metric}", 100 * ratio, "% of direct")
+                yield from compare_targets(f"{name}, container", container, targets, times)
+                yield from compare_targets(f"{name}, host process", local, targets, times)
 
 
 if __name__ == "__main__":

@@ -80,7 +80,7 @@ def _find_excess(
 
 
 def _peak(spec: api.ServiceSpec, current: api.Service | None, nodes: int) -> int:
-    """Include the specs to which a failed update returns by itself, without another check."""
+    """Return the most tasks, including the specs that an automatic rollback can restore."""
     possible = [spec]
     if current is not None and spec.update.failure_action == api.UpdateConfig.ROLLBACK:
         latest, *earlier = specs.running_specs(current)

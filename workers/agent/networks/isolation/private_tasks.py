@@ -45,7 +45,7 @@ class PrivateTasks:
 
 def find(tasks: Collection[api.Task]) -> PrivateTasks | None:
     """Return the facts about the node's active tasks, or None if none has a private network."""
-    private = list(filter(is_private, tasks))
+    private = [task for task in tasks if task.networks and is_private(task)]
     if not private:
         return None
     addresses = {task.id: endpoints.addresses(task.networks).values() for task in private}
