@@ -2,11 +2,13 @@
 
 import asyncio
 import contextlib
+import math
 
 import pytest
 from grpc import aio
 
 from swarmd.errors import NoHttp2Error, SwarmError, UnavailableError
+from swarmd.rpc import acceptor
 from swarmd.rpc.channel import dial_control, dial_manager, dial_to_join, fetch_root
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.tunnel import Tunnels
@@ -109,13 +111,14 @@ async def test_node_can_join_through_tunnel(no_alpn, tunnels):
     assert root_pem == await fetch_root(no_alpn, digest(root_pem), dial)
 
 
-async def test_closing_channel_closes_connection(server, no_alpn, tunnels):
+async def test_closing_channel_closes_connection(server, no_alpn, tunnels, monkeypatch):
+    monkeypatch.setattr(acceptor, "_SWEEPS_TO_CLOSE", math.inf)  # the server would hide a leak
     await expect_failure(tunnels, no_alpn)
     async with open_channel(tunnels, no_alpn) as channel:
         await call(channel)
-        (session,) = server._acceptor._clients
+        assert server._acceptor._clients  # can include the failed one, which grpcio closes later
     async with asyncio.timeout(60):
-        while session in server._acceptor._clients:  # noqa: ASYNC110 - no event to wait for
+        while server._acceptor._clients:  # noqa: ASYNC110 - no event to wait for
             await asyncio.sleep(0.01)
 
 
