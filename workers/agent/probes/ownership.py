@@ -2,8 +2,6 @@
 
 import contextlib
 import os
-import socket
-import sys
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -11,13 +9,13 @@ from typing import Final
 
 import psutil
 
+from swarmd.system.proc_sockets import bound_sockets, open_files
 from workers.agent.executors.health import Processes
 from workers.agent.executors.supervisor.cgroup import members_of
 from workers.agent.executors.supervisor.leftovers import find_processes
 from workers.agent.executors.supervisor.survivors import is_server_socket
 from workers.agent.probes.sockets import TcpSocket
 
-_TCP_LISTEN: Final = "0A"
 _TEMPORARY: Final = ("/tmp/", "/var/tmp/", "/dev/shm/")  # noqa: S108 - nothing is created there
 _UNIX_LISTEN: Final = "00010000"
 
@@ -43,8 +41,10 @@ def listeners(task: Processes) -> Listeners:
             inodes.update(_socket_inodes(pid))
     if not inodes:
         return Listeners()
-    process = Path(f"/proc/{task.pid if task.pid in pids else min(pids)}")
-    ports = dict(entry for name in ("tcp6", "tcp") for entry in _tcp_ports(process, name, inodes))
+    pid = task.pid if task.pid in pids else min(pids)
+    own = [entry for entry in bound_sockets("tcp", pid) if entry.inode in inodes]
+    ports = {entry.port: entry.address for entry in reversed(own)}  # IPv4 takes precedence.
+    process = Path(f"/proc/{pid}")
     paths = frozenset() if task.container_id else frozenset(_unix_paths(process, inodes))
     return Listeners(ports, paths, pids)
 
@@ -66,25 +66,9 @@ def has_socket(task: Processes, inode: int) -> bool:
 
 
 def _socket_inodes(pid: int) -> Iterator[int]:
-    with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The process has exited.
-        for descriptor in Path(f"/proc/{pid}/fd").iterdir():
-            with contextlib.suppress(FileNotFoundError):
-                if (target := str(descriptor.readlink())).startswith("socket:["):
-                    yield int(target.removeprefix("socket:[")[:-1])
-
-
-def _tcp_ports(process: Path, table: str, inodes: set[int]) -> Iterator[tuple[int, str]]:
-    with contextlib.suppress(OSError), (process / "net" / table).open() as rows:
-        next(rows, None)
-        for _, local, _, state, *rest in map(str.split, rows):
-            if state != _TCP_LISTEN:
-                return  # The kernel lists all listeners first.
-            if int(rest[5]) in inodes:
-                host, port = local.split(":")
-                words = (int(host[n : n + 8], 16) for n in range(0, len(host), 8))
-                packed = b"".join(word.to_bytes(4, sys.byteorder) for word in words)
-                family = socket.AF_INET if table == "tcp" else socket.AF_INET6
-                yield int(port, 16), socket.inet_ntop(family, packed).removeprefix("::ffff:")
+    for target in open_files(pid):
+        if target.startswith("socket:["):
+            yield int(target.removeprefix("socket:[")[:-1])
 
 
 def _unix_paths(process: Path, inodes: set[int]) -> Iterator[str]:
@@ -110,13 +94,12 @@ def _is_private(process: Path, path: str) -> bool:
 
 def own_sockets(task: Processes, sockets: Collection[TcpSocket]) -> frozenset[TcpSocket]:
     """Return those of the sockets that one of the task's processes has open."""
-    remaining = {f"socket:[{entry.inode}]": entry for entry in sockets}
+    remaining = {entry.inode: entry for entry in sockets}
     for pid in _list_pids(task):
         with contextlib.suppress(OSError, psutil.Error):  # The process has exited.
             try:
-                for descriptor in Path(f"/proc/{pid}/fd").iterdir():
-                    with contextlib.suppress(FileNotFoundError):
-                        remaining.pop(str(descriptor.readlink()), None)
+                for inode in _socket_inodes(pid):
+                    remaining.pop(inode, None)
             except PermissionError:  # Only root can inspect a program with file capabilities.
                 if (process := psutil.Process(pid)).status() != psutil.STATUS_ZOMBIE:
                     uid = process.uids().real
