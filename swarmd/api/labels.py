@@ -32,6 +32,12 @@ PORT: Final = "swarmd.port"
 LISTEN: Final = "swarmd.listen"
 """On a service: the bind addresses of its published ports, such as `8080/tcp=127.0.0.1`."""
 
+DOMAINS: Final = "swarmd.domains"
+"""On a service: the names that the proxy serves, such as `a.example,b.example=a.example`."""
+
+DOMAIN_CERTIFICATE: Final = "swarmd.domain-certificate"
+"""On a service: the name of the first version of the secret with its domains' certificate."""
+
 DEPENDS_ON: Final = "swarmd.depends-on"
 """On a service: its start-order dependencies, such as `db=healthy,migrate=completed`."""
 

@@ -104,6 +104,11 @@ def dependency(service_name: str) -> Query:
     return Equals("dependency", service_name)
 
 
+def has_domains() -> Query:
+    """Match the services that have domains."""
+    return Equals("domains", "")
+
+
 def referenced_secret(secret_id: str) -> Query:
     return Equals("secret", secret_id)
 

@@ -14,7 +14,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 from sortedcontainers import SortedList
 
 from swarmd import api
-from swarmd.api.labels import DEPENDS_ON
+from swarmd.api.labels import DEPENDS_ON, DOMAINS
 from swarmd.api.networking import network_addresses
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
@@ -160,6 +160,7 @@ _SERVICE_INDEXES: Final[Mapping[str, Callable[[api.Service], Keys]]] = {
     "network": lambda service: _network_keys(service.spec.task.networks or service.spec.networks),
     "secret": lambda service: _secret_keys(service.spec.task),
     "dependency": _dependency_keys,
+    "domains": lambda service: ("",) if service.spec.annotations.labels.get(DOMAINS) else (),
     "config": lambda service: _config_keys(service.spec.task),
     "address": network_addresses.of_service,
 }

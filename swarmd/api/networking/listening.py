@@ -20,12 +20,18 @@ _PROTOCOLS: Final = {number: name.lower() for name, number in api.PortConfig.Pro
 _KEY: Final = re.compile(rf"(0|[1-9][0-9]{{0,4}})/(?:{'|'.join(_PROTOCOLS.values())})")
 _MAX_PORT: Final = 65535
 LOOPBACK: Final = "127.0.0.1"
+DOMAIN_PORT_NAME: Final = "swarmd-domains"
 WILDCARD_ADDRESSES: Final = ("", "0.0.0.0")  # noqa: S104  nothing is bound here
 
 
 def key(port: api.PortConfig) -> str:
     """Return the key of a published port, such as `8080/tcp`."""
     return f"{port.published_port}/{_PROTOCOLS.get(port.protocol)}"
+
+
+def is_domain_port(port: api.PortConfig) -> bool:
+    """Return whether this is the port that the manager adds to a service with domains."""
+    return port.name == DOMAIN_PORT_NAME
 
 
 def parse(text: str) -> dict[str, str]:

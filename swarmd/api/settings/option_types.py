@@ -8,7 +8,7 @@ from typing import Final, Generic, TypeVar
 
 from swarmd.api import sizes, times
 from swarmd.api.jobs import calendars
-from swarmd.api.networking import listening, sockets
+from swarmd.api.networking import domain_names, listening, sockets
 from swarmd.api.releases import artifact_sources
 from swarmd.api.runtime import signals
 
@@ -40,6 +40,14 @@ class HealthAction(StrEnum):
 
     RESTART = "restart"
     WITHDRAW = "withdraw"
+
+
+class DomainCA(StrEnum):
+    """The issuer of the certificates for a service's domains."""
+
+    AUTO = "auto"
+    ACME = "acme"
+    LOCAL = "local"
 
 
 class Overlap(StrEnum):
@@ -280,6 +288,7 @@ DEPENDENCIES: Final = OptionType("SERVICE[=CONDITION]", _dependencies, is_list=T
 CHECK_PORT: Final = OptionType("PORT|auto", _check_port)
 CHECK_PATH: Final = OptionType("[PORT]/PATH", _check_path)
 HOST_HEADER: Final = OptionType("HOST", _host_header)
+DOMAINS: Final = OptionType("NAME[=TARGET]", domain_names.parse_list, is_list=True)
 BIND_ADDRESSES: Final = OptionType("PORT/PROTOCOL=ADDRESS", listening.parse, is_list=True)
 SOCKETS: Final = OptionType("IP:PORT|PATH", sockets.parse_list, is_list=True)
 OWNER: Final = OptionType("[USER][:GROUP]", _owner)

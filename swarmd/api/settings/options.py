@@ -23,6 +23,7 @@ from swarmd.api.runtime import images
 from swarmd.api.settings import kinds, option_types
 from swarmd.api.settings.option_types import (
     Condition,
+    DomainCA,
     HealthAction,
     Missed,
     NodeLoss,
@@ -41,6 +42,7 @@ PRIVATE_NETWORK_FEATURE: Final = "service.private-network"
 LIFECYCLE_FEATURE: Final = "service.lifecycle"
 _HEALTH: Final = "service.health"
 _SOCKET: Final = "service.socket"
+_DOMAINS: Final = "service.domains"
 _MAX_QUOTED_CHARS: Final = 200
 # The agent applies these to containers as well as host processes.
 _MONITORING: Final = ("restart_memory", "health_http", "health_tcp", "health_host", "health_action")
@@ -326,6 +328,49 @@ class ServiceOptions:
         "Open a published port on one IPv4 address or interface instead of all addresses",
         unset={},
         example="8080/tcp=127.0.0.1",
+    )
+    domains: Mapping[str, str] = _option(
+        labels.DOMAINS,
+        option_types.DOMAINS,
+        Scope.SERVICE,
+        "Up to 100 domain names at which the proxy serves the service over HTTPS; NAME=TARGET"
+        " redirects to another name",
+        unset={},
+        example="example.com,www.example.com=example.com",
+        feature=_DOMAINS,
+    )
+    domain_port: int | None = _option(
+        "swarmd.domain-port",
+        option_types.integer(1, 65535),
+        Scope.SERVICE,
+        "Port on which the program serves HTTP for its domains. By default, the only TCP target"
+        " port that the service publishes, or else 80",
+        example="8000",
+        requires="domains",
+        feature=_DOMAINS,
+    )
+    domain_certificate: str = _option(
+        labels.DOMAIN_CERTIFICATE,
+        option_types.SECRET,
+        Scope.SERVICE,
+        "Secret with a PEM certificate chain and its key, to use instead of automatic certificates."
+        " The tasks do not receive it",
+        unset="",
+        example="example-tls",
+        requires="domains",
+        feature=_DOMAINS,
+    )
+    domain_ca: DomainCA = _option(
+        "swarmd.domain-ca",
+        option_types.choice(DomainCA),
+        Scope.SERVICE,
+        "Issuer of automatic certificates. With auto, names without a dot or under .localhost,"
+        " .local, .internal, .lan or .home.arpa use the local CA, and all others use ACME",
+        default="auto",
+        example="local",
+        requires="domains",
+        if_invalid=DomainCA.LOCAL,
+        feature=_DOMAINS,
     )
     prefer_local: bool = _option(
         "swarmd.prefer-local",
