@@ -14,6 +14,7 @@ from typing import Final, Protocol
 
 from swarmd import api
 from swarmd.api.networking import endpoints
+from swarmd.api.runtime import secret_env
 from workers.simulation import coverage
 
 GRACE_SECONDS: Final = 10.0
@@ -239,7 +240,7 @@ def _find_missing(container: api.ContainerSpec, files: dict[str, bytes]) -> Iter
     """Yield each secret or config that is missing or has the wrong data."""
     if container.secrets or container.configs:
         coverage.evaluate("given")
-    for secret in container.secrets:
+    for secret in secret_env.file_references(container):
         base_name = secret.secret_name.partition(".")[0]  # all versions have the same data
         if files.get(secret.file.name) != base_name.encode():
             yield f"secret {secret.secret_name}"

@@ -8,7 +8,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import labels
 from swarmd.api.releases.artifact_sources import Source
-from swarmd.api.runtime import images
+from swarmd.api.runtime import images, secret_env
 from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
 
@@ -92,6 +92,11 @@ def _inputs(values: options.ServiceOptions, container: api.ContainerSpec) -> Inp
     files = {reference.file.name: reference.config_id for reference in container.configs}
     files |= {reference.file.name: reference.secret_id for reference in container.secrets}
     files.pop(SECRET_TARGET, None)
+    # A variable from a secret is identified by that secret's ID. Any file may define a name.
+    secrets = {secret for name, secret in values.secret_env if name in names}
+    if names - variables.keys() - dict(values.secret_env).keys():
+        secrets.update(values.secret_env_file)
+    targets |= {secret_env.target(name).name for name in secrets}
     return Inputs(
         tuple((name, variables[name]) for name in sorted(names & variables.keys())),
         tuple((target, files[target]) for target in sorted(targets & files.keys())),

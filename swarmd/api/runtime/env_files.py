@@ -1,7 +1,7 @@
-"""Environment files, in the format of systemd's `EnvironmentFile=`.
+"""Environment files, in the formats of systemd's `EnvironmentFile=` and of Compose's `.env`.
 
-No shell is involved: `$`, `&` and `#` in a value are ordinary characters, and so are quotes after
-the first unquoted character.
+No shell is involved: `$` and `&` in a value are ordinary characters, and so are quotes after the
+first unquoted character. The formats disagree about backslashes and about `#` after a value.
 """
 
 import glob
@@ -13,10 +13,15 @@ from typing import Final
 from swarmd.errors import InvalidArgumentError
 from swarmd.logs import fields, get_logger
 from swarmd.system import trusted_paths
+from swarmd.text import NotTextError
+from swarmd.text import decode as decode_text
 
 log = get_logger(__name__)
 
 MAX_FILE_BYTES: Final = 1 << 20
+MAX_VARIABLE_BYTES: Final = (128 << 10) - 1
+"""The limit of Linux for one `NAME=value` string."""
+DOTENV_NAME: Final = r"[A-Za-z_][A-Za-z0-9_.-]*"
 
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _QUOTED: Final = r"""(?:'(?P<single>[^']*)'?|"(?P<double>(?:[^"\\]|\\.?)*)"?)[ \t]*"""
@@ -32,6 +37,19 @@ _LINE: Final = re.compile(
 _BARE_ESCAPE: Final = re.compile(r"\\(?:\n|\Z|(.))")
 _QUOTED_ESCAPE: Final = re.compile(r'\\(?:\n|\Z|(["\\`$]))')
 _NOT_TEXT: Final = re.compile("[\udc80-\udcff]")
+_DOTENV_LINE: Final = re.compile(
+    rf"""
+    [ \t]*+
+    (?: (?:export[ \t]++)? (?P<name>{DOTENV_NAME}) [ \t]*+ =
+        (?: [ \t]*+ (?: '(?P<single>[^']*+)' | "(?P<double>(?:[^"\\]|\\.)*+)" )
+          | (?![ \t]*+['"]) (?P<bare>(?:[^ \t\n]|[ \t]++[^ \t\n\#])*+) )
+    )?
+    [ \t]*+ (?:\#[^\n]*+)? (?:\n|\Z)
+    """,
+    re.DOTALL | re.VERBOSE,
+)
+_DOTENV_ESCAPE: Final = re.compile(r'\\([nrt"\\$])')
+_CONTROL_CHARACTERS: Final = {"n": "\n", "r": "\r", "t": "\t"}
 
 
 def parse(data: bytes, path: str = "environment file") -> dict[str, str]:
@@ -62,6 +80,49 @@ def parse(data: bytes, path: str = "environment file") -> dict[str, str]:
             extra=fields(file=path, first_line=first_line, count=len(skipped)),
         )
     return variables
+
+
+def parse_dotenv(data: bytes, source: str) -> dict[str, str]:
+    """Return the variables of a `.env` file, or raise InvalidArgumentError for an invalid line.
+
+    Errors quote nothing, because even an apparent name may be part of a multi-line password.
+    """
+    text = re.sub("\r\n?", "\n", decode(data, source))
+    variables, position, number = {}, 0, 1
+    while position < len(text):
+        if (line := _DOTENV_LINE.match(text, position)) is None:
+            raise InvalidArgumentError(
+                f"{source}, line {number}: expected NAME=value or a comment; enclose a value that"
+                " spans lines or starts with a quote in matching quotes"
+            )
+        if name := line["name"]:
+            value = line["single"] or (line["bare"] or "").lstrip(" \t")
+            if line["double"]:
+                value = _DOTENV_ESCAPE.sub(_unescape, line["double"])
+            check_size(name, value, f"{source}, line {number}")
+            variables[name] = value
+        position, number = line.end(), number + line[0].count("\n")
+    return variables
+
+
+def decode(data: bytes, source: str) -> str:
+    """Return text that variables can hold, or raise InvalidArgumentError."""
+    try:
+        return decode_text(data)
+    except NotTextError as error:
+        raise InvalidArgumentError(
+            f"{source}, line {error.line}: a variable cannot contain a NUL byte or invalid UTF-8;"
+            " save text as UTF-8, and encode binary data with base64"
+        ) from None  # The cause contains the data.
+
+
+def check_size(name: str, value: str, source: str) -> None:
+    """Raise InvalidArgumentError if a program cannot be started with this variable."""
+    if len(f"{name}={value}".encode()) > MAX_VARIABLE_BYTES:
+        raise InvalidArgumentError(
+            f"{source}: a variable cannot exceed {MAX_VARIABLE_BYTES} bytes, including its name;"
+            " pass the value as a file"
+        )
 
 
 def load(patterns: Iterable[str]) -> dict[str, str]:
@@ -95,6 +156,10 @@ def _read(path: str) -> bytes:
     if len(data) > MAX_FILE_BYTES:
         raise InvalidArgumentError(f"{path} is larger than {MAX_FILE_BYTES} bytes")
     return data
+
+
+def _unescape(escape: re.Match[str]) -> str:
+    return _CONTROL_CHARACTERS.get(escape[1], escape[1])
 
 
 def _unquote(part: re.Match[str]) -> str:

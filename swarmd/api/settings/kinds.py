@@ -63,6 +63,7 @@ SINCE: Final[dict[str, str]] = {
     "service.health": "0.5.0",
     "service.socket": "0.5.0",
     "service.domains": "0.5.0",
+    "service.secret-env": "0.5.0",
     "service.private-network": "0.5.0",
     "service.artifact-writable": "0.5.0",
     "grant.limits": "0.5.0",

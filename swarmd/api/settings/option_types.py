@@ -10,13 +10,14 @@ from swarmd.api import sizes, times
 from swarmd.api.jobs import calendars
 from swarmd.api.networking import domain_names, listening, sockets
 from swarmd.api.releases import artifact_sources
-from swarmd.api.runtime import signals
+from swarmd.api.runtime import env_files, signals
 
 _T_co = TypeVar("_T_co", covariant=True)
 _Choice = TypeVar("_Choice", bound=StrEnum)
 _TRUE: Final = ("true", "t", "yes", "on", "1")
 _FALSE: Final = ("false", "f", "no", "off", "0")
 _DAY_SECONDS: Final = 24 * 3600
+_SECRET_NAME: Final = r"[A-Za-z0-9_.-]{1,255}"  # noqa: S105 - a pattern
 
 
 class Condition(StrEnum):
@@ -76,6 +77,8 @@ class OptionType(Generic[_T_co]):
     switch: tuple[str, str] | None = None
     """For a Boolean, the label values written by `--no-FLAG` and by `--FLAG`."""
     is_octal: bool = False
+    is_mapping: bool = False
+    """Whether the items are `KEY=VALUE`, so that a Compose file can have them as a mapping."""
 
 
 def integer(minimum: int, maximum: int) -> OptionType[int]:
@@ -182,6 +185,18 @@ def _names(text: str) -> frozenset[str]:
     return names
 
 
+def _secret_names(text: str) -> tuple[str, ...]:
+    if not all(re.fullmatch(_SECRET_NAME, name) for name in _items(text)):
+        raise ValueError("must be a list of names of secrets")
+    return _items(text)
+
+
+def _secret_variables(text: str) -> tuple[tuple[str, str], ...]:
+    if not all(re.fullmatch(f"{env_files.DOTENV_NAME}={_SECRET_NAME}", i) for i in _items(text)):
+        raise ValueError("must map variables to the names of secrets, such as DATABASE_URL=db")
+    return tuple(sorted(dict(item.partition("=")[::2] for item in _items(text)).items()))
+
+
 def _exit_codes(text: str) -> frozenset[int]:
     try:
         return frozenset(map(integer(0, 255).parse, _items(text)))
@@ -267,6 +282,10 @@ ON_OFF: Final = OptionType("on|off", _boolean, switch=("off", "on"))
 AUTO: Final = OptionType("auto", _auto, switch=("", "auto"))
 COMMAND: Final = OptionType("COMMAND", str)
 SECRET: Final = OptionType("SECRET", str)
+SECRETS: Final = OptionType("SECRET", _secret_names, is_list=True)
+SECRET_VARIABLES: Final = OptionType(
+    "VARIABLE=SECRET", _secret_variables, is_list=True, is_mapping=True
+)
 ARTIFACT: Final = OptionType("URL|PATH", artifact_sources.parse)
 DURATION: Final = OptionType("DURATION", _duration)
 LEASE: Final = interval(5)

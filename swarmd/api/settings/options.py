@@ -46,7 +46,8 @@ _DOMAINS: Final = "service.domains"
 _MAX_QUOTED_CHARS: Final = 200
 # The agent applies these to containers as well as host processes.
 _MONITORING: Final = ("restart_memory", "health_http", "health_tcp", "health_host", "health_action")
-_FIXED_AT_START: Final = (*_MONITORING, "docker_socket", "node_loss", "node_loss_lease")
+_ANY_ENGINE: Final = (*_MONITORING, "secret_env", "secret_env_file")
+_FIXED_AT_START: Final = (*_ANY_ENGINE, "docker_socket", "node_loss", "node_loss_lease")
 
 
 class Scope(Enum):
@@ -149,6 +150,26 @@ class ServiceOptions:
         example="db",
         rejects_task=True,
         feature="data",
+    )
+    secret_env: tuple[tuple[str, str], ...] = _option(
+        "swarmd.secret-env",
+        option_types.SECRET_VARIABLES,
+        Scope.SERVICE,
+        "Set a variable to the value of a secret",
+        unset=(),
+        example="DATABASE_URL=db",
+        rejects_task=True,
+        feature="service.secret-env",
+    )
+    secret_env_file: tuple[str, ...] = _option(
+        "swarmd.secret-env-file",
+        option_types.SECRETS,
+        Scope.SERVICE,
+        "Load variables from a secret in .env format",
+        unset=(),
+        example="app",
+        rejects_task=True,
+        feature="service.secret-env",
     )
     auto_rebalance: bool = _option(
         "swarmd.auto-rebalance",
@@ -1057,7 +1078,7 @@ def node_requirements(task: api.Task) -> list[Option]:
     """Return the options of a task that the agent of an older release would ignore."""
     values = of_task(task)
     required = [OPTIONS["node_loss"]] if values.node_loss is NodeLoss.AT_MOST_ONE else []
-    required += [option for option in values.used if option.name in _MONITORING]
+    required += [option for option in values.used if option.name in _ANY_ENGINE]
     container = task.spec.container
     used = with_features(values, container) if images.is_host(container.image) else []
     return required + [
@@ -1075,7 +1096,7 @@ def task_settings(spec: api.ServiceSpec) -> dict[str, object]:
     values, settings = of_service(spec), _engine_settings(spec)
     if values.node_loss is NodeLoss.AT_MOST_ONE:
         settings["node_loss_lease"] = values.node_loss_lease
-    for name in _MONITORING:
+    for name in _ANY_ENGINE:
         if (value := getattr(values, name)) != DEFAULTS[name]:
             settings[name] = value
     return settings

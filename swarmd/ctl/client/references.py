@@ -7,7 +7,8 @@ import click
 
 from swarmd import api, registry_login
 from swarmd.api.releases.payload_versions import is_version_name
-from swarmd.api.runtime import images
+from swarmd.api.runtime import images, secret_env
+from swarmd.api.settings import options
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import resolve
@@ -33,13 +34,30 @@ async def add_references(
         _reference_field(spec, kind).add(file=file, **ids)
 
 
+async def match_secret_variables(control: Control, spec: api.ServiceSpec) -> None:
+    """Add and remove references to match the secret variables. The others keep their versions."""
+    container, names = spec.task.container, secret_env.names(options.of_service(spec))
+    existing = secret_env.references(container)
+    for name in existing.keys() - names:
+        container.secrets.remove(existing[name])
+    for name in (name for name in names if name not in existing):
+        latest = await secret_versions.resolve_latest(control, "secret", name)
+        container.secrets.add(
+            secret_id=latest.id,
+            secret_name=latest.spec.annotations.name,
+            file=secret_env.target(name),
+        )
+
+
 def remove_references(spec: api.ServiceSpec, kind: str, lists: Iterable[Iterable[str]]) -> None:
-    """Remove references to secrets or configs by name, ID or ID prefix."""
+    """Remove the files of secrets or configs by name, ID or ID prefix."""
     references = _reference_field(spec, kind)
     for text in flatten(lists):
         removed = _matching_ids(references, kind, text.partition(":")[0].strip())
         kept = [
-            reference for reference in references if getattr(reference, f"{kind}_id") not in removed
+            reference
+            for reference in references
+            if getattr(reference, f"{kind}_id") not in removed or secret_env.is_variable(reference)
         ]
         del references[:]
         references.extend(kept)

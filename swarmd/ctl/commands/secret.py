@@ -78,7 +78,10 @@ def _build_group(kind: str) -> click.Group:  # noqa: C901 - defines four command
         if source and file:
             raise click.UsageError("--file conflicts with the FILE argument")
         if driver and (source or file):
-            raise click.UsageError("--driver conflicts with a file: the driver supplies the data")
+            raise click.UsageError(
+                "--driver conflicts with a file: the driver supplies the data. Only Docker's"
+                " managers support drivers, so omit --driver"
+            )
         data = b"" if driver else read_data(kind, source or file or sys.stdin.buffer)
         await secret_versions.check_no_later_version(control, kind, name)
         spec = getattr(api, f"{type_name}Spec")(data=data)
@@ -161,7 +164,9 @@ def _driver_option(kind: str) -> Callable[[Any], Any]:
         if kind == "config":
             return command
         return click.option(
-            "-d", "--driver", help="External driver that provides the secret's value"
+            "-d",
+            "--driver",
+            help="External driver that provides the value (not supported by swarmd's managers)",
         )(command)
 
     return add

@@ -11,8 +11,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, Protocol
 
-from swarmd.ctl.compose import env_file
+from swarmd.api.runtime import env_files
 from swarmd.ctl.compose.errors import ComposeError
+from swarmd.errors import InvalidArgumentError
 
 _UNSET_VARIABLE: Final = re.compile(r"(\w+) (?:is not|must be) set", re.ASCII)
 
@@ -31,11 +32,11 @@ def dotenv_hint(context: Directory, names: Iterable[str]) -> str:
     """Return a hint if .env defines any of the variables, or an empty string otherwise."""
     path = context.path(".env")
     try:
-        variables = env_file.parse(str(path), context.read(path), {})
-    except (OSError, ComposeError):
+        variables = env_files.parse_dotenv(context.read(path), str(path))
+    except (OSError, InvalidArgumentError):
         return ""
     defined = ", ".join(name for name in names if name in variables)
-    advice = f"load it with `set -a; . {shlex.quote(str(path))}; set +a`"
+    advice = f"load it with `--env-file {shlex.quote(str(path))}`"
     return f".env defines {defined}, but is not read for stacks: {advice}" if defined else ""
 
 

@@ -8,6 +8,8 @@ target of a mount, a later entry replaces the matching earlier one.
 from collections.abc import Callable
 from typing import Any, Final
 
+from swarmd.ctl.compose import service_options
+
 _REPLACED_LISTS: Final = frozenset({"command", "entrypoint", "test", "aliases"})
 _IDENTITIES: Final[dict[str, Callable[[dict[str, Any]], Any]]] = {
     "ports": lambda port: (port.get("published") or (port["target"],), port.get("protocol", "tcp")),
@@ -25,6 +27,8 @@ def merge(base: Any, override: Any, key: str = "") -> Any:
         merged = {
             name: merge(base[name], override[name], name) for name in base if name in override
         }
+        if key == service_options.KEY:
+            merged |= service_options.merge_mappings(base, override)
         return {**base, **override, **merged}
     if not (isinstance(base, list) and isinstance(override, list)) or key in _REPLACED_LISTS:
         return override

@@ -1,5 +1,6 @@
 """Build the specs of a stack's networks, secrets and configs."""
 
+import re
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -7,7 +8,8 @@ from swarmd import api
 from swarmd.api.labels import STACK
 from swarmd.api.networks import CARRIER, NODES
 from swarmd.api.runtime import images
-from swarmd.ctl.compose.errors import ComposeError
+from swarmd.api.runtime.env_files import DOTENV_NAME
+from swarmd.ctl.compose.errors import ComposeError, KeyPath
 from swarmd.ctl.compose.project import LoadContext, Project
 
 IMAGE_LABEL: Final = "com.docker.stack.image"
@@ -15,6 +17,12 @@ LOCAL_NETWORKS: Final = frozenset({"host", "bridge", "none"})
 """Networks that are local to each node."""
 PREDEFINED: Final = LOCAL_NETWORKS | {"default"}
 """Network names that Docker Engine reserves."""
+_SOURCES: Final = {
+    "driver": "a driver",
+    "content": "content",
+    "file": "a file",
+    "environment": "an environment variable",
+}
 Section = Mapping[str, dict[str, Any]]
 
 
@@ -47,19 +55,29 @@ def _build_payload(kind: str, stack: str, name: str, section: Section, context: 
     spec.annotations.labels.update(stack_labels(stack, definition.get("labels")))
     if "template_driver" in definition:
         spec.templating.name = definition["template_driver"]
+    sources = [noun for key, noun in _SOURCES.items() if key in definition]
+    if len(sources) > 1:
+        raise ComposeError(f"cannot have both {sources[0]} and {sources[1]}", key_path)
+    if not sources:
+        raise ComposeError("needs a file, an environment variable, or external: true", key_path)
     if "driver" in definition:
-        if "file" in definition:
-            raise ComposeError("cannot have both a driver and a file", key_path)
         _set_driver(spec.driver, definition)
-    elif "content" in definition and "file" in definition:
-        raise ComposeError("cannot have both content and a file", key_path)
     elif "content" in definition:
         spec.data = definition["content"].encode()
-    elif "file" not in definition:
-        raise ComposeError("needs a file, or external: true", key_path)
+    elif "environment" in definition:
+        spec.data = _read_variable(definition["environment"], context, (*key_path, "environment"))
     else:
         spec.data = context.read_referenced_file(definition["file"], (*key_path, "file"))
     return spec
+
+
+def _read_variable(name: str, context: LoadContext, key_path: KeyPath) -> bytes:
+    if not re.fullmatch(DOTENV_NAME, name):  # With `${NAME}`, this is the value.
+        raise ComposeError("must be the name of a variable, without $", key_path)
+    if not (value := context.environment.get(name)):
+        state = "is not set" if value is None else "is empty"
+        raise ComposeError(f"the variable {name} {state}: export it, or use --env-file", key_path)
+    return value.encode(errors="surrogateescape")
 
 
 def _set_driver(driver: api.Driver, definition: Mapping[str, Any]) -> None:

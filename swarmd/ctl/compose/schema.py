@@ -302,6 +302,7 @@ _CONFIG: Final = Fields(
         "name": Text(),
         "external": _EXTERNAL,
         "file": Text(),
+        "environment": Text(),
         "labels": Pairs(),
         "template_driver": Text(),
     }

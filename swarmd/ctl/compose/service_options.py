@@ -30,6 +30,8 @@ class OptionValue:
             return kind.switch[value]
         if kind.is_octal and isinstance(value, Octal):
             return f"{value:03o}"
+        if kind.is_mapping and isinstance(value, dict):
+            value = [f"{k}={format_scalar(v, (*key_path, k)) or ''}" for k, v in value.items()]
         items = value if kind.is_list and isinstance(value, list) else [value]
         return ",".join(format_scalar(item, key_path) or "" for item in items)
 
@@ -52,6 +54,15 @@ class Labels(Pairs):
 SCHEMA: Final = Fields(
     {name: OptionValue(option) for name, option in options.OPTIONS.items()}, nullable=True
 )
+
+
+def merge_mappings(base: Mapping[str, str], override: Mapping[str, str]) -> dict[str, str]:
+    """Join the mappings that two files set. A later key applies, and an empty value clears all."""
+    return {
+        name: f"{base[name]},{text}"
+        for name, text in override.items()
+        if options.OPTIONS[name].type.is_mapping and text and base.get(name)
+    }
 
 
 def apply(spec: api.ServiceSpec, service: Mapping[str, Any], key_path: KeyPath) -> None:

@@ -13,8 +13,9 @@ from swarmd.api import times
 from swarmd.api.networking import listening, routing_mesh
 from swarmd.api.networks import NODES, has_ingress_port
 from swarmd.api.releases.artifact_sources import is_inner_directory, normalize_inner_directory
-from swarmd.api.runtime import images, security_options
+from swarmd.api.runtime import images, secret_env, security_options
 from swarmd.api.scheduling import constraints, resources
+from swarmd.api.settings import options
 from swarmd.ctl.compose import artifacts, service_options
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.mounts import absolute_path, build_mounts
@@ -87,6 +88,7 @@ def service_spec(
     _set_update_configs(spec, deploy)
     service_options.apply(spec, service, key_path)
     artifacts.resolve(spec, _full_names("secret", stack, project), context, key_path)
+    _add_secret_variables(spec, _full_names("secret", stack, project), key_path)
     had_mesh = NODES in context.network_drivers and has_ingress_port(
         context.deployed.get(name, api.ServiceSpec())
     )
@@ -260,6 +262,26 @@ def _add_references(
     references = getattr(container, f"{kind}s")
     for name, file in sorted(files, key=lambda pair: pair[0]):
         references.add(**{f"{kind}_name": name}, file=file)
+
+
+def _add_secret_variables(
+    spec: api.ServiceSpec, names: Mapping[str, str], key_path: KeyPath
+) -> None:
+    """Replace the keys of secrets in the options with full names, and add their references."""
+    values = options.of_service(spec)
+
+    def look_up(option: str, key: str) -> str:
+        return _look_up_name("secret", key, names, (*key_path, service_options.KEY, option))
+
+    pairs = values.secret_env
+    for option, items in {
+        "secret_env": [f"{variable}={look_up('secret_env', key)}" for variable, key in pairs],
+        "secret_env_file": [look_up("secret_env_file", key) for key in values.secret_env_file],
+    }.items():
+        options.set_option(spec, options.OPTIONS[option], ",".join(items))
+    for name in secret_env.names(options.of_service(spec)):
+        if name not in secret_env.references(spec.task.container):
+            spec.task.container.secrets.add(secret_name=name, file=secret_env.target(name))
 
 
 def _look_up_name(kind: str, name: str, names: Mapping[str, str], key_path: KeyPath) -> str:

@@ -8,7 +8,7 @@ from swarmd import api
 from swarmd.api import labels
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.networking import routing_mesh
-from swarmd.api.runtime import images
+from swarmd.api.runtime import images, secret_env
 from swarmd.api.scheduling.placement_keys import find_mistakes
 from swarmd.api.settings import options, service_warnings
 from swarmd.ctl.compose import ignored
@@ -25,6 +25,7 @@ from swarmd.ctl.compose.objects import (
 )
 from swarmd.ctl.compose.project import LoadContext, Project
 from swarmd.ctl.compose.services import NAME, NAME_RULE, service_spec, working_dir
+from swarmd.errors import InvalidArgumentError
 
 _KINDS: Final = ("network", "secret", "config")
 
@@ -83,6 +84,9 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
             in_stack = {f"{name}_{other}": condition for other, condition in conditions.items()}
             merged = {**in_stack, **options.of_service(spec).depends_on}
             spec.annotations.labels[labels.DEPENDS_ON] = dependencies.to_label(merged)
+    secrets = payload_specs("secret", name, project, context)
+    for key in graph.order:
+        _check_secret_variables(services[f"{name}_{key}"], secrets, ("services", key))
     return Stack(
         name=name,
         services={
@@ -90,7 +94,7 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
             for service_name in (f"{name}_{key}" for key in graph.order)
         },
         networks=network_specs(name, project, context),
-        secrets=payload_specs("secret", name, project, context),
+        secrets=secrets,
         configs=payload_specs("config", name, project, context),
         external={kind: external_names(kind, name, project, context) for kind in _KINDS},
         restarted_with={
@@ -110,6 +114,16 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
             ),
         ),
     )
+
+
+def _check_secret_variables(
+    spec: api.ServiceSpec, secrets: dict[str, api.SecretSpec], key_path: KeyPath
+) -> None:
+    """Refuse an invalid value before it is stored. The manager checks external secrets."""
+    try:
+        secret_env.check_spec(spec, lambda item: secrets.get(item.secret_name, api.SecretSpec()))
+    except InvalidArgumentError as error:
+        raise ComposeError(str(error), key_path) from error
 
 
 def _service_warnings(

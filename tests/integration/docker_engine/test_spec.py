@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
+from swarmd.api.runtime import secret_env
 from swarmd.api.scheduling import resources
 from tests.support import builders
 from tests.support.docker_engine import (
@@ -278,6 +279,20 @@ async def test_secrets_and_configs_are_files_with_mode_and_owner(engine: DockerE
     *output, mounted = output.splitlines()
     assert ["hush", "x=1", "400 1234 1235", "444 0 0"] == output
     assert mounted.startswith("tmpfs on /run/secrets/key type tmpfs (ro")
+
+
+async def test_secret_variable_overrides_the_spec_and_is_not_a_file(engine: DockerEngine) -> None:
+    secret = builders.secret("key", data=b"hush {{\n")
+    output = await engine.run_task(
+        "sh",
+        "-c",
+        "env | grep ^A=; test ! -e /run/secrets",
+        env=["A=spec"],
+        task={"service_annotations": {"name": "web", "labels": {"swarmd.secret-env": "A=key"}}},
+        dependencies=make_dependencies([secret]),
+        secrets=[api.SecretReference(secret_id=secret.id, file=secret_env.target("key"))],
+    )
+    assert "A=hush {{\n" == output
 
 
 async def test_config_template_is_expanded(engine: DockerEngine) -> None:

@@ -1,6 +1,7 @@
-"""Environment files are read by systemd's rules."""
+"""Environment files are read by systemd's rules, or by those of `.env`."""
 
 import os
+import random
 from pathlib import Path
 
 import pytest
@@ -118,3 +119,50 @@ def test_missing_directories_are_not_created(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError) as caught:
         env_files.load([f"{tmp_path}/none/app.env"])
     assert (f"{tmp_path}/none/app.env", []) == (caught.value.filename, list(tmp_path.iterdir()))
+
+
+@pytest.mark.parametrize(
+    ("data", "value"),
+    [
+        (b"\xef\xbb\xbf  export A = b c  # comment\r\n", "b c"),
+        (b"A=#a#b\\n$B'", "#a#b\\n$B'"),
+        (b"A= # comment", ""),
+        (b"A=1\n\n# A=3\nA='x\r\n\\n\"'#", 'x\n\\n"'),
+        (b'A="\\n\\\\n\\"\\$\\d # \'"', "\n\\n\"$\\d # '"),
+        ("A=é\r\n".encode("utf-16"), "é"),
+    ],
+)
+def test_dotenv_value(data, value):
+    assert {"A": value} == env_files.parse_dotenv(data, "app")
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *(b"hush", b"hush: 1", b"1hush=1", b"A='hush", b'A="hush\\"', b'A="a" hush'),
+        *(b"A=hush\0", b"A=hush\xff"),
+        pytest.param(b"A=hush" + b"x" * (env_files.MAX_VARIABLE_BYTES - 5), id="large"),
+    ],
+)
+def test_dotenv_error_names_only_the_line(line):
+    with pytest.raises(InvalidArgumentError, match=r"^app, line 3: ") as caught:
+        env_files.parse_dotenv(b"B='1\r\n2'\r\n" + line + b"\nC=1", "app")
+    assert "hush" not in str(caught.value)
+
+
+def test_dotenv_returns_generated_values():
+    rng = random.Random(1)
+    escapes = str.maketrans({"\\": "\\\\", '"': '\\"', "\r": "\\r"})
+    for _ in range(2000):
+        variables, text = {}, ""
+        for name in rng.sample(["A", "export", "b.c", "_1"], 3):
+            value = variables[name] = "".join(rng.choices("an é\t\n\r#=$'\"\\", k=rng.randrange(6)))
+            forms = [f'"{value.translate(escapes)}"']
+            if not {"'", "\r"} & set(value):
+                forms.append(f"'{value}'")
+            if not set(" \t\r\n") & set(value) and not value.startswith(("'", '"')):
+                forms.append(value)
+            text += rng.choice(["", "\n", "# it's\n"]) + rng.choice(["", " ", "export "])
+            text += f"{name}={rng.choice(forms)}" + rng.choice(["\n", " \n", ' # "\n'])
+        data = text.replace("\n", rng.choice(["\n", "\r\n"])).encode()
+        assert variables == env_files.parse_dotenv(data, "app"), data

@@ -67,10 +67,9 @@ class Cluster(Scenario):
         if self.option.name in ("depends_on", "data_from"):
             db = {"annotations": {"name": "db"}, "replicated": {"replicas": 1}}
             await self.create(api.ServiceSpec(**db, task=HOST_TASK))
-        elif self.option.name in ("artifact_secret", "artifact_setup_secrets"):
-            spec = api.SecretSpec(
-                annotations={"name": samples.SECRET}, data=samples.SECRET.encode()
-            )
+        elif self.option.name in ("artifact_secret", "artifact_setup_secrets", *samples.VARIABLES):
+            data = b"TOKEN=1" if self.option.name in samples.VARIABLES else samples.SECRET.encode()
+            spec = api.SecretSpec(annotations={"name": samples.SECRET}, data=data)
             secret = api.Secret(id=samples.SECRET, spec=spec)
             await self.faults.manager.store.update(lambda tx: tx.secrets.create(secret))
 

@@ -1,6 +1,7 @@
 """A value for each option in the option table, and a service on which it takes effect."""
 
 from swarmd import api
+from swarmd.api.runtime import secret_env
 from swarmd.api.settings import options
 from swarmd.api.settings.options import OPTIONS, Scope
 from workers.simulation.fakes.supervisord import UID
@@ -11,10 +12,12 @@ _VALUES = {
     "artifact_setup_env": "RELEASE",
     "depends_on": "db=healthy",
     "schedule": "@every 10s",
+    "secret_env": "TOKEN=app",
     "socket_owner": f":{UID}",  # A simulated node is not root.
 }
 _NEEDS_CONTAINER = {"docker_socket", "listen"}
 REPLICAS = 3
+VARIABLES = ("secret_env", "secret_env_file")
 SECRET = OPTIONS["artifact_secret"].example
 
 
@@ -27,6 +30,9 @@ def set_option(spec, option):
     targets = {"artifact_secret": option.label, "artifact_setup_secrets": option.example}
     if option.name in targets:
         file = {"name": targets[option.name]}
+        spec.task.container.secrets.add(secret_id=SECRET, secret_name=SECRET, file=file)
+    if option.name in VARIABLES:
+        file = secret_env.target("app")
         spec.task.container.secrets.add(secret_id=SECRET, secret_name=SECRET, file=file)
 
 

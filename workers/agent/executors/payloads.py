@@ -9,6 +9,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import templates
+from swarmd.api.runtime import secret_env
+from swarmd.api.settings import options
+from swarmd.errors import InvalidArgumentError
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import RejectedError
 
@@ -26,6 +29,7 @@ class Payloads:
         dependencies: Dependencies,
     ) -> None:
         self._spec = spec
+        self._options = options.of_task(task)
         self._secrets = dependencies.secrets
         self._configs = dependencies.configs
         self._context = templates.context(task, node)
@@ -43,6 +47,15 @@ class Payloads:
             raise RejectedError(f"configs: {config_id} is not assigned to this node")
         spec = self._configs[config_id].spec
         return self._render(f"configs: {spec.annotations.name}", spec)
+
+    def variables(self) -> dict[str, str]:
+        """Return the variables that come from secrets, or raise RejectedError."""
+        try:
+            return secret_env.resolve(
+                self._options, self._spec, lambda reference: self.secret(reference.secret_id)
+            )
+        except InvalidArgumentError as error:
+            raise RejectedError(str(error)) from error
 
     def _render(self, label: str, spec: api.SecretSpec | api.ConfigSpec) -> bytes:
         if not spec.HasField("templating"):

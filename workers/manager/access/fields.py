@@ -181,6 +181,7 @@ OPTIONS: Final[Mapping[str, Rule]] = {
     **_allowed("sandbox hidden_path private_tmp private_devices private_network"),
     # The directory is named after the service, and the secret must also be one of the service's.
     **_allowed("data_directory shared_data artifact_secret"),
+    **_allowed("secret_env secret_env_file"),  # they select among the service's own references
     "artifact_writable": allow,  # the paths are relative, and stay inside the task's release
     # These commands run in the task's sandbox. Sandboxes share a build only within a stack.
     **_allowed("reload_command stop_command"),

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Sized
 from swarmd import api
 from swarmd.api.networks import is_ingress
 from swarmd.api.releases import canaries
+from swarmd.api.runtime import secret_env
 from swarmd.errors import InvalidArgumentError
 from swarmd.store import ReadTable, ReadTx, by
 
@@ -13,6 +14,11 @@ def check_secrets_exist(tx: ReadTx, container: api.ContainerSpec) -> None:
     """Check the ID and name of each referenced secret, and report all missing ones together."""
     references = ((r.secret_id, r.secret_name) for r in container.secrets)
     _check_exist("secret", tx.secrets, references)
+
+
+def check_secret_variables(tx: ReadTx, spec: api.ServiceSpec) -> None:
+    """Check the contents of the secrets that provide variables."""
+    secret_env.check_spec(spec, lambda item: (tx.secrets.get(item.secret_id) or api.Secret()).spec)
 
 
 def check_configs_exist(tx: ReadTx, container: api.ContainerSpec) -> None:

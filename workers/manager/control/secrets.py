@@ -2,6 +2,7 @@
 
 from swarmd import api, ids
 from swarmd.api.releases import payload_versions
+from swarmd.api.releases.payloads import DRIVER_ERROR
 from swarmd.errors import (
     AlreadyExistsError,
     InvalidArgumentError,
@@ -114,6 +115,5 @@ def _check_spec(spec: api.SecretSpec) -> None:
     if spec.HasField("driver"):
         if not spec.driver.name:
             raise InvalidArgumentError("secret driver must have a name")
-        # Secret drivers are not supported. This is SwarmKit's error, with status UNKNOWN.
-        raise SwarmError("plugin getter is nil")
+        raise SwarmError(DRIVER_ERROR)  # with status UNKNOWN, as in SwarmKit
     payloads.check_size("secret", spec.data)

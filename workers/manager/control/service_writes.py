@@ -102,6 +102,7 @@ def create(tx: WriteTx, service: api.Service) -> api.Service:
     socket_checks.check_conflicts(tx, service.spec)
     _check_ingress(tx, service.spec)
     references.check_secrets_exist(tx, service.spec.task.container)
+    references.check_secret_variables(tx, service.spec)
     references.check_configs_exist(tx, service.spec.task.container)
     _check_managers(tx, service)
     check_node_loss(tx, service, None)
@@ -330,6 +331,7 @@ def _check_change(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> No
         # The deprecated ServiceSpec.networks field may only change during a migration.
         raise UnimplementedError("networks must be migrated to TaskSpec before being changed")
     references.check_secrets_exist(tx, spec.task.container)
+    references.check_secret_variables(tx, spec)
     references.check_configs_exist(tx, spec.task.container)
     if spec.WhichOneof("mode") != old.WhichOneof("mode"):
         raise UnimplementedError("service mode change is not allowed")

@@ -7,6 +7,7 @@ from swarmd.api import tasks
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import reloads
 from swarmd.api.releases import artifacts
+from swarmd.api.runtime import secret_env
 from swarmd.api.settings import options
 from swarmd.store import WriteTx
 from workers.manager.orchestrators import new_task
@@ -23,8 +24,8 @@ def reload(tx: WriteTx, service: api.Service, task: api.Task, now: float) -> api
     node = tx.nodes.get(task.node_id)
     if not _is_stable(task, now) or node is None or not options.is_supported(_OPTION, node):
         return None
-    desired = service.spec.task.container
-    if _targets(desired) != _targets(task.spec.container):
+    current, desired = task.spec.container, service.spec.task.container
+    if _targets(desired) != _targets(current) or _may_change_variables(tx, current, desired):
         return None
     # A client can reset force_update, so that alone does not show whether the options differ.
     started_with = api.ServiceSpec(
@@ -53,6 +54,15 @@ def _is_stable(task: api.Task, now: float) -> bool:
         return False
     is_restart = TaskLabel.RESTART_ATTEMPT.is_set(task)
     return not is_restart or now - tasks.start_time(task) >= _STABLE_SECONDS
+
+
+def _may_change_variables(tx: WriteTx, old: api.ContainerSpec, new: api.ContainerSpec) -> bool:
+    """Return whether a secret variable has a new version, or can include another file."""
+    references = secret_env.references(new)
+    secrets = (tx.secrets.get(reference.secret_id) for reference in references.values())
+    return references != secret_env.references(old) or any(
+        secret is None or secret.spec.HasField("templating") for secret in secrets
+    )
 
 
 def _targets(container: api.ContainerSpec) -> list[tuple[str, bytes]]:

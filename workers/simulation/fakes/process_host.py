@@ -68,6 +68,11 @@ class _Credentials(CredentialStore):
     def replace(self, task_id: str, files: Iterable[Credential]) -> None:
         self._files[task_id] = {file.target: file.data for file in files}
 
+    def read(self, task_id: str, target: str) -> bytes:
+        if target not in self._files.get(task_id, ()):
+            raise FileNotFoundError(target)
+        return self._files[task_id][target]
+
     def discard(self, task_id: str) -> None:
         self._files.pop(task_id, None)
 

@@ -24,6 +24,7 @@ from swarmd.ctl.client.image_digests import is_pinning_disabled, pin_images
 from swarmd.ctl.client.references import (
     add_references,
     change_networks,
+    match_secret_variables,
     remove_references,
     require_registry_auth,
     set_network,
@@ -96,6 +97,7 @@ async def _resolve_references(
     for kind in ("secret", "config"):
         remove_references(spec, kind, flags.get(f"{kind}_rm", ()))
         await add_references(control, spec, kind, flags[f"{kind}_add"])
+    await match_secret_variables(control, spec)
     if flags["publish_add"] or flags["network_add"] or flags.get("network"):
         # The manager also needs the reports, to accept the networks of a host process.
         members = await wait_for_reports(lambda: list_all(control, "node"))

@@ -10,6 +10,7 @@ from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import manual_changes, reloads
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.releases import revisions, spec_diff
+from swarmd.api.runtime import secret_env
 from swarmd.api.settings import options
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.releases import call_releases
@@ -163,6 +164,7 @@ def _only_reloads(old: api.ServiceSpec, new: api.ServiceSpec) -> bool:
     before, after = (api.ServiceSpec(task=spec.task, endpoint=spec.endpoint) for spec in (old, new))
     return (
         reloads.is_configured(new)
+        and secret_env.references(old.task.container) == secret_env.references(new.task.container)
         and options.task_settings(old) == options.task_settings(new)
         and all(
             (change.setting, change.key) in files and change.old is not None

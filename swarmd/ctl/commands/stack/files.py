@@ -14,7 +14,7 @@ from swarmd import api
 from swarmd.api import labels
 from swarmd.api.networks import NODES
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
-from swarmd.api.runtime import host_tasks, images
+from swarmd.api.runtime import env_files, host_tasks, images
 from swarmd.api.settings import cluster_warnings
 from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.ctl.click_extensions import SwarmCommand
@@ -51,6 +51,15 @@ _files_option: Final = click.option(
     shell_complete=complete_files,
     help="Compose file, or - for standard input (repeatable; later files override earlier ones)",
 )
+_env_files_option: Final = click.option(
+    "--env-file",
+    "env_paths",
+    metavar="FILE",
+    multiple=True,
+    shell_complete=complete_files,
+    help="Read variables for the Compose files from a .env file (repeatable; the environment"
+    " overrides them)",
+)
 _COMPOSE_KEYS: Final = {
     "args": "command",
     "capability_add": "cap_add",
@@ -78,6 +87,7 @@ _COMPOSE_KEYS: Final = {
 )
 @click.argument("name", metavar="STACK")
 @_files_option
+@_env_files_option
 @click.option(
     "--prune", is_flag=True, help="Remove services that are no longer in the Compose files"
 )
@@ -113,6 +123,7 @@ async def deploy_command(
     name: str,
     files: tuple[tuple[str, ...], ...],
     *,
+    env_paths: tuple[str, ...],
     prune: bool,
     with_registry_auth: bool,
     resolve_image: str,
@@ -127,9 +138,10 @@ async def deploy_command(
     """
     if dry_run and options.is_json:
         raise click.UsageError("--dry-run has no JSON output: omit --format")
+    context = await asyncio.to_thread(_load_context, flatten(files), env_paths)
     members = await wait_for_reports(lambda: list_all(control, "node"))
     networks = await list_all(control, "network")
-    context = with_cluster_networks(_load_context(flatten(files)), members, networks)
+    context = with_cluster_networks(context, members, networks)
     if not context.attaches_host_processes:
         current = await list_stack_objects(control, "service", name)
         specs = {key.removeprefix(f"{name}_"): service.spec for key, service in current.items()}
@@ -196,12 +208,25 @@ def _read_stack(name: str, files: list[str], context: LoadContext) -> Stack:
     return desired
 
 
-def _load_context(files: list[str]) -> LoadContext:
+def _load_context(files: list[str], env_paths: Sequence[str]) -> LoadContext:
     """Create a context based in the first file's directory, or the current one for stdin."""
     if not files:
         raise click.BadParameter("the file name is empty", param_hint="--compose-file")
     directory = Path.cwd() if files[0] == _STDIN else Path(files[0]).absolute().parent
-    return LoadContext(directory, os.environ, read_file)
+    variables: dict[str, str] = {}
+    for path in env_paths:
+        variables |= _read_env_file(path)
+    return LoadContext(directory, variables | dict(os.environ), read_file)
+
+
+def _read_env_file(path: str) -> dict[str, str]:
+    try:
+        data = read_file(Path(path))
+    except OSError as error:
+        raise SwarmError(f"cannot read --env-file {path}: {error.strerror}") from error
+    if len(data) > MAX_FILE_BYTES:
+        raise InvalidArgumentError(f"--env-file {path} is larger than {MAX_FILE_BYTES} bytes")
+    return env_files.parse_dotenv(data, path)
 
 
 def _read_project(files: list[str], context: LoadContext, *, interpolate: bool = True) -> Project:
@@ -225,12 +250,15 @@ def _read_stdin() -> bytes:
     "swarmctl stack deploy -c - shop",
 )
 @_files_option
+@_env_files_option
 @click.option("--skip-interpolation", is_flag=True, help="Do not substitute environment variables")
-def config(files: tuple[tuple[str, ...], ...], *, skip_interpolation: bool) -> None:
+def config(
+    files: tuple[tuple[str, ...], ...], *, env_paths: tuple[str, ...], skip_interpolation: bool
+) -> None:
     """Print the merged Compose files with variables substituted"""
     names = flatten(files)
-    context = _load_context(names)
     try:
+        context = _load_context(names, env_paths)
         project = _read_project(names, context, interpolate=not skip_interpolation)
     except SwarmError as error:
         raise click.ClickException(str(error)) from error

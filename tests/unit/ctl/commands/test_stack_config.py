@@ -81,3 +81,13 @@ def test_errors_are_reported_on_one_line(path: str):
     assert 1 == result.exit_code
     assert "Error: cannot read /nowhere/compose.yml: No such file or directory\n" == result.stderr
     assert "Error: standard input:1: must be a mapping" in config("-c", "-", stdin="[]").stderr
+
+
+def test_environment_overrides_env_files(path: str, tmp_path: Path, monkeypatch):
+    (tmp_path / "1.env").write_text("X=first")
+    (tmp_path / "2.env").write_text("export X='second'")
+    arguments = ("-c", path, f"--env-file={tmp_path}/1.env", f"--env-file={tmp_path}/2.env")
+    assert "- second\n" in config(*arguments).stdout
+    monkeypatch.setenv("X", "shell")
+    assert "- shell\n" in config(*arguments).stdout
+    assert "cannot read --env-file none" in config("-c", path, "--env-file=none").stderr

@@ -92,18 +92,19 @@ networks:
     ipam: {driver: a, config: [{subnet: 10.0.0.0/8, gateway: 10.0.0.1, ip_range: 10.0.0.0/9}]}
   b: &external {external: {name: other}}
 volumes: {a: *driver, b: *external}
-secrets: {a: *driver, b: *external, c: {file: f, template_driver: golang}}
+secrets: {a: *driver, b: *external, c: {file: f, template_driver: golang}, d: {environment: V}}
 configs:
   a: {name: named, file: f, labels: [a=b], template_driver: golang}
   b: *external
   c: {content: a}
+  d: {environment: V}
 """)
     )
 )
 
 
 def build(document: dict[str, Any]) -> Stack:
-    cluster = replace(make_context({"f": b"A=1"}), network_drivers={"overlay"})
+    cluster = replace(make_context({"f": b"A=1"}, V="1"), network_drivers={"overlay"})
     return build_stack("st", load([("f.yml", json.dumps(document).encode())], cluster), cluster)
 
 
@@ -150,6 +151,7 @@ def test_every_service_option_has_a_key():
     examples["artifact"] = "/srv/app"  # a relative path would be resolved
     web = {"image": "host", "deploy": {"mode": "global-job"}, "x-swarmd": examples}
     secrets = {examples["artifact_secret"]: {"external": True}}
+    secrets |= {"db": {"external": True}, "app": {"external": True}}
     with pytest.raises(ComposeError, match="data_from: db is not a service of this file"):
         stack(json.dumps({"services": {"web": web}, "secrets": secrets}))
     services = {"web": web, "db": {"image": "postgres"}}

@@ -76,7 +76,7 @@ def test_host_network_is_not_attached_to_host_processes():
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("secrets: {a: {}}", "0.yml:2: secrets.a: needs a file, or external: true"),
+        ("secrets: {a: {}}", "0.yml:2: secrets.a: needs a file, an environment variable, or"),
         ("secrets: {a: {file: none}}", "secrets.a.file: cannot read /srv/none: No such file"),
         ("secrets: {a: {driver: d, file: none}}", "cannot have both a driver and a file"),
         ("secrets: {a: {external: {name: b}, name: c}}", "remove external.name"),

@@ -11,6 +11,7 @@ from swarmd.api import labels, networks
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.protos.revisions_pb2 import Revision
+from swarmd.api.runtime import secret_env
 from swarmd.ctl.compose.stack import build_stack
 from swarmd.errors import NotFoundError
 from swarmd.security.identity import UnixAccount
@@ -365,6 +366,18 @@ async def test_download_cannot_send_the_secret_of_another_stack(store):
     for secret_id, error in ((other.id, RefusedError), ("not replicated yet", NotFoundError)):
         with pytest.raises(error, match="secret"):
             specs.check_artifact_source(store.view(), deployer(), "https://example.com/", secret_id)
+
+
+async def test_variables_cannot_come_from_the_secret_of_another_stack(store, refusal):
+    def using(secret: api.Secret) -> str:
+        new = service(secret_env="A=key", secret_env_file="key")
+        new.spec.task.container.secrets.add(secret_id=secret.id, file=secret_env.target("key"))
+        return refusal(new)
+
+    own, other = builders.secret(labels=SHOP), builders.secret(labels=BLOG)
+    await add(store, own, other)
+    assert "" == using(own)
+    assert "secret" in using(other)
 
 
 def test_secret_driver_is_refused(refusal):

@@ -147,7 +147,7 @@ async def test_secret_drivers_are_unsupported(control: ControlServicer, store: S
     assert (INVALID, "secret driver must have a name") == error
     status, message = await call_error(kind.create(driver={"name": "vault"}))
     assert Status.UNKNOWN == status
-    assert "plugin getter is nil" in message
+    assert "secret drivers are not supported: pipe the value" in message
 
 
 async def test_get_and_remove_require_existing_id(kind: Kind) -> None:

@@ -56,6 +56,7 @@ def config(
     *,
     overlays: Sequence[AttachedNetwork] = (),
     sockets: Sequence[Mapping[str, Any]] = (),
+    secret_variables: Mapping[str, str] | None = None,
 ) -> dict[str, Any]:
     """Build the body of a container create request.
 
@@ -70,7 +71,7 @@ def config(
         "Image": full_name(spec.image),
         "Labels": labels(task, spec, owner),
         "Hostname": spec.hostname,
-        "Env": environment(task, spec),
+        "Env": environment(task, spec, secret_variables or {}),
         "WorkingDir": spec.dir,
         "User": spec.user,
         "Tty": spec.tty,
@@ -112,10 +113,12 @@ def labels(task: api.Task, spec: api.ContainerSpec, owner: str) -> dict[str, str
     return {**spec.labels, **task.annotations.labels, **system_labels}
 
 
-def environment(task: api.Task, spec: api.ContainerSpec) -> list[str]:
-    """Return the spec's environment followed by variables for assigned generic resources."""
-    variables = resources.environment(task.assigned_generic_resources, "DOCKER_RESOURCE")
-    return [*spec.env, *(f"{name}={value}" for name, value in variables.items())]
+def environment(task: api.Task, spec: api.ContainerSpec, secrets: Mapping[str, str]) -> list[str]:
+    """Return the spec's environment, then the variables of secrets and of generic resources."""
+    assigned = resources.environment(task.assigned_generic_resources, "DOCKER_RESOURCE")
+    variables = {**secrets, **assigned}
+    kept = [entry for entry in spec.env if entry.partition("=")[0] not in secrets]
+    return [*kept, *(f"{name}={value}" for name, value in variables.items())]
 
 
 def network_name(network: AttachedNetwork) -> str:

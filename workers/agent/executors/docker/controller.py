@@ -418,6 +418,7 @@ class DockerController:
     ) -> dict[str, Any]:
         volumes = self._dependencies.volumes
         overlays = self._dependencies.networks
+        payloads = Payloads(self._task, spec, self._context.node(), self._dependencies)
         return container.config(
             self._task,
             spec,
@@ -426,6 +427,7 @@ class DockerController:
             files,
             overlays=overlays,
             sockets=sockets,
+            secret_variables=payloads.variables(),
         )
 
     async def _write_files(self, spec: api.ContainerSpec) -> list[dict[str, object]]:

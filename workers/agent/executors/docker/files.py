@@ -14,6 +14,7 @@ from pathlib import Path, PurePosixPath
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.api.runtime import secret_env
 from swarmd.system.memory_directory import MemoryDirectory, NoTmpfsError
 from swarmd.system.trees import remove_tree
 from workers.agent.executors.docker import mounts
@@ -124,7 +125,7 @@ class _FileSpec:
 
 
 def _secrets(spec: api.ContainerSpec, payloads: Payloads) -> Iterable[_FileSpec]:
-    for reference in spec.secrets:
+    for reference in secret_env.file_references(spec):
         label = f"secrets: {reference.secret_name}"
         if reference.WhichOneof("target") != "file":
             raise RejectedError(f"{label}: the target must be a file")

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api.lifecycle import health_checks
+from swarmd.api.runtime import secret_env
 from workers.agent.executors.errors import RejectedError
 
 _Version = tuple[int, ...]
@@ -103,8 +104,9 @@ def _problems(spec: api.ContainerSpec, features: EngineFeatures) -> Iterator[str
         yield "isolation: supported only on Windows"
     if spec.oom_score_adj not in _OOM_SCORES:
         yield "oom_score_adj: must be between -1000 and 1000"
-    if (spec.secrets or spec.configs) and not features.is_local:
-        kind = "secrets" if spec.secrets else "configs"
+    secrets = secret_env.file_references(spec)
+    if (secrets or spec.configs) and not features.is_local:
+        kind = "secrets" if secrets else "configs"
         yield f"{kind}: not supported because the engine is on another host"
     if any(mount.type == api.Mount.CLUSTER for mount in spec.mounts) and not features.is_local:
         yield "mounts: cluster volumes are not supported because the engine is on another host"

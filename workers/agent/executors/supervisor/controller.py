@@ -267,7 +267,8 @@ class SupervisorController:
             raise InProgressError("checking the task's lease")
 
     async def _add_program(self, plan: Plan) -> None:
-        await self._credentials.write(plan.container, plan.context.account)
+        context = plan.context
+        await self._credentials.write(plan.container, context.account, context.secret_variables)
         await self._link.add(plan.settings)
         self._planner.current = plan
 

@@ -6,21 +6,25 @@ The supervisord plugin removes them when the task exits, even if no agent is run
     /run/swarmd-<node>/    0711, owned by the agent's user
         <task id>/         0500, owned by the agent's user, with an ACL for the task's user
             <target>       the mode of the reference, or 0400 by default
+            .swarmd-env    the variables from secrets, for a restarted agent's checks and commands
 """
 
 import asyncio
 import contextlib
 import errno
 import hashlib
+import json
 import os
 import struct
 import threading
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 from swarmd import api
+from swarmd.api.runtime import secret_env
+from swarmd.logs import fields, get_logger
 from swarmd.system import trusted_paths
 from swarmd.system.memory_directory import MemoryDirectory, NoTmpfsError
 from swarmd.system.trees import remove_tree
@@ -29,7 +33,12 @@ from workers.agent.executors.payloads import Payloads
 from workers.agent.executors.supervisor.account import Account
 from workers.agent.executors.supervisor.program import CREDENTIALS
 
+log = get_logger(__name__)
+
+_VARIABLES_FILE: Final = ".swarmd-env"
+_VARIABLES_MODE: Final = 0o444  # Some programs read every file in the directory.
 _TMPFS_PATHS: Final = ("/run", f"/run/user/{os.getuid()}", "/dev/shm")  # noqa: S108 - needs a tmpfs
+_MAX_READ_BYTES: Final = 16 << 20
 _TRAVERSE_MODE: Final = 0o711
 _READ_ONLY_DIR_MODE: Final = 0o500
 _WRITABLE_DIR_MODE: Final = 0o700
@@ -62,7 +71,7 @@ def plan(container: api.ContainerSpec, payloads: Payloads, account: Account) -> 
     """Return the files to write for a task. Raise RejectedError if a reference is invalid."""
     files = [
         _credential("secrets", reference.file, payloads.secret(reference.secret_id), account)
-        for reference in container.secrets
+        for reference in secret_env.file_references(container)
     ]
     files += [
         _credential("configs", reference.file, payloads.config(reference.config_id), account)
@@ -170,6 +179,15 @@ class CredentialStore:
                         raise RejectedError(f"cannot write to {base}: {reason}") from None
         raise RejectedError("the task's credentials directory no longer exists")
 
+    def read(self, task_id: str, target: str) -> bytes:
+        """Return the contents of a task's file, or raise OSError."""
+        for base in self._memory.existing():
+            if (base / task_id).exists():
+                descriptor = trusted_paths.open_to_read(str(base / task_id / target))
+                with os.fdopen(descriptor, "rb") as file:
+                    return file.read(_MAX_READ_BYTES)
+        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
+
     def discard(self, task_id: str) -> None:
         """Remove a task's files, if there are any."""
         with self._lock:
@@ -203,15 +221,41 @@ class TaskCredentials:
         self._task_id = task.id
         self._payloads = payloads
         self._required = are_required(task.spec.container)
+        self._has_variables = bool(secret_env.references(task.spec.container))
 
     def directory(self) -> str:
         """Return the directory, or an empty string if none is needed. May raise RejectedError."""
         return str(self._store.directory(self._task_id)) if self._required else ""
 
-    async def write(self, container: api.ContainerSpec, account: Account) -> None:
+    def variables(self, container: api.ContainerSpec) -> dict[str, str]:
+        """Return the secret variables of a task that is about to start, or raise RejectedError."""
+        return self._payloads(container).variables()
+
+    def saved_variables(self) -> dict[str, str]:
+        """Return the secret variables of a running task, which needs no manager. Blocks."""
+        if not self._has_variables:
+            return {}
+        try:
+            return dict(json.loads(self._store.read(self._task_id, _VARIABLES_FILE)))
+        except (OSError, ValueError, TypeError) as error:
+            log.warning(
+                "failed to read secret variables; restart the task to give them to its commands",
+                extra=fields(task=self._task_id, reason=error),
+            )
+            return {}
+
+    async def write(
+        self,
+        container: api.ContainerSpec,
+        account: Account,
+        variables: Mapping[str, str] | None = None,
+    ) -> None:
         """Write the task's files for the account. Raise RejectedError on failure."""
         if self._required:
             files = plan(container, self._payloads(container), account)
+            if self._has_variables and variables is not None:
+                data, owner = json.dumps(variables).encode(), (os.geteuid(), os.getegid())
+                files.append(Credential(_VARIABLES_FILE, data, _VARIABLES_MODE, *owner))
             await asyncio.to_thread(self._store.write, self._task_id, files, account)
 
     async def replace(self, container: api.ContainerSpec, account: Account) -> None:

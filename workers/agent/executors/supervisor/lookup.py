@@ -36,6 +36,7 @@ class TaskContext:
     runtime_directories: list[str] = field(default_factory=list)
     capabilities: Capabilities = Capabilities(0, 0)  # noqa: RUF009 - immutable
     locale: Mapping[str, str] = field(default_factory=dict)
+    secret_variables: Mapping[str, str] = field(default_factory=dict, repr=False)
 
     def creates(self, directory: str) -> bool:
         """Return whether the directory is created when the task starts."""

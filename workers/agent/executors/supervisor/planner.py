@@ -115,7 +115,9 @@ class Planner:
         await asyncio.to_thread(self._make_directories)
         container, settings, account = plan.container, plan.settings, plan.context.account
         if (inputs := files.setup_inputs(container)) is not None:
-            container, context = inputs, lookup.TaskContext(account)
+            names = options.of_task(self._task).artifact_setup_env
+            named = {k: v for k, v in plan.context.secret_variables.items() if k in names}
+            container, context = inputs, lookup.TaskContext(account, secret_variables=named)
             environment = program.environment(self._task, container, context, settings.credentials)
             settings = replace(settings, environment=environment)
         if self._network.is_private:  # The host's name server may be on its loopback interface.
@@ -206,6 +208,7 @@ class Planner:
         if level := confinement.level_of(self._task):
             self._sandbox_host.prepare(level)
         context = self._system.look_up(container, options.of_task(self._task), host)
+        context = replace(context, secret_variables=self._credentials.variables(container))
         settings = self._settings(container, context, host.unavailable)
         if self._network.is_private:
             self._system.check_namespaces(host)
@@ -232,6 +235,7 @@ class Planner:
             context = self._system.look_up(container, options.of_task(self._task), host, pid)
         except OSError as error:
             raise TemporaryError(f"cannot inspect process {pid}: {error.strerror}") from error
+        context = replace(context, secret_variables=self._credentials.saved_variables())
         return Plan(container, self._settings(container, context, {}), context)
 
     def _settings(

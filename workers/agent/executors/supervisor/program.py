@@ -88,7 +88,7 @@ def environment(
     credentials: str = "",
     port: int = 0,
 ) -> dict[str, str]:
-    """Return the environment: defaults, generic resources, the spec's env, then env files."""
+    """Return the environment: defaults, generic resources, the spec's env, secrets, env files."""
     account, service = context.account, options.of_task(task)
     variables = {
         "PATH": DEFAULT_PATH,
@@ -96,7 +96,8 @@ def environment(
         "USER": account.name,
         "LOGNAME": account.name,
     }
-    own_names = {entry.partition("=")[0] for entry in container.env}.union(context.file_variables)
+    loaded = {**context.secret_variables, **context.file_variables}
+    own_names = {entry.partition("=")[0] for entry in container.env}.union(loaded)
     if own_names.isdisjoint(("LANG", "LC_ALL")):
         variables |= context.locale
     if credentials:
@@ -111,7 +112,7 @@ def environment(
             variables[name] = value
         else:
             variables.pop(name, None)  # As in Docker, a name without a value unsets the variable.
-    variables |= context.file_variables
+    variables |= loaded
     if port:  # Overrides the spec's PORT, which would allow only one task per node.
         variables["PORT"] = str(port)
     return variables

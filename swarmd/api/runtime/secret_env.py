@@ -1,0 +1,92 @@
+"""Secrets that a task receives as environment variables.
+
+The options `secret_env` and `secret_env_file` name the secrets. For each name, the spec also has an
+ordinary secret reference with a reserved target, so versions, rollbacks, access checks and delivery
+work as they do for files. Only that reference selects the secret.
+"""
+
+import re
+from collections.abc import Callable
+from typing import Final
+
+from swarmd import api
+from swarmd.api.runtime import env_files
+from swarmd.api.settings import options
+from swarmd.api.settings.options import OPTIONS, ServiceOptions
+from swarmd.errors import InvalidArgumentError
+
+_TARGET_PREFIX: Final = "swarmd.secret-env."
+# An agent without this feature rejects the owner, instead of starting the task without variables.
+_OWNER: Final = "requires-swarmd-0.5"
+
+Read = Callable[[api.SecretReference], bytes]
+
+
+def names(values: ServiceOptions) -> list[str]:
+    """Return the names of the secrets in both options, sorted and without duplicates."""
+    return sorted({*dict(values.secret_env).values(), *values.secret_env_file})
+
+
+def target(name: str) -> api.FileTarget:
+    """Return the target of the reference for a name in the options."""
+    return api.FileTarget(name=_TARGET_PREFIX + name, uid=_OWNER)
+
+
+def is_variable(reference: api.SecretReference) -> bool:
+    """Return whether the reference provides variables instead of a file."""
+    return reference.file.name.startswith(_TARGET_PREFIX)
+
+
+def references(container: api.ContainerSpec) -> dict[str, api.SecretReference]:
+    """Return the references that provide variables, by their name in the options."""
+    return {
+        reference.file.name.removeprefix(_TARGET_PREFIX): reference
+        for reference in filter(is_variable, container.secrets)
+    }
+
+
+def file_references(container: api.ContainerSpec) -> list[api.SecretReference]:
+    """Return the references to the secrets that the task receives as files."""
+    return [reference for reference in container.secrets if not is_variable(reference)]
+
+
+def resolve(values: ServiceOptions, container: api.ContainerSpec, read: Read) -> dict[str, str]:
+    """Return the variables to set on top of the spec's, or raise InvalidArgumentError.
+
+    As with Compose's `env_file`, the spec's own variables override those of a file. Errors never
+    contain any part of a secret.
+    """
+    for option in (OPTIONS["secret_env"], OPTIONS["secret_env_file"]):
+        option.parse(values.invalid.get(option, ""))
+    by_name = references(container)
+    if missing := [name for name in names(values) if name not in by_name]:
+        raise InvalidArgumentError(
+            f"secret {missing[0]} is used for variables, so the service must also have it with the"
+            f" target {target(missing[0]).name}; swarmctl adds it"
+        )
+    variables: dict[str, str] = {}
+    for name in values.secret_env_file:
+        variables |= env_files.parse_dotenv(read(by_name[name]), f"secret {name}")
+    for entry in container.env:
+        variables.pop(entry.partition("=")[0], None)
+    for variable, name in values.secret_env:
+        source = f"secret {name}"
+        value = re.sub(r"\r?\n\Z", "", env_files.decode(read(by_name[name]), source))
+        env_files.check_size(variable, value, source)
+        variables[variable] = value
+    return variables
+
+
+def check_spec(
+    spec: api.ServiceSpec, find: Callable[[api.SecretReference], api.SecretSpec]
+) -> None:
+    """Raise InvalidArgumentError if a secret cannot provide its variables.
+
+    A template is checked only by the node that expands it.
+    """
+
+    def read(reference: api.SecretReference) -> bytes:
+        secret = find(reference)
+        return b"" if secret.HasField("templating") else secret.data
+
+    resolve(options.of_service(spec), spec.task.container, read)
