@@ -9,6 +9,9 @@ from typing import TypeVar
 
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
+from swarmd.api.runtime import secret_env
+from swarmd.api.settings import options
+from swarmd.errors import InvalidArgumentError
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import RejectedError, TemporaryError
 from workers.agent.session.assignments import Changes, Difference
@@ -61,6 +64,24 @@ class DependencySet:
             *(f"secret {secrets[key]}" for key in self._find_secrets(task, secrets)[1]),
             *(f"config {name}" for key, name in configs.items() if key not in self.configs),
         ]
+
+    def secret_values(self, task: api.Task) -> list[str] | None:
+        """Return each line of the task's secret variables, or None if they are unknown.
+
+        They are unknown for a template, and after a restart until a manager has sent the secrets.
+        """
+        container = task.spec.container
+        ids = [reference.secret_id for reference in secret_env.references(container).values()]
+        secrets, missing = self._find_secrets(task, ids)
+        if missing or any(secret.spec.HasField("templating") for secret in secrets.values()):
+            return None
+        try:
+            variables = secret_env.resolve(
+                options.of_task(task), container, lambda ref: secrets[ref.secret_id].spec.data
+            )
+        except InvalidArgumentError:
+            return None
+        return [line.strip() for value in variables.values() for line in value.splitlines()]
 
     def _find_secrets(
         self, task: api.Task, ids: Iterable[str]

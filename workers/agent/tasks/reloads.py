@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from typing import Final
 
-from swarmd import api, masking
-from swarmd.api import conditions, tasks
+from swarmd import api
+from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import reloads
 from swarmd.api.settings import options
@@ -17,9 +17,11 @@ log = get_logger(__name__)
 
 _RETRY_SECONDS: Final = 1.0
 
+Mask = Callable[[str], str]
+
 
 async def reload_task(
-    task: api.Task, create_controller: Callable[[], Controller], clock: Clock
+    task: api.Task, create_controller: Callable[[], Controller], clock: Clock, mask: Mask
 ) -> str:
     """Reload the task, retrying temporary errors. Return the status error, or "" on success.
 
@@ -27,7 +29,7 @@ async def reload_task(
     """
     while True:
         try:
-            await _reload_once(task, create_controller())
+            await _reload_once(task, create_controller(), mask)
         except TemporaryError as error:
             log.debug("reload delayed", extra=fields(task=tasks.name(task), reason=error))
             await clock.sleep(_RETRY_SECONDS)
@@ -39,7 +41,7 @@ async def reload_task(
             return ""
 
 
-async def run_command(task: api.Task, controller: Controller | None) -> None:
+async def run_command(task: api.Task, controller: Controller | None, mask: Mask) -> None:
     """Run the task's reload command, or raise ExecutorError."""
     if not (reloads.has_command(task) and isinstance(controller, RunsCommands)):
         raise RejectedError("the task has no reload command")
@@ -48,16 +50,10 @@ async def run_command(task: api.Task, controller: Controller | None) -> None:
     except TemporaryError:
         raise
     except ExecutorError as error:
-        raise ExecutorError(mask_error(task, str(error))) from error
+        raise ExecutorError(mask(str(error))) from error
 
 
-def mask_error(task: api.Task, text: str) -> str:
-    """Hide credentials in an error, and the task's variables in any output that it quotes."""
-    cause, output = conditions.split_output(text)
-    return masking.hide_credentials(cause + masking.hide_values(output, task.spec.container.env))
-
-
-async def _reload_once(task: api.Task, controller: Controller) -> None:
+async def _reload_once(task: api.Task, controller: Controller, mask: Mask) -> None:
     try:
         signum, has_command = options.of_task(task).reload_signal, reloads.has_command(task)
         if not (signum or has_command) or not isinstance(controller, Reloadable):
@@ -66,6 +62,6 @@ async def _reload_once(task: api.Task, controller: Controller) -> None:
         if signum and not has_command:
             await controller.signal(signum)
         else:
-            await run_command(task, controller)
+            await run_command(task, controller, mask)
     finally:
         await controller.close()

@@ -27,10 +27,10 @@ from workers.agent.probes import Prober
 from workers.agent.tasks import task_steps
 from workers.agent.tasks.controller_handle import ControllerHandle, Resolve
 from workers.agent.tasks.handover import FindPeers
-from workers.agent.tasks.reloads import mask_error, run_command
+from workers.agent.tasks.reloads import run_command
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.statuses import Statuses
-from workers.agent.tasks.task_record import TaskRecord
+from workers.agent.tasks.task_record import SecretValues, TaskRecord
 from workers.agent.tasks.task_steps import Call, Lifecycle, Step
 from workers.agent.tasks.task_watch import TaskWatch
 from workers.common.reconcile import Failures
@@ -63,6 +63,7 @@ class TaskManager:
         on_status: Callable[["TaskManager"], None] = lambda _: None,
         has_lease_lapsed: Callable[[str], bool] = lambda _: False,
         find_peers: FindPeers = lambda *_, **__: (),
+        secret_values: SecretValues = lambda _: (),
         before_start: Callable[[api.Task], Awaitable[None]] = _do_nothing,
         before_remove: Callable[[api.Task, Controller], Awaitable[None]] = _do_nothing,
     ) -> None:
@@ -75,7 +76,7 @@ class TaskManager:
         self._before_start = before_start
         self._before_remove = before_remove
         self._clock = clock
-        self._record = TaskRecord(task, self._publish, clock)
+        self._record = TaskRecord(task, self._publish, clock, secret_values)
         self._engine = ControllerHandle(self._record, resolve)
         self._watch = TaskWatch(
             self._record, resolve, self._router, self._prober, clock, rng=rng, find_peers=find_peers
@@ -192,7 +193,7 @@ class TaskManager:
         """Run the task's reload command, or raise ExecutorError."""
         if not (self.state.is_started and self.controller):
             raise errors.GoneError("the task is not running")
-        await run_command(self.task, self.controller)
+        await run_command(self.task, self.controller, self._record.mask)
         log.info("task reloaded", extra=self._record.fields())
 
     async def processes(self) -> Processes:
@@ -375,7 +376,7 @@ class TaskManager:
 
     async def _fail(self, step: Step, error: BaseException) -> None:
         details = await self._engine.details()
-        details.err = mask_error(self.task, str(error) or type(error).__name__)
+        details.err = self._record.mask(str(error) or type(error).__name__)
         if isinstance(error, errors.ExecutorError):
             log.warning("task failed", extra=self._record.fields(reason=details.err))
         else:

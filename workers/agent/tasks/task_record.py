@@ -1,8 +1,8 @@
 """A task's assignment, state and status, which only change together."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
-from swarmd import api
+from swarmd import api, masking
 from swarmd.api import conditions, tasks, times
 from swarmd.api.conditions import StopReason, TaskLabel
 from swarmd.api.lifecycle import reloads
@@ -10,16 +10,23 @@ from swarmd.clock import Clock
 from swarmd.concurrency import Changes
 from swarmd.logs import fields, get_logger
 from workers.agent.tasks import task_steps
-from workers.agent.tasks.reloads import mask_error
 from workers.agent.tasks.task_steps import Lifecycle
 
 log = get_logger(__name__)
+
+SecretValues = Callable[[api.Task], Sequence[str] | None]
 
 
 class TaskRecord(Changes):
     """The agent's knowledge of one task. It calls `on_status` after each new status."""
 
-    def __init__(self, task: api.Task, on_status: Callable[[], None], clock: Clock) -> None:
+    def __init__(
+        self,
+        task: api.Task,
+        on_status: Callable[[], None],
+        clock: Clock,
+        secret_values: SecretValues,
+    ) -> None:
         super().__init__()
         self.task = task
         self.status = task.status
@@ -27,6 +34,7 @@ class TaskRecord(Changes):
         self.uptime = 0.0
         self._on_status = on_status
         self._clock = clock
+        self._secret_values = secret_values
         age = max(0.0, clock.now() - times.seconds(task.status.timestamp))
         self._status_at = clock.monotonic() - age
 
@@ -41,6 +49,14 @@ class TaskRecord(Changes):
         task.status.CopyFrom(self.status)
         return task
 
+    def mask(self, error: str) -> str:
+        """Hide credentials in an error, and the task's variables in any output that it quotes."""
+        cause, output = conditions.split_output(error)
+        if output and (values := self._secret_values(self.task)) is not None:
+            output = masking.replace_values(output, dict.fromkeys(values, masking.MASK))
+            cause += masking.hide_values(output, self.task.spec.container.env)
+        return masking.hide_credentials(cause)
+
     def change(self, state: Lifecycle, verdict: str = "") -> None:
         """Replace the state. A new stop reason becomes part of the status."""
         before, self.state = self.state, state
@@ -51,7 +67,7 @@ class TaskRecord(Changes):
     def stop(self, reason: StopReason, verdict: str = "") -> None:
         """Begin the stop sequence, unless it has begun for a reason that takes precedence."""
         if (state := self.state.stop(reason)) != self.state:
-            verdict = mask_error(self.task, verdict)
+            verdict = self.mask(verdict)
             log.info("task is stopping", extra=self.fields(reason=verdict or reason.value))
             self.change(state, verdict)
 

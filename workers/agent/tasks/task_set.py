@@ -346,6 +346,7 @@ class TaskSet:
             prober=self._prober,
             has_lease_lapsed=self.leases.has_lapsed,
             find_peers=self._find_peers,
+            secret_values=self._dependencies.secret_values,
             before_start=self._wait_until_startable,
             before_remove=self._before_remove,
             clock=self._clock,

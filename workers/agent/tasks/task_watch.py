@@ -26,7 +26,7 @@ from workers.agent.probes import Prober
 from workers.agent.tasks import memory_watch
 from workers.agent.tasks.controller_handle import Resolve
 from workers.agent.tasks.handover import FindPeers, Handover
-from workers.agent.tasks.reloads import mask_error, reload_task
+from workers.agent.tasks.reloads import reload_task
 from workers.agent.tasks.task_record import TaskRecord
 from workers.agent.tasks.task_steps import Call
 
@@ -161,7 +161,7 @@ class TaskWatch:
         is_unhealthy = current.state is HealthState.UNHEALTHY
         if current.state is HealthState.STARTING or is_unhealthy == conditions.is_unhealthy(status):
             return
-        error = mask_error(record.task, current.error) if is_unhealthy else ""
+        error = record.mask(current.error) if is_unhealthy else ""
         if is_unhealthy:
             log.warning("task is unhealthy", extra=record.fields(reason=error))
         else:
@@ -188,7 +188,8 @@ class TaskWatch:
             log.exception("cannot reload or measure a task", extra=record.fields())
 
     async def _reload(self, task: api.Task) -> None:
-        error = await reload_task(task, partial(self._resolve, task, Call.PREPARE), self._clock)
+        create_controller = partial(self._resolve, task, Call.PREPARE)
+        error = await reload_task(task, create_controller, self._clock, self._record.mask)
         status = self._record.status
         is_unhealthy = conditions.is_unhealthy(status)
         if is_unhealthy and not TaskCondition.RELOAD_FAILED.holds(status):
