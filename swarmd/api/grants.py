@@ -112,6 +112,7 @@ def format_limits(limits: Grant.Limits) -> str:
         "--network": limits.networks,
         "--secret": limits.secrets,
         "--config": limits.configs,
+        "--domain": limits.domains,
         "--max-memory": [limits.max_memory_bytes and format_memory(limits.max_memory_bytes)],
         "--max-cpu": [limits.max_nano_cpus and format_cpu(limits.max_nano_cpus)],
         "--max-replicas": [limits.max_replicas],

@@ -109,6 +109,11 @@ def has_domains() -> Query:
     return Equals("domains", "")
 
 
+def certificate(base_name: str) -> Query:
+    """Match the services whose domains use the latest version of this secret."""
+    return Equals("certificate", base_name)
+
+
 def referenced_secret(secret_id: str) -> Query:
     return Equals("secret", secret_id)
 

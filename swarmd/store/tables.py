@@ -14,7 +14,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 from sortedcontainers import SortedList
 
 from swarmd import api
-from swarmd.api.labels import DEPENDS_ON, DOMAINS
+from swarmd.api.labels import DEPENDS_ON, DOMAIN_CERTIFICATE, DOMAINS
 from swarmd.api.networking import network_addresses
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
@@ -107,6 +107,11 @@ def _dependency_keys(service: api.Service) -> Keys:
     return tuple(item.partition("=")[0].strip() for item in text.split(",")) if text else ()
 
 
+def _certificate_keys(service: api.Service) -> Keys:
+    name = service.spec.annotations.labels.get(DOMAIN_CERTIFICATE)
+    return (name.strip(),) if name else ()
+
+
 def _volume_keys(task: api.Task) -> Keys:
     attachments = task.volumes
     return tuple(attachment.id for attachment in attachments) if attachments else ()
@@ -160,6 +165,7 @@ _SERVICE_INDEXES: Final[Mapping[str, Callable[[api.Service], Keys]]] = {
     "network": lambda service: _network_keys(service.spec.task.networks or service.spec.networks),
     "secret": lambda service: _secret_keys(service.spec.task),
     "dependency": _dependency_keys,
+    "certificate": _certificate_keys,
     "domains": lambda service: ("",) if service.spec.annotations.labels.get(DOMAINS) else (),
     "config": lambda service: _config_keys(service.spec.task),
     "address": network_addresses.of_service,

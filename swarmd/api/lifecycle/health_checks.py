@@ -1,9 +1,11 @@
 """The built-in HTTP and TCP health checks of a service."""
 
 from collections.abc import Iterable
+from itertools import filterfalse
 from typing import Final, NamedTuple
 
 from swarmd import api
+from swarmd.api.networking import domain_names, listening
 from swarmd.api.networking.sockets import Address, TcpAddress
 from swarmd.api.runtime import images
 from swarmd.api.settings import options
@@ -23,6 +25,8 @@ class Request(NamedTuple):
     host: str = ""
     socket: Address | None = None
     """The socket to connect to, if the node holds it for the service."""
+    is_forwarded: bool = False
+    """Whether to appear as an HTTPS request that the proxy has forwarded."""
 
 
 def has_built_in(values: ServiceOptions) -> bool:
@@ -64,14 +68,18 @@ def _request(
     values: ServiceOptions, container: api.ContainerSpec, published: Iterable[api.PortConfig]
 ) -> Request | None:
     port, path = values.health_http or (values.health_tcp or 0, "")
-    targets = {item.target_port for item in published if item.protocol == api.PortConfig.TCP}
+    names = (name for name, target in values.domains.items() if not target)
+    host = values.health_host or next(filterfalse(domain_names.is_wildcard, names), "")
+    request = Request(port, path, host, is_forwarded=bool(values.domains))
+    tcp = [item for item in published if item.protocol == api.PortConfig.TCP]
+    targets = {item.target_port for item in tcp}
     for address in values.socket if images.is_host(container.image) else ():
         own_port = address.port if isinstance(address, TcpAddress) else 0
         if port in (0, own_port):
-            return Request(own_port, path, values.health_host, address)
+            return request._replace(port=own_port, socket=address)
     if values.auto_port and images.is_host(container.image):
         # The allocated port takes the place of the published ports' target.
-        return Request(0 if port in targets else port, path, values.health_host)
-    if port or len(targets) == 1:
-        return Request(port or targets.pop(), path, values.health_host)
-    return None
+        return request._replace(port=0 if port in targets else port)
+    if len(targets) > 1:
+        targets = {item.target_port for item in tcp if listening.is_domain_port(item)}
+    return request._replace(port=port or targets.pop()) if port or targets else None

@@ -59,6 +59,8 @@ def bind_address(text: str, port: api.PortConfig) -> str:
 
     An entry with an unreadable port could refer to any port, so it restricts all unlisted ones.
     """
+    if is_domain_port(port):
+        return LOOPBACK
     bindings = read(text)
     address = bindings.get(key(port), "" if all(map(is_key, bindings)) else LOOPBACK)
     return "" if address in WILDCARD_ADDRESSES else address
@@ -67,7 +69,7 @@ def bind_address(text: str, port: api.PortConfig) -> str:
 def effective_label(service: api.Service) -> str:
     """Return a valid label for the service's allocated ports, which agents of any release obey."""
     text = service.spec.annotations.labels.get(labels.LISTEN, "")
-    if not text:
+    if not (text or any(map(is_domain_port, service.endpoint.ports))):
         return ""
     fixed = set(map(key, service.spec.endpoint.ports))
     bindings = {}
@@ -141,13 +143,16 @@ def bind_warnings(spec: api.ServiceSpec, nodes: Iterable[api.Node]) -> Iterator[
     outdated = ", ".join(
         sorted(node.description.hostname or node.id for node in node_list if _is_outdated(node))
     )
+    is_container = not images.is_host(spec.task.container.image)
+    if has_engines and is_container and spec.annotations.labels.get(labels.DOMAINS):
+        yield f"Docker Engine nodes open the port for {labels.DOMAINS} on all addresses"
     for port, binding in read(spec.annotations.labels.get(labels.LISTEN, "")).items():
         if binding in WILDCARD_ADDRESSES:
             continue
-        if has_engines and not images.is_host(spec.task.container.image):
+        if has_engines and is_container:
             yield f"Docker Engine nodes open port {port} on all addresses, not only on {binding}"
             continue
-        if outdated and images.is_host(spec.task.container.image):
+        if outdated and not is_container:
             yield (
                 f"the target of port {port} is not restricted to {binding} on {outdated}:"
                 " upgrade swarmd there, or configure the address in the program"

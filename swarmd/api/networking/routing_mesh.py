@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 
 from swarmd import api
 from swarmd.api import networks
+from swarmd.api.networking import listening
 from swarmd.api.nodes import has_engine
 from swarmd.api.runtime import images
 from swarmd.api.scheduling.engines import EngineKind
@@ -38,8 +39,9 @@ def no_driver_warning(network_names: Iterable[str]) -> str:
 
 
 def fall_back(ports: Iterable[api.PortConfig]) -> list[str]:
-    """Switch the ingress ports to host mode, and return a warning if there were any."""
-    ingress = [port for port in ports if port.publish_mode != api.PortConfig.PublishMode.HOST]
+    """Switch the user's ingress ports to host mode, and return a warning if there were any."""
+    own = (port for port in ports if not listening.is_domain_port(port))
+    ingress = [port for port in own if port.publish_mode != api.PortConfig.PublishMode.HOST]
     if not ingress:
         return []
     for port in ingress:

@@ -26,7 +26,7 @@ from swarmd.api.protos import objects_pb2 as swarmd_dot_api_dot_protos_dot_objec
 from swarmd.api.protos import plugin_pb2 as swarmd_dot_api_dot_protos_dot_plugin__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eswarmd/api/protos/access.proto\x12\tswarmd.v1\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\"\xef\x04\n\x05Grant\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x0c\n\x04user\x18\x03 \x01(\t\x12\r\n\x05group\x18\x04 \x01(\t\x12#\n\x04role\x18\x05 \x01(\x0e\x32\x15.swarmd.v1.Grant.Role\x12\r\n\x05stack\x18\x06 \x01(\t\x12\x0e\n\x06run_as\x18\x07 \x03(\t\x12)\n\x05ports\x18\x08 \x03(\x0b\x32\x1a.swarmd.v1.Grant.PortRange\x12\'\n\x06limits\x18\t \x01(\x0b\x32\x17.swarmd.v1.Grant.Limits\x1a(\n\tPortRange\x12\r\n\x05\x66irst\x18\x01 \x01(\r\x12\x0c\n\x04last\x18\x02 \x01(\r\x1a\x8d\x02\n\x06Limits\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x17\n\x0fprivate_network\x18\x02 \x01(\x08\x12.\n\nhost_ports\x18\x03 \x03(\x0b\x32\x1a.swarmd.v1.Grant.PortRange\x12\x17\n\x0fread_only_paths\x18\x04 \x03(\t\x12\x16\n\x0ewritable_paths\x18\x05 \x03(\t\x12\x10\n\x08networks\x18\x06 \x03(\t\x12\x0f\n\x07secrets\x18\x07 \x03(\t\x12\x0f\n\x07\x63onfigs\x18\x08 \x03(\t\x12\x18\n\x10max_memory_bytes\x18\t \x01(\x03\x12\x15\n\rmax_nano_cpus\x18\n \x01(\x03\x12\x14\n\x0cmax_replicas\x18\x0b \x01(\x04\"C\n\x04Role\x12\x08\n\x04NONE\x10\x00\x12\n\n\x06VIEWER\x10\x01\x12\x0c\n\x08OPERATOR\x10\x02\x12\x0c\n\x08\x44\x45PLOYER\x10\x03\x12\t\n\x05\x41\x44MIN\x10\x04\"\x13\n\x11ListGrantsRequest\"7\n\x13\x43reateGrantsRequest\x12 \n\x06grants\x18\x01 \x03(\x0b\x32\x10.swarmd.v1.Grant\"B\n\x13RemoveGrantsRequest\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\r\n\x05group\x18\x02 \x01(\t\x12\x0e\n\x06stacks\x18\x03 \x03(\t\"D\n\x0eGrantsResponse\x12 \n\x06grants\x18\x01 \x03(\x0b\x32\x10.swarmd.v1.Grant\x12\x10\n\x08warnings\x18\x02 \x03(\t\"\x14\n\x12GetIdentityRequest\"r\n\x13GetIdentityResponse\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\x0f\n\x07manager\x18\x02 \x01(\t\x12\x1a\n\x12has_control_socket\x18\x03 \x01(\x08\x12 \n\x06grants\x18\x04 \x03(\x0b\x32\x10.swarmd.v1.Grant\"\"\n\x10HoldAdminRequest\x12\x0e\n\x06\x61\x63tion\x18\x01 \x01(\t\"\x13\n\x11HoldAdminResponse\"\'\n\x14RecordRefusalRequest\x12\x0f\n\x07message\x18\x01 \x01(\t\"\x17\n\x15RecordRefusalResponse\"3\n\x13RecordSupplyRequest\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\x0e\n\x06\x64igest\x18\x02 \x01(\t\"\x16\n\x14RecordSupplyResponse2\xb5\x05\n\x06\x41\x63\x63\x65ss\x12Z\n\nListGrants\x12\x1c.swarmd.v1.ListGrantsRequest\x1a\x19.swarmd.v1.GrantsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12^\n\x0c\x43reateGrants\x12\x1e.swarmd.v1.CreateGrantsRequest\x1a\x19.swarmd.v1.GrantsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12^\n\x0cRemoveGrants\x12\x1e.swarmd.v1.RemoveGrantsRequest\x1a\x19.swarmd.v1.GrantsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12\x61\n\x0bGetIdentity\x12\x1d.swarmd.v1.GetIdentityRequest\x1a\x1e.swarmd.v1.GetIdentityResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12]\n\tHoldAdmin\x12\x1b.swarmd.v1.HoldAdminRequest\x1a\x1c.swarmd.v1.HoldAdminResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager0\x01\x12g\n\rRecordRefusal\x12\x1f.swarmd.v1.RecordRefusalRequest\x1a .swarmd.v1.RecordRefusalResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12\x64\n\x0cRecordSupply\x12\x1e.swarmd.v1.RecordSupplyRequest\x1a\x1f.swarmd.v1.RecordSupplyResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eswarmd/api/protos/access.proto\x12\tswarmd.v1\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\"\x80\x05\n\x05Grant\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x0c\n\x04user\x18\x03 \x01(\t\x12\r\n\x05group\x18\x04 \x01(\t\x12#\n\x04role\x18\x05 \x01(\x0e\x32\x15.swarmd.v1.Grant.Role\x12\r\n\x05stack\x18\x06 \x01(\t\x12\x0e\n\x06run_as\x18\x07 \x03(\t\x12)\n\x05ports\x18\x08 \x03(\x0b\x32\x1a.swarmd.v1.Grant.PortRange\x12\'\n\x06limits\x18\t \x01(\x0b\x32\x17.swarmd.v1.Grant.Limits\x1a(\n\tPortRange\x12\r\n\x05\x66irst\x18\x01 \x01(\r\x12\x0c\n\x04last\x18\x02 \x01(\r\x1a\x9e\x02\n\x06Limits\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x17\n\x0fprivate_network\x18\x02 \x01(\x08\x12.\n\nhost_ports\x18\x03 \x03(\x0b\x32\x1a.swarmd.v1.Grant.PortRange\x12\x17\n\x0fread_only_paths\x18\x04 \x03(\t\x12\x16\n\x0ewritable_paths\x18\x05 \x03(\t\x12\x10\n\x08networks\x18\x06 \x03(\t\x12\x0f\n\x07secrets\x18\x07 \x03(\t\x12\x0f\n\x07\x63onfigs\x18\x08 \x03(\t\x12\x18\n\x10max_memory_bytes\x18\t \x01(\x03\x12\x15\n\rmax_nano_cpus\x18\n \x01(\x03\x12\x14\n\x0cmax_replicas\x18\x0b \x01(\x04\x12\x0f\n\x07\x64omains\x18\x0c \x03(\t\"C\n\x04Role\x12\x08\n\x04NONE\x10\x00\x12\n\n\x06VIEWER\x10\x01\x12\x0c\n\x08OPERATOR\x10\x02\x12\x0c\n\x08\x44\x45PLOYER\x10\x03\x12\t\n\x05\x41\x44MIN\x10\x04\"\x13\n\x11ListGrantsRequest\"7\n\x13\x43reateGrantsRequest\x12 \n\x06grants\x18\x01 \x03(\x0b\x32\x10.swarmd.v1.Grant\"B\n\x13RemoveGrantsRequest\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\r\n\x05group\x18\x02 \x01(\t\x12\x0e\n\x06stacks\x18\x03 \x03(\t\"D\n\x0eGrantsResponse\x12 \n\x06grants\x18\x01 \x03(\x0b\x32\x10.swarmd.v1.Grant\x12\x10\n\x08warnings\x18\x02 \x03(\t\"\x14\n\x12GetIdentityRequest\"r\n\x13GetIdentityResponse\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\x0f\n\x07manager\x18\x02 \x01(\t\x12\x1a\n\x12has_control_socket\x18\x03 \x01(\x08\x12 \n\x06grants\x18\x04 \x03(\x0b\x32\x10.swarmd.v1.Grant\"\"\n\x10HoldAdminRequest\x12\x0e\n\x06\x61\x63tion\x18\x01 \x01(\t\"\x13\n\x11HoldAdminResponse\"\'\n\x14RecordRefusalRequest\x12\x0f\n\x07message\x18\x01 \x01(\t\"\x17\n\x15RecordRefusalResponse\"3\n\x13RecordSupplyRequest\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\x0e\n\x06\x64igest\x18\x02 \x01(\t\"\x16\n\x14RecordSupplyResponse2\xb5\x05\n\x06\x41\x63\x63\x65ss\x12Z\n\nListGrants\x12\x1c.swarmd.v1.ListGrantsRequest\x1a\x19.swarmd.v1.GrantsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12^\n\x0c\x43reateGrants\x12\x1e.swarmd.v1.CreateGrantsRequest\x1a\x19.swarmd.v1.GrantsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12^\n\x0cRemoveGrants\x12\x1e.swarmd.v1.RemoveGrantsRequest\x1a\x19.swarmd.v1.GrantsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12\x61\n\x0bGetIdentity\x12\x1d.swarmd.v1.GetIdentityRequest\x1a\x1e.swarmd.v1.GetIdentityResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12]\n\tHoldAdmin\x12\x1b.swarmd.v1.HoldAdminRequest\x1a\x1c.swarmd.v1.HoldAdminResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager0\x01\x12g\n\rRecordRefusal\x12\x1f.swarmd.v1.RecordRefusalRequest\x1a .swarmd.v1.RecordRefusalResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12\x64\n\x0cRecordSupply\x12\x1e.swarmd.v1.RecordSupplyRequest\x1a\x1f.swarmd.v1.RecordSupplyResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -48,37 +48,37 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_ACCESS'].methods_by_name['RecordSupply']._loaded_options = None
   _globals['_ACCESS'].methods_by_name['RecordSupply']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
   _globals['_GRANT']._serialized_start=111
-  _globals['_GRANT']._serialized_end=734
+  _globals['_GRANT']._serialized_end=751
   _globals['_GRANT_PORTRANGE']._serialized_start=353
   _globals['_GRANT_PORTRANGE']._serialized_end=393
   _globals['_GRANT_LIMITS']._serialized_start=396
-  _globals['_GRANT_LIMITS']._serialized_end=665
-  _globals['_GRANT_ROLE']._serialized_start=667
-  _globals['_GRANT_ROLE']._serialized_end=734
-  _globals['_LISTGRANTSREQUEST']._serialized_start=736
-  _globals['_LISTGRANTSREQUEST']._serialized_end=755
-  _globals['_CREATEGRANTSREQUEST']._serialized_start=757
-  _globals['_CREATEGRANTSREQUEST']._serialized_end=812
-  _globals['_REMOVEGRANTSREQUEST']._serialized_start=814
-  _globals['_REMOVEGRANTSREQUEST']._serialized_end=880
-  _globals['_GRANTSRESPONSE']._serialized_start=882
-  _globals['_GRANTSRESPONSE']._serialized_end=950
-  _globals['_GETIDENTITYREQUEST']._serialized_start=952
-  _globals['_GETIDENTITYREQUEST']._serialized_end=972
-  _globals['_GETIDENTITYRESPONSE']._serialized_start=974
-  _globals['_GETIDENTITYRESPONSE']._serialized_end=1088
-  _globals['_HOLDADMINREQUEST']._serialized_start=1090
-  _globals['_HOLDADMINREQUEST']._serialized_end=1124
-  _globals['_HOLDADMINRESPONSE']._serialized_start=1126
-  _globals['_HOLDADMINRESPONSE']._serialized_end=1145
-  _globals['_RECORDREFUSALREQUEST']._serialized_start=1147
-  _globals['_RECORDREFUSALREQUEST']._serialized_end=1186
-  _globals['_RECORDREFUSALRESPONSE']._serialized_start=1188
-  _globals['_RECORDREFUSALRESPONSE']._serialized_end=1211
-  _globals['_RECORDSUPPLYREQUEST']._serialized_start=1213
-  _globals['_RECORDSUPPLYREQUEST']._serialized_end=1264
-  _globals['_RECORDSUPPLYRESPONSE']._serialized_start=1266
-  _globals['_RECORDSUPPLYRESPONSE']._serialized_end=1288
-  _globals['_ACCESS']._serialized_start=1291
-  _globals['_ACCESS']._serialized_end=1984
+  _globals['_GRANT_LIMITS']._serialized_end=682
+  _globals['_GRANT_ROLE']._serialized_start=684
+  _globals['_GRANT_ROLE']._serialized_end=751
+  _globals['_LISTGRANTSREQUEST']._serialized_start=753
+  _globals['_LISTGRANTSREQUEST']._serialized_end=772
+  _globals['_CREATEGRANTSREQUEST']._serialized_start=774
+  _globals['_CREATEGRANTSREQUEST']._serialized_end=829
+  _globals['_REMOVEGRANTSREQUEST']._serialized_start=831
+  _globals['_REMOVEGRANTSREQUEST']._serialized_end=897
+  _globals['_GRANTSRESPONSE']._serialized_start=899
+  _globals['_GRANTSRESPONSE']._serialized_end=967
+  _globals['_GETIDENTITYREQUEST']._serialized_start=969
+  _globals['_GETIDENTITYREQUEST']._serialized_end=989
+  _globals['_GETIDENTITYRESPONSE']._serialized_start=991
+  _globals['_GETIDENTITYRESPONSE']._serialized_end=1105
+  _globals['_HOLDADMINREQUEST']._serialized_start=1107
+  _globals['_HOLDADMINREQUEST']._serialized_end=1141
+  _globals['_HOLDADMINRESPONSE']._serialized_start=1143
+  _globals['_HOLDADMINRESPONSE']._serialized_end=1162
+  _globals['_RECORDREFUSALREQUEST']._serialized_start=1164
+  _globals['_RECORDREFUSALREQUEST']._serialized_end=1203
+  _globals['_RECORDREFUSALRESPONSE']._serialized_start=1205
+  _globals['_RECORDREFUSALRESPONSE']._serialized_end=1228
+  _globals['_RECORDSUPPLYREQUEST']._serialized_start=1230
+  _globals['_RECORDSUPPLYREQUEST']._serialized_end=1281
+  _globals['_RECORDSUPPLYRESPONSE']._serialized_start=1283
+  _globals['_RECORDSUPPLYRESPONSE']._serialized_end=1305
+  _globals['_ACCESS']._serialized_start=1308
+  _globals['_ACCESS']._serialized_end=2001
 # @@protoc_insertion_point(module_scope)

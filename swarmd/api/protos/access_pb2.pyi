@@ -84,6 +84,7 @@ class Grant(_message.Message):
         MAX_MEMORY_BYTES_FIELD_NUMBER: _builtins.int
         MAX_NANO_CPUS_FIELD_NUMBER: _builtins.int
         MAX_REPLICAS_FIELD_NUMBER: _builtins.int
+        DOMAINS_FIELD_NUMBER: _builtins.int
         format: _builtins.int
         """1. A grant with another format gives only the role in its role field."""
         private_network: _builtins.bool
@@ -109,6 +110,10 @@ class Grant(_message.Message):
         def secrets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
         @_builtins.property
         def configs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+        @_builtins.property
+        def domains(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+            """The names that services may have in the option swarmd.domains. *.NAME covers all below NAME."""
+
         def __init__(
             self,
             *,
@@ -123,10 +128,11 @@ class Grant(_message.Message):
             max_memory_bytes: _builtins.int = ...,
             max_nano_cpus: _builtins.int = ...,
             max_replicas: _builtins.int = ...,
+            domains: _abc.Iterable[_builtins.str] | None = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "format", b"format", "host_ports", b"host_ports", "max_memory_bytes", b"max_memory_bytes", "max_nano_cpus", b"max_nano_cpus", "max_replicas", b"max_replicas", "networks", b"networks", "private_network", b"private_network", "read_only_paths", b"read_only_paths", "secrets", b"secrets", "writable_paths", b"writable_paths"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "domains", b"domains", "format", b"format", "host_ports", b"host_ports", "max_memory_bytes", b"max_memory_bytes", "max_nano_cpus", b"max_nano_cpus", "max_replicas", b"max_replicas", "networks", b"networks", "private_network", b"private_network", "read_only_paths", b"read_only_paths", "secrets", b"secrets", "writable_paths", b"writable_paths"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

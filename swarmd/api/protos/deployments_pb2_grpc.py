@@ -77,7 +77,8 @@ class DeploymentsServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetDeploymentCheck(self, request, context):
-        """Fails with everything in a planned deployment that the caller's roles do not allow.
+        """Fails with everything in a planned deployment that the caller's roles do not allow, or
+        with a domain that the stack cannot have.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

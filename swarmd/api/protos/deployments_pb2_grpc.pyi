@@ -34,7 +34,9 @@ class DeploymentsStub:
     StartDeployment: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.StartDeploymentRequest, _deployments_pb2.StartDeploymentResponse]
     """Starts a deployment, unless another one or a running migration is in the way."""
     GetDeploymentCheck: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.GetDeploymentCheckRequest, _deployments_pb2.GetDeploymentCheckResponse]
-    """Fails with everything in a planned deployment that the caller's roles do not allow."""
+    """Fails with everything in a planned deployment that the caller's roles do not allow, or
+    with a domain that the stack cannot have.
+    """
     RejectDeployment: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.RejectDeploymentRequest, _deployments_pb2.RejectDeploymentResponse]
     """Records that a stack's deployment failed before it started, so that a rollback undoes nothing."""
     GetDeployment: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.GetDeploymentRequest, _deployments_pb2.GetDeploymentResponse]
@@ -50,7 +52,9 @@ class DeploymentsAsyncStub(DeploymentsStub):
     StartDeployment: _aio.UnaryUnaryMultiCallable[_deployments_pb2.StartDeploymentRequest, _deployments_pb2.StartDeploymentResponse]  # type: ignore[assignment]
     """Starts a deployment, unless another one or a running migration is in the way."""
     GetDeploymentCheck: _aio.UnaryUnaryMultiCallable[_deployments_pb2.GetDeploymentCheckRequest, _deployments_pb2.GetDeploymentCheckResponse]  # type: ignore[assignment]
-    """Fails with everything in a planned deployment that the caller's roles do not allow."""
+    """Fails with everything in a planned deployment that the caller's roles do not allow, or
+    with a domain that the stack cannot have.
+    """
     RejectDeployment: _aio.UnaryUnaryMultiCallable[_deployments_pb2.RejectDeploymentRequest, _deployments_pb2.RejectDeploymentResponse]  # type: ignore[assignment]
     """Records that a stack's deployment failed before it started, so that a rollback undoes nothing."""
     GetDeployment: _aio.UnaryUnaryMultiCallable[_deployments_pb2.GetDeploymentRequest, _deployments_pb2.GetDeploymentResponse]  # type: ignore[assignment]
@@ -75,7 +79,9 @@ class DeploymentsServicer(metaclass=_abc_1.ABCMeta):
         request: _deployments_pb2.GetDeploymentCheckRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_deployments_pb2.GetDeploymentCheckResponse, _abc.Awaitable[_deployments_pb2.GetDeploymentCheckResponse]]:
-        """Fails with everything in a planned deployment that the caller's roles do not allow."""
+        """Fails with everything in a planned deployment that the caller's roles do not allow, or
+        with a domain that the stack cannot have.
+        """
 
     @_abc_1.abstractmethod
     def RejectDeployment(

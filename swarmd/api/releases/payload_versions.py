@@ -28,6 +28,12 @@ def base_name(one: Any) -> str:
     return str(annotations.labels.get(VERSION_OF, annotations.name))
 
 
+def latest(base: str, secrets: Iterable[api.Secret]) -> api.Secret | None:
+    """Return the latest version of the secret with this base name, if there is one."""
+    versions = (secret for secret in secrets if base_name(secret) == base)
+    return max(versions, key=version_number, default=None)
+
+
 def is_version_name(name: str, base: str) -> bool:
     """Return whether `name` has the form of a later version of `base`, as `site.2` has."""
     match = _NUMBERED.fullmatch(name)

@@ -47,7 +47,13 @@ _MAX_QUOTED_CHARS: Final = 200
 # The agent applies these to containers as well as host processes.
 _MONITORING: Final = ("restart_memory", "health_http", "health_tcp", "health_host", "health_action")
 _ANY_ENGINE: Final = (*_MONITORING, "secret_env", "secret_env_file")
-_FIXED_AT_START: Final = (*_ANY_ENGINE, "docker_socket", "node_loss", "node_loss_lease")
+_FIXED_AT_START: Final = (
+    *_ANY_ENGINE,
+    "docker_socket",
+    "node_loss",
+    "node_loss_lease",
+    "domain_port",
+)
 
 
 class Scope(Enum):
@@ -311,7 +317,7 @@ class ServiceOptions:
         "swarmd.health-host",
         option_types.HOST_HEADER,
         Scope.SERVICE,
-        "Host header of the HTTP health check, instead of localhost:PORT",
+        "Host header of the HTTP health check, instead of the first domain or localhost:PORT",
         unset="",
         example="example.com",
         requires="health_http",
@@ -355,7 +361,8 @@ class ServiceOptions:
         option_types.DOMAINS,
         Scope.SERVICE,
         "Up to 100 domain names at which the proxy serves the service over HTTPS; NAME=TARGET"
-        " redirects to another name",
+        " redirects to another name. Only adding the first name or removing the last one replaces"
+        " the tasks",
         unset={},
         example="example.com,www.example.com=example.com",
         feature=_DOMAINS,

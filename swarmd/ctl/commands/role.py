@@ -139,6 +139,9 @@ def _parse_cap(_: click.Context, option: click.Parameter, text: str | None) -> i
 @_names_option("--network", "networks", help="Network outside the stack that a deployer may use")
 @_names_option("--secret", "secrets", help="Secret outside the stack that a deployer may use")
 @_names_option("--config", "configs", help="Config outside the stack that a deployer may use")
+@_names_option(
+    "--domain", "domains", help="Domain that a deployer may use; *.NAME covers all names below NAME"
+)
 @click.option(
     "--max-memory",
     "max_memory_bytes",
@@ -306,6 +309,7 @@ def _fields(item: Grant) -> dict[str, str]:
         "Networks": ",".join(limits.networks),
         "Secrets": ",".join(limits.secrets),
         "Configs": ",".join(limits.configs),
+        "Domains": ",".join(limits.domains),
         "MaxMemory": rules.format_memory(size) if (size := limits.max_memory_bytes) else "",
         "MaxCPU": rules.format_cpu(limits.max_nano_cpus) if limits.max_nano_cpus else "",
         "MaxReplicas": str(limits.max_replicas or ""),

@@ -5,11 +5,14 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.api import labels
 from swarmd.api.jobs import schedules
+from swarmd.api.networking import domains
 from swarmd.api.settings import options
-from swarmd.ctl.compose.errors import ComposeError, KeyPath
+from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.validators import Diagnostics, Fields, Pairs, format_scalar
 from swarmd.ctl.compose.yaml_reader import Octal
+from swarmd.errors import InvalidArgumentError
 
 KEY: Final = "x-swarmd"
 
@@ -79,6 +82,26 @@ def apply(spec: api.ServiceSpec, service: Mapping[str, Any], key_path: KeyPath) 
         schedules.check(spec, now=0)  # cron fields have no year, so any start time will do
     except options.InvalidOptionError as error:
         raise ComposeError(str(error), (*key_path, *_source(service, error.label))) from error
+
+
+def resolve_domains(
+    spec: api.ServiceSpec,
+    service: Mapping[str, Any],
+    secret_names: Mapping[str, str],
+    key_path: KeyPath,
+) -> None:
+    """Validate the domains, and replace the key of the certificate with its secret's full name."""
+    try:
+        domains.check_spec(spec)
+    except InvalidArgumentError as error:
+        raise ComposeError(str(error), (*key_path, *_source(service, labels.DOMAINS))) from error
+    if key := options.of_service(spec).domain_certificate:
+        if key not in secret_names:
+            raise ComposeError(
+                f"secret {excerpt(key)} is not defined in the top-level secrets",
+                (*key_path, *_source(service, labels.DOMAIN_CERTIFICATE)),
+            )
+        spec.annotations.labels[labels.DOMAIN_CERTIFICATE] = secret_names[key]
 
 
 def _source(service: Mapping[str, Any], label: str) -> KeyPath:

@@ -10,8 +10,8 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.networking import listening, routing_mesh
-from swarmd.api.networks import NODES, has_ingress_port
+from swarmd.api.networking import domains, listening, routing_mesh
+from swarmd.api.networks import NODES
 from swarmd.api.releases.artifact_sources import is_inner_directory, normalize_inner_directory
 from swarmd.api.runtime import images, secret_env, security_options
 from swarmd.api.scheduling import constraints, resources
@@ -89,12 +89,14 @@ def service_spec(
     service_options.apply(spec, service, key_path)
     artifacts.resolve(spec, _full_names("secret", stack, project), context, key_path)
     _add_secret_variables(spec, _full_names("secret", stack, project), key_path)
-    had_mesh = NODES in context.network_drivers and has_ingress_port(
-        context.deployed.get(name, api.ServiceSpec())
+    had_mesh = NODES in context.network_drivers and any(
+        port.publish_mode == api.PortConfig.INGRESS
+        for port in domains.own_ports(context.deployed.get(name, api.ServiceSpec()))
     )
     warnings = _set_endpoint(
         spec, service, key_path, mesh=had_mesh or joins_overlay_by_default(service, context)
     )
+    service_options.resolve_domains(spec, service, _full_names("secret", stack, project), key_path)
     spec.task.networks.extend(_build_attachments(stack, name, service, project, context))
     if not images.is_host(image):  # as in Docker; a host process keeps its first network first
         spec.task.networks.sort(key=lambda attachment: attachment.target)

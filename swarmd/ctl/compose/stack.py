@@ -77,6 +77,7 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
         )
     if not services:
         raise ComposeError("no services are defined")
+    _check_unique_domains(name, services)
     graph = resolve_dependencies(project.section("services"))
     for key, conditions in graph.conditions.items():
         if conditions:
@@ -126,6 +127,16 @@ def _check_secret_variables(
         raise ComposeError(str(error), key_path) from error
 
 
+def _check_unique_domains(stack: str, services: dict[str, api.ServiceSpec]) -> None:
+    owners: dict[str, str] = {}
+    for name, spec in services.items():
+        key = name.removeprefix(f"{stack}_")
+        for domain in options.of_service(spec).domains:
+            if owners.setdefault(domain, key) != key:
+                message = f"service {owners[domain]} also has the domain {domain}: remove one entry"
+                raise ComposeError(message, ("services", key))
+
+
 def _service_warnings(
     stack: str, project: Project, services: dict[str, api.ServiceSpec], context: LoadContext
 ) -> Iterator[str]:
@@ -164,8 +175,11 @@ def _default_network_hint(
         for service in services.values()
     ):
         return
-    is_private = any(options.of_service(spec).private_network for spec in specs.values())
-    if any(spec.task.networks for spec in specs.values()) and not is_private:
+    is_needed = any(
+        values.private_network or values.domains
+        for values in map(options.of_service, specs.values())
+    )
+    if any(spec.task.networks for spec in specs.values()) and not is_needed:
         yield (
             f"host processes join the overlay network {stack}_default. If they do not use service"
             " names, set `network_mode: host` on each; to keep it, set `networks: [default]`"

@@ -183,7 +183,7 @@ def _port_sort_key(port: api.PortConfig) -> tuple[int, int]:
 
 def _format_port(port: api.PortConfig, service: api.Annotations) -> str:
     address = ""
-    if text := service.labels.get(labels.LISTEN):
+    if (text := service.labels.get(labels.LISTEN, "")) or port.name:
         from swarmd.api.networking import listening  # noqa: PLC0415 - deferred for startup time
 
         address = listening.bind_address(text, port)

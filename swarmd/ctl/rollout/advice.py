@@ -41,7 +41,7 @@ async def check_constraints(control: Control, placement: api.Placement) -> list[
 
 async def check_listen_addresses(control: Control, spec: api.ServiceSpec) -> list[str]:
     """Return a warning for each port that is bound to an address that no node has."""
-    if labels.LISTEN not in spec.annotations.labels:
+    if {labels.LISTEN, labels.DOMAINS}.isdisjoint(spec.annotations.labels):
         return []
     return list(listening.bind_warnings(spec, await list_all(control, "node")))
 

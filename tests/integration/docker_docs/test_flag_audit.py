@@ -99,7 +99,7 @@ def test_every_service_option_has_a_flag(swarm: Swarm):
     swarm("docker service create --name job --mode replicated-job --detach host true")
     resolved_by_client = ("artifact", "artifact_secret")  # see test_artifacts.py
     resolved_by_client += ("secret_env", "secret_env_file")  # see test_secret_variables.py
-    needs_node = ("private_network", "domains")  # see test_private_network.py, test_domains.py
+    needs_node = ("private_network", "domains", "domain_certificate")  # see tests of networks
     elsewhere = resolved_by_client + needs_node
     stored_as_given = [item for item in OPTIONS.values() if item.name not in elsewhere]
     for option in stored_as_given:

@@ -14,6 +14,7 @@ from workers.simulation import convergence
 from workers.simulation.engine import Behaviour
 from workers.simulation.scenario import Plan, Scenario
 
+_NEEDS_SECRET = ("artifact_secret", "artifact_setup_secrets", "domain_certificate")
 _POLL_SECONDS = 0.5
 _TIMEOUT_SECONDS = 200
 
@@ -67,7 +68,7 @@ class Cluster(Scenario):
         if self.option.name in ("depends_on", "data_from"):
             db = {"annotations": {"name": "db"}, "replicated": {"replicas": 1}}
             await self.create(api.ServiceSpec(**db, task=HOST_TASK))
-        elif self.option.name in ("artifact_secret", "artifact_setup_secrets", *samples.VARIABLES):
+        elif self.option.name in (*_NEEDS_SECRET, *samples.VARIABLES):
             data = b"TOKEN=1" if self.option.name in samples.VARIABLES else samples.SECRET.encode()
             spec = api.SecretSpec(annotations={"name": samples.SECRET}, data=data)
             secret = api.Secret(id=samples.SECRET, spec=spec)

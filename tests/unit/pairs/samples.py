@@ -11,6 +11,7 @@ _VALUES = {
     "artifact": f"https://example.com/app.tar.gz@sha256:{'0' * 64}",
     "artifact_setup_env": "RELEASE",
     "depends_on": "db=healthy",
+    "domain_certificate": OPTIONS["artifact_secret"].example,
     "schedule": "@every 10s",
     "secret_env": "TOKEN=app",
     "socket_owner": f":{UID}",  # A simulated node is not root.
@@ -56,6 +57,9 @@ def spec_without(option):
         container.user = "nobody"
     if option.name == "listen":
         spec.endpoint.ports.add(published_port=8080, target_port=80)
+    if option.name.startswith("domain"):
+        set_option(spec, OPTIONS["auto_port"])
+        options.set_option(spec, OPTIONS["domains"], "first.test")  # this one adds a port
     if option.name == "node_loss_lease":
         set_option(spec, OPTIONS["node_loss"])
     required = option

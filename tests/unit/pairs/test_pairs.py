@@ -34,7 +34,9 @@ FEATURES = (
     "leader_change",
 )
 # No script has a job without a schedule. The tests of migrations cover that option.
-PAIRS = [(name, feature) for name in OPTIONS if name != "skip_on_rollback" for feature in FEATURES]
+# The scripts also assume that the published ports stay the same.
+EXCLUDED = ("skip_on_rollback", "domain_port")
+PAIRS = [(name, feature) for name in OPTIONS if name not in EXCLUDED for feature in FEATURES]
 SAMPLE = PAIRS[::5]  # for CI: each option with one or two features, in rotation
 RUN_SECONDS = 22  # every schedule is due within this time
 

@@ -40,7 +40,7 @@ class Prober:
                     client = await self._connector.connect(task, port, cleanup)
                     if not request.path:
                         return Result(passed=True)
-                    status = await _get(client, request.path, request.host or f"localhost:{port}")
+                    status = await _get(client, request, f"localhost:{port}")
                 await _discard_body(client)
         except TimeoutError:
             return Result(passed=False, output=f"timed out after {seconds:g}s")
@@ -73,7 +73,7 @@ class Prober:
                         return Result(passed=True)
                     problem = f"timed out after {seconds:g}s"
                     host = f"localhost:{request.port}" if request.port else "localhost"
-                    status = await _get(client, request.path, request.host or host)
+                    status = await _get(client, request, host)
                 await _discard_body(client)
         except TimeoutError:
             return Result(passed=False, output=problem)
@@ -93,11 +93,14 @@ class Prober:
         return await asyncio.to_thread(ownership.has_exclusive_resource, task)
 
 
-async def _get(client: socket.socket, path: str, host: str) -> int:
+async def _get(client: socket.socket, request: Request, default_host: str) -> int:
     """Send a request and return the status code."""
     loop, http = asyncio.get_running_loop(), h11.Connection(h11.CLIENT, _MAX_HEAD_BYTES)
-    request = h11.Request(method="GET", target=path, headers=[("Host", host), *_HEADERS])
-    await loop.sock_sendall(client, http.send(request))
+    headers = [("Host", request.host or default_host), *_HEADERS]
+    if request.is_forwarded:
+        headers.append(("X-Forwarded-Proto", "https"))
+    head = h11.Request(method="GET", target=request.path, headers=headers)
+    await loop.sock_sendall(client, http.send(head))
     received = 0
     with contextlib.suppress(h11.RemoteProtocolError):
         while not isinstance(event := http.next_event(), h11.Response):

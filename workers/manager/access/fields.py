@@ -199,8 +199,9 @@ OPTIONS: Final[Mapping[str, Rule]] = {
     "socket": rules.check_sockets,
     "socket_owner": rules.check_socket_owner,
     **_allowed("socket_mode socket_stdin"),
-    **_admin_only("domains domain_certificate"),
-    **_allowed("domain_port domain_ca"),
+    "domains": rules.check_domains,
+    "domain_certificate": rules.check_certificate,
+    **_allowed("domain_port domain_ca"),  # `ports` checks the target of the resulting port
     # Root reads, exposes or changes the owner of the paths in these.
     **_admin_only("node_env_file docker_socket data_from"),
     **_admin_only("runtime_directory runtime_directory_mode state_directory state_directory_mode"),

@@ -7,6 +7,7 @@ from typing import Final
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from swarmd.api.grants import LIMITS_FORMAT, WILDCARD, format_limits, role_of, set_limits
+from swarmd.api.networking import domain_names
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.errors import InvalidArgumentError
 from workers.manager.access.permissions import describe_scope, role_name
@@ -48,6 +49,7 @@ def normalize(grant: Grant) -> None:
     """Give a valid grant the form in which it is stored."""
     if role_of(grant) == Grant.DEPLOYER and format_limits(grant.limits):
         set_limits(grant, Grant.Limits.FromString(grant.limits.SerializeToString()))
+        grant.limits.domains[:] = [domain_names.parse_name(name) for name in grant.limits.domains]
     else:
         grant.role = role_of(grant)
         grant.ClearField("limits")
@@ -130,10 +132,19 @@ def _validate_limits(limits: Grant.Limits) -> None:
             raise InvalidArgumentError(
                 f"invalid name {name[:80]!r}: use the full name of a network, secret or config"
             )
+    for name in limits.domains:
+        _validate_domain(name)
     if limits.max_memory_bytes and limits.max_memory_bytes < _MIN_MEMORY_BYTES:
         raise InvalidArgumentError("invalid --max-memory: use at least 6m")
     if limits.max_nano_cpus and limits.max_nano_cpus < _MIN_NANO_CPUS:
         raise InvalidArgumentError("invalid --max-cpu: use at least 0.01")
+
+
+def _validate_domain(name: str) -> None:
+    try:
+        domain_names.parse_name(name)
+    except ValueError as error:
+        raise InvalidArgumentError(f"invalid --domain: {error}") from error
 
 
 def _validate_path(path: str) -> None:

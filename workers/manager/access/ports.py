@@ -6,6 +6,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.grants import covers
+from swarmd.api.networking import domains
 from swarmd.api.networking.sockets import TcpAddress
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.runtime import images
@@ -81,7 +82,7 @@ def _occupied(spec: api.ServiceSpec) -> set[_Port]:
 
 def _published(spec: api.ServiceSpec) -> set[_Port]:
     """Return the published ports, and those of the sockets that a node holds for the service."""
-    ports: set[_Port] = {(port.protocol, port.published_port) for port in spec.endpoint.ports}
+    ports: set[_Port] = {(port.protocol, port.published_port) for port in domains.own_ports(spec)}
     sockets = options.of_service(spec).socket
     tcp = api.PortConfig.Protocol.TCP
     return ports | {(tcp, item.port) for item in sockets if isinstance(item, TcpAddress)}

@@ -13,6 +13,7 @@ from google.protobuf.descriptor import MethodDescriptor
 
 from swarmd import api
 from swarmd.api import grants
+from swarmd.api.networking import domains
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.exec_pb2 import ExecRequest
@@ -140,6 +141,7 @@ def _deploy(request: Request, spec: api.ServiceSpec, current: api.Service | None
     """Add the defaults of the deployer's grants to a spec, unless the result is refused."""
     held = request.permissions.grants_for(Grant.DEPLOYER, stack_of(spec.annotations))
     completed = grants.with_defaults(spec, current.spec if current else api.ServiceSpec(), held)
+    domains.mark(completed)  # the checks must see the port that will be stored
     specs.check_service(request.tx, request.permissions, completed, current)
     spec.CopyFrom(completed)
 
@@ -232,6 +234,8 @@ def _check_rotation(request: Request, stored: Any, used_by: Callable[[str], Any]
         _SPEC_CHECKS[type(version.spec)](tx, request.permissions, version.spec, version)
     users = (service for version in versions for service in tx.services.find(used_by(version.id)))
     check_each(users, lambda item: specs.check_service(tx, request.permissions, item.spec, item))
+    if request.message.action == Deployment.UPDATE_SECRET:
+        specs.check_certificate_users(tx, request.permissions, subject)
 
 
 def cancel_deployment(request: Request) -> None:

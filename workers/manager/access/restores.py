@@ -9,7 +9,7 @@ from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.settings import options
 from swarmd.security.identity import UnixAccount
 from swarmd.store import ReadTx
-from workers.manager.access import limits, ports, privileges, replicas, specs
+from workers.manager.access import limits, ports, privileges, replicas, rules, specs
 from workers.manager.access.permissions import Permissions, check_all, stack_of
 from workers.manager.access.scope import Scope
 
@@ -33,6 +33,7 @@ def check(
         partial(privileges.check_none_added, scope, current),
         partial(limits.check, scope, current),
         partial(ports.check_ports, replace(scope, stored=kept), spec.endpoint.ports),
+        partial(rules.check_domains, replace(scope, stored=kept)),
         partial(specs.check_volume_users, scope, volumes),
         partial(replicas.check, tx, own, [spec]),
     )

@@ -9,7 +9,9 @@ from urllib.parse import urlsplit
 
 from swarmd import api
 from swarmd.api import labels, networks
+from swarmd.api.networking import domain_names
 from swarmd.api.networking.sockets import UnixAddress
+from swarmd.api.releases.payload_versions import base_name
 from swarmd.api.runtime import images, log_drivers
 from swarmd.api.settings import options
 from swarmd.store import by
@@ -257,6 +259,29 @@ def check_dependencies(scope: Scope, _text: str) -> None:
             scope.require_name(f"--depends-on {name}", name)
 
     check_each(sorted(scope.options.depends_on.keys() - kept.keys()), check)
+
+
+def check_domains(scope: Scope, _text: str = "") -> None:
+    """Refuse a new name that no grant lists. The target of a redirect can be any name."""
+    granted = [pattern for grant in scope.grants for pattern in grant.limits.domains]
+    kept = options.of_service(scope.stored).domains
+
+    def check(name: str) -> None:
+        if not any(domain_names.covers(pattern, name) for pattern in granted):
+            raise scope.refuse(f"domain {name}", "a grant that lists it in --domain")
+
+    check_each(sorted(scope.options.domains.keys() - kept.keys()), check)
+
+
+def check_certificate(scope: Scope, text: str) -> None:
+    """Require that every version of the secret is usable, or else that its name is the stack's."""
+    name = text.strip()
+    setting = f"--domain-certificate {name}"
+    versions = [item for item in scope.tx.secrets.find() if base_name(item).lower() == name.lower()]
+    for version in versions:
+        scope.require_usable(setting, version)
+    if not (versions or any(name in grant.limits.secrets for grant in scope.grants)):
+        scope.require_name(setting, name)
 
 
 def check_artifact(scope: Scope, _text: str) -> None:

@@ -129,6 +129,12 @@ def check_volume_users(scope: Scope, volumes: set[str]) -> None:
     check_each(sorted(volumes), check)
 
 
+def check_certificate_users(tx: ReadTx, permissions: Permissions, base: str) -> None:
+    """Refuse new data for a secret that is the certificate of a service out of the user's reach."""
+    for service in tx.services.find(by.certificate(base)):
+        _check_existing(tx, permissions, f"change secret {base} of", service.spec)
+
+
 def _check_service_fields(scope: Scope) -> None:
     container = scope.service.task.container
     check_all(
@@ -188,3 +194,5 @@ def _check_payload(
             scope.require_object(f"the name of {kind} {base}", version.spec.annotations)
             for service in tx.services.find(referenced(version.id)):
                 _check_existing(tx, permissions, f"change {kind} {base} of", service.spec)
+    if kind == "secret":
+        check_certificate_users(tx, permissions, base)

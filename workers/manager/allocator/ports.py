@@ -2,7 +2,8 @@
 
 The rules are SwarmKit's. An ingress port is cluster-wide and belongs to one service per protocol.
 If no published port is specified, one is chosen from 30000-32767 and kept for as long as the port's
-name, protocol and target stay the same. Host-mode ports are copied unchanged.
+name, protocol and target stay the same; the port for domains is kept even if its target changes.
+Host-mode ports are copied unchanged.
 """
 
 from collections import defaultdict
@@ -10,6 +11,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from swarmd import api
+from swarmd.api.networking import listening
 from swarmd.errors import SwarmError
 
 DYNAMIC_PORTS: Final = range(30000, 32768)
@@ -98,16 +100,17 @@ def _satisfies(requested: api.PortConfig, allocated: api.PortConfig) -> bool:
 def allocate(service: api.Service, pool: PortPool) -> list[api.PortConfig]:
     """Reserve and return a service's ports. On PortUnavailableError, none stay reserved."""
     previous_ports = {
-        _key(port): port.published_port
+        _identity(port): port.published_port
         for port in service.endpoint.ports
         if port.publish_mode == INGRESS
     }
     pool.release(service.id)
     ports = []
     try:
-        # Reserve explicit ports first, so that a dynamic port cannot take one of them.
+        # A new dynamic port comes last, so that it cannot take an explicit or a previous one.
         for index, port in sorted(
-            enumerate(service.spec.endpoint.ports), key=lambda pair: not pair[1].published_port
+            enumerate(service.spec.endpoint.ports),
+            key=lambda pair: (not pair[1].published_port, _identity(pair[1]) not in previous_ports),
         ):
             allocated = api.PortConfig()
             allocated.CopyFrom(port)
@@ -123,7 +126,7 @@ def allocate(service: api.Service, pool: PortPool) -> list[api.PortConfig]:
 def _reserve_port(
     service_id: str, port: api.PortConfig, previous_ports: dict[_Key, int], pool: PortPool
 ) -> int:
-    previous = previous_ports.pop(_key(port), 0)
+    previous = previous_ports.pop(_identity(port), 0)
     if port.published_port or not previous:
         return pool.reserve(service_id, port.protocol, port.published_port)
     try:
@@ -134,3 +137,7 @@ def _reserve_port(
 
 def _key(port: api.PortConfig) -> _Key:
     return port.name, port.protocol, port.target_port
+
+
+def _identity(port: api.PortConfig) -> _Key:
+    return (port.name, port.protocol, 0) if listening.is_domain_port(port) else _key(port)

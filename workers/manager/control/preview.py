@@ -6,12 +6,12 @@ The preview therefore passes or fails exactly the checks that the deployment doe
 from random import Random
 from typing import NoReturn
 
-from swarmd import api
+from swarmd import api, ids
 from swarmd.api import services, tasks
 from swarmd.api.protos.revisions_pb2 import GetPreviewRequest, GetPreviewResponse, RevisionNote
 from swarmd.errors import InvalidArgumentError, SwarmError
 from swarmd.store import Store, WriteTx, by
-from workers.manager.control import service_writes
+from workers.manager.control import domain_checks, service_writes
 from workers.manager.control.service_checks import check_service_spec
 from workers.manager.history.stack_history import stack_of
 from workers.manager.placement import local_data
@@ -49,6 +49,9 @@ def _try_spec(
     tx: WriteTx, spec: api.ServiceSpec, note: RevisionNote, rng: Random
 ) -> dict[str, str]:
     _assume_payloads(tx, spec.task.container)
+    if certificate := domain_checks.lacks_certificate(tx, spec):
+        stand_in = api.SecretSpec(annotations=api.Annotations(name=certificate))
+        tx.secrets.create(api.Secret(id=ids.new_id(rng), spec=stand_in))
     name = spec.annotations.name
     old = next(iter(tx.services.find(by.name(name))), None)
     if old is None or stack_of(old.spec) != stack_of(spec):

@@ -19,7 +19,7 @@ from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmEr
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.access import restores
 from workers.manager.access.permissions import RefusedError
-from workers.manager.control import service_writes
+from workers.manager.control import domain_checks, service_writes
 from workers.manager.control.handlers import MissingError
 from workers.manager.history import (
     migrations,
@@ -43,6 +43,8 @@ def find_problem(tx: ReadTx, revision: Revision | None) -> str:
         *(f"config {ref.config_name}" for ref in configs if not tx.configs.get(ref.config_id)),
         *(f"network {ref.target}" for ref in task.networks if not tx.networks.get(ref.target)),
     ]
+    if certificate := domain_checks.lacks_certificate(tx, revision.spec):
+        missing.append(f"secret {certificate}")
     return (
         f"{', '.join(missing)} {'was' if len(missing) == 1 else 'were'} removed" if missing else ""
     )

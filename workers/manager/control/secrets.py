@@ -86,6 +86,11 @@ class Secrets(Handlers):
             if secret is None:
                 raise MissingError(f"could not find secret {request.secret_id}")
             users = find_users(tx, "secret", secret.id)
+            base = payload_versions.base_name(secret)
+            if secret == payload_versions.latest(base, tx.secrets.find()):
+                users += (
+                    item for item in tx.services.find(by.certificate(base)) if item not in users
+                )
             check_unused("secret", secret.spec.annotations.name, users)
             volumes = [volume for volume in tx.volumes.find() if _uses_secret(volume, secret.id)]
             check_unused("secret", secret.spec.annotations.name, volumes, "volume")

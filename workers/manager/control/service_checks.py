@@ -12,6 +12,7 @@ from swarmd.api import labels, nodes, services, tasks
 from swarmd.api.jobs import schedules
 from swarmd.api.labels import CRON
 from swarmd.api.lifecycle import dependencies, node_loss
+from swarmd.api.networking import domains
 from swarmd.api.releases import artifacts
 from swarmd.api.runtime import host_tasks
 from swarmd.api.settings import options
@@ -54,6 +55,7 @@ def check_service_spec(spec: api.ServiceSpec) -> None:
         _check_job(spec)
     else:
         _check_update(spec.update)
+    domains.check_spec(spec)
     port_checks.check_endpoint(spec.endpoint)
 
 

@@ -9,6 +9,7 @@ from swarmd import api, ids
 from swarmd.api import networks, services, times
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import health_checks, moves, stopping
+from swarmd.api.networking import domains
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StartCanaryRequest
 from swarmd.api.releases import canaries, revisions
 from swarmd.api.runtime import confinement, images, replica_data
@@ -28,7 +29,13 @@ from swarmd.store import ReadTx, WriteTx, by
 from swarmd.store.transaction import MAX_BYTES
 from workers.manager.access import restores
 from workers.manager.access.permissions import Permissions
-from workers.manager.control import canary_rules, port_checks, references, socket_checks
+from workers.manager.control import (
+    canary_rules,
+    domain_checks,
+    port_checks,
+    references,
+    socket_checks,
+)
 from workers.manager.control.handlers import Context
 from workers.manager.control.service_checks import (
     check_dependencies,
@@ -74,7 +81,8 @@ def new_note(
 
 
 def check_new_spec(spec: api.ServiceSpec, now: float) -> None:
-    """Run the checks of a new service that do not need the store."""
+    """Complete the spec of a new service, and run the checks that do not need the store."""
+    domains.mark(spec)
     check_service_spec(spec)
     check_size(spec)
     options.check_spec(spec)
@@ -96,6 +104,7 @@ def new_service(spec: api.ServiceSpec, now: float, rng: Random) -> api.Service:
 
 def create(tx: WriteTx, service: api.Service) -> api.Service:
     """Check a new service against the other objects, and store it."""
+    _check_domains(tx, service.spec, None, service.origin)
     check_host_process(service.spec, networked=_has_networks(tx, service.spec))
     references.check_no_ingress_attachment(tx, service.spec.task)
     port_checks.check_conflicts(tx, service.spec.endpoint)
@@ -135,6 +144,7 @@ def update(tx: WriteTx, request: api.UpdateServiceRequest, note: RevisionNote) -
     if rolls_back:
         old, service = _begin_rollback(tx, request.service_id)
         restores.check(tx, old.previous_spec, old.spec, note.origin)
+        _check_domains(tx, old.previous_spec, old.spec, note.origin)
     else:
         old, service = _begin_update(tx, request.service_id, request.spec, note)
     service.meta.version.CopyFrom(request.service_version)
@@ -219,6 +229,8 @@ def _begin_update(
     references.check_no_ingress_attachment(tx, spec.task)
     old = get_service(tx, service_id)
     confinement.mark(spec, old.spec)
+    domains.mark(spec)
+    _check_domains(tx, spec, old.spec, note.origin)
     _check_change(tx, old, spec)
     check_schedule(spec, times.seconds(note.time), old.spec)
     return old, tx.services.copy(service_id)
@@ -337,6 +349,13 @@ def _check_change(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> No
         raise UnimplementedError("service mode change is not allowed")
     if spec.annotations.name != old.annotations.name:
         raise UnimplementedError("renaming services is not supported")
+
+
+def _check_domains(
+    tx: ReadTx, spec: api.ServiceSpec, old: api.ServiceSpec | None, client: api.Service.Origin
+) -> None:
+    domain_checks.check(tx, [spec], client)
+    domain_checks.check_certificate(tx, spec, old)
 
 
 def _check_managers(tx: WriteTx, service: api.Service, old: api.Service | None = None) -> None:

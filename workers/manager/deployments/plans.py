@@ -9,6 +9,7 @@ from typing import Any, Final
 from swarmd import api, ids
 from swarmd.api import services, times
 from swarmd.api.lifecycle import dependencies, manual_changes, stopping, switching
+from swarmd.api.networking import domains
 from swarmd.api.protos.deployments_pb2 import (
     Deployment,
     StartDeploymentRequest,
@@ -18,7 +19,7 @@ from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRev
 from swarmd.api.releases import canaries, deployments, payload_versions
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, WriteTx, by
-from workers.manager.control import names, payloads, restore
+from workers.manager.control import domain_checks, names, payloads, restore
 from workers.manager.deployments import changes, outcomes, rotation_checks, statuses
 from workers.manager.history import secret_rotation, stack_history
 from workers.manager.orchestrators import manual_starts
@@ -135,6 +136,9 @@ class Plan:
         stacks = set(map(stack_history.stack_of, request.specs))
         if len(self.specs) < len(request.specs) or stacks - {request.subject}:
             raise InvalidArgumentError("each service needs a unique name and the stack's label")
+        for spec in request.specs:
+            domains.mark(spec)
+        domain_checks.check(tx, request.specs, deployment.origin)  # before the first batch
         existing = changes.by_name(tx, request.subject)
         stack_tasks = (
             task for item in existing.values() for task in tx.tasks.find(by.service(item.id))

@@ -19,7 +19,7 @@ from swarmd.api.settings import kinds
 from swarmd.clock import Clock
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError, SwarmError
 from swarmd.store import ReadTx, Select, Store, WatchOverflowError, WriteTx, by
-from workers.manager.control import service_writes
+from workers.manager.control import domain_checks, service_writes
 from workers.manager.control.handlers import Context
 from workers.manager.deployments import changes, outcomes, plans, tracking
 from workers.manager.deployments.statuses import get_status
@@ -80,7 +80,9 @@ class DeploymentsApi(DeploymentsServicer):
     async def GetDeploymentCheck(
         self, request: messages.GetDeploymentCheckRequest, context: Context
     ) -> messages.GetDeploymentCheckResponse:
-        """Succeed, because the caller's roles were checked before the call got here."""
+        """Check the domains. The caller's roles were checked before the call got here."""
+        tx = self._store.view()
+        domain_checks.check(tx, request.specs, service_writes.get_origin(tx, context))
         return messages.GetDeploymentCheckResponse()
 
     async def RejectDeployment(

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import defaults
-from swarmd.api.networking import routing_mesh
+from swarmd.api.networking import domains, routing_mesh
 from swarmd.api.networks import spans_nodes
 from swarmd.api.releases import revisions
 from swarmd.api.releases.equivalence import keep_stored_form
@@ -182,6 +182,7 @@ async def remove(call: Call) -> Response:
 
 async def _prepare(call: Call, spec: api.ServiceSpec, stored: api.ServiceSpec) -> None:
     """Adapt the spec to the cluster, and add the warnings that swarmctl would print."""
+    domains.mark(spec)
     networks, warnings = await _resolve_networks(call, spec), call.warnings
     nodes: Sequence[api.Node] = ()
     if networks or spec.endpoint.ports or spec.task.placement.constraints:

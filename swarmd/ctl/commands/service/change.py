@@ -98,7 +98,7 @@ async def _resolve_references(
         remove_references(spec, kind, flags.get(f"{kind}_rm", ()))
         await add_references(control, spec, kind, flags[f"{kind}_add"])
     await match_secret_variables(control, spec)
-    if flags["publish_add"] or flags["network_add"] or flags.get("network"):
+    if any(flags.get(name) for name in ("publish_add", "network_add", "network", "domains")):
         # The manager also needs the reports, to accept the networks of a host process.
         members = await wait_for_reports(lambda: list_all(control, "node"))
         if not routing_mesh.is_available(spec, members):

@@ -16,6 +16,7 @@ from swarmd import api
 from swarmd.api import grants, networks
 from swarmd.api.labels import VERSION_OF
 from swarmd.api.lifecycle import manual_changes
+from swarmd.api.networking import domains
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.revisions_pb2 import GetSecretMatchRequest
 from swarmd.api.releases import canaries
@@ -337,6 +338,7 @@ def desired_spec(
     desired = api.ServiceSpec()
     desired.CopyFrom(spec)
     confinement.mark(desired)
+    domains.mark(desired)
     if current is not None:
         desired.task.force_update = current.spec.task.force_update
         if current.spec.task.container.HasField("pull_options"):

@@ -12,7 +12,7 @@ from swarmd.api.lifecycle import manual_changes
 from swarmd.api.protos.access_pb2 import GetIdentityRequest, Grant
 from swarmd.api.protos.deployments_pb2 import GetDeploymentCheckRequest
 from swarmd.api.releases.equivalence import keep_stored_form
-from swarmd.api.settings import options
+from swarmd.api.settings import option_support, options
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_stack_objects
 from swarmd.ctl.commands.stack import deploy
@@ -42,6 +42,7 @@ async def check(
     Return the settings with the grants whose defaults the manager will apply.
     """
     if (held := await find_grants(control, stack.name)) is None:
+        await _check_domains(control, stack)
         return settings
     request, problems = GetDeploymentCheckRequest(name=stack.name, prune=settings.prune), []
     if held:
@@ -61,6 +62,14 @@ async def check(
     if problems:
         raise PermissionDeniedError("\n".join(problems))
     return settings._replace(grants=held)
+
+
+async def _check_domains(control: Control, stack: Stack) -> None:
+    """Run the only part of the check that applies to admins."""
+    if specs := [spec for spec in stack.services.values() if options.of_service(spec).domains]:
+        await option_support.check_options(control.api.ListNodes, [options.OPTIONS["domains"]])
+        request = GetDeploymentCheckRequest(name=stack.name, specs=specs)
+        await control.deployments.GetDeploymentCheck(request)
 
 
 async def _describe(

@@ -149,8 +149,11 @@ def test_every_supported_key_changes_the_result():
 def test_every_service_option_has_a_key():
     examples = {name: option.example for name, option in OPTIONS.items()}
     examples["artifact"] = "/srv/app"  # a relative path would be resolved
+    examples["domains"] = ""  # a job cannot have any
     web = {"image": "host", "deploy": {"mode": "global-job"}, "x-swarmd": examples}
-    secrets = {examples["artifact_secret"]: {"external": True}}
+    secrets = {
+        examples[name]: {"external": True} for name in ("artifact_secret", "domain_certificate")
+    }
     secrets |= {"db": {"external": True}, "app": {"external": True}}
     with pytest.raises(ComposeError, match="data_from: db is not a service of this file"):
         stack(json.dumps({"services": {"web": web}, "secrets": secrets}))

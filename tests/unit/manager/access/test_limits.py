@@ -6,38 +6,27 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import grants, labels
+from swarmd.api import labels
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.access_pb2 import CreateGrantsRequest, Grant
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.protos.exec_pb2 import ExecRequest, RunOneOffRequest
 from swarmd.api.settings import kinds
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
-from swarmd.security.identity import UnixAccount
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders
-from tests.support.role_client import METHODS
 from tests.support.store_helpers import add
-from tests.unit.manager.access.specs import service
-from workers.manager.access import grant_warnings, methods, restores, specs
+from tests.unit.manager.access.specs import create, grant, permissions, refusal, service
+from workers.manager.access import grant_warnings, restores, specs
 from workers.manager.access.grants import validate
-from workers.manager.access.permissions import Permissions, RefusedError
-from workers.manager.access.requests import Request
+from workers.manager.access.permissions import RefusedError
 from workers.manager.access.responses import Filter
 from workers.manager.access.server import AccessApi
 from workers.manager.access.supplies import Supplies
 
 CONTAINER = {"image": "nginx", "user": "1000"}
 MIB = 1 << 20
-
-
-def grant(stack="shop", user="ci", ports=(), run_as=("www", "1000"), **limits) -> Grant:
-    result = Grant(id=f"{user} {stack}", user=user, role=Grant.DEPLOYER, stack=stack, run_as=run_as)
-    result.ports.extend(Grant.PortRange(first=port, last=port) for port in ports)
-    if limits:
-        grants.set_limits(result, Grant.Limits(**limits))
-    return result
 
 
 def box(*networks, **container):
@@ -56,24 +45,6 @@ async def store():
     async with Store(MemoryBackend(), FakeClock()) as store:
         await add(store, builders.cluster(), builders.node(), builders.node())
         yield store
-
-
-def permissions(store) -> Permissions:
-    return Permissions(UnixAccount("ci"), store.view().grants.find())
-
-
-def refusal(store, method: str, message) -> str:
-    """Return why user ci's call is refused, or ""."""
-    request = Request(store.view(), permissions(store), METHODS[method], message)
-    try:
-        methods.get_rule(request.method).check(request)
-    except RefusedError as error:
-        return str(error)
-    return ""
-
-
-def create(store, new) -> str:
-    return refusal(store, "Control.CreateService", api.CreateServiceRequest(spec=new.spec))
 
 
 def update(store, current, spec) -> str:

@@ -5,6 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
+from swarmd.api.networking.listening import DOMAIN_PORT_NAME
 from workers.manager.allocator.ports import (
     DYNAMIC_PORTS,
     PortPool,
@@ -49,6 +50,14 @@ def test_unspecified_ingress_port_is_dynamic():
     web = allocate_endpoint(service(ingress()), PortPool())
     assert web.endpoint.ports[0].published_port in DYNAMIC_PORTS
     assert is_allocated(web)
+
+
+def test_port_for_domains_is_kept_if_its_target_changes_behind_a_new_dynamic_port():
+    pool = PortPool()
+    web = allocate_endpoint(service(ingress(name=DOMAIN_PORT_NAME)), pool)
+    before = web.endpoint.ports[0].published_port
+    web.spec.CopyFrom(service(ingress(target=81), ingress(target=81, name=DOMAIN_PORT_NAME)).spec)
+    assert before == allocate_endpoint(web, pool).endpoint.ports[1].published_port
 
 
 def test_dynamic_port_is_kept_when_port_is_added():

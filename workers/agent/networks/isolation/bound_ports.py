@@ -40,7 +40,10 @@ def task_rules(task: api.Task, service: FoundService | None) -> tuple[str, ...]:
     if not task.endpoint.ports or not shares_host_network(task):
         return ()
     allowed, rejected = [], []
+    targets = [(port.protocol, port.target_port) for port in task.endpoint.ports]
     for port in task.endpoint.ports:
+        if listening.is_domain_port(port) and targets.count((port.protocol, port.target_port)) > 1:
+            continue  # the user also publishes the target, and that port's address applies
         binding = bind_address(task, port, service)
         is_direct = (
             port.publish_mode == api.PortConfig.HOST or port.published_port == port.target_port
@@ -64,7 +67,7 @@ def bind_address(task: api.Task, port: api.PortConfig, service: FoundService | N
     if service is not None and port in service.ports:
         return listening.bind_address(service.listen, port)
     if labels.LISTEN not in task.service_annotations.labels:
-        return ""
+        return listening.bind_address("", port)
     spec = api.ServiceSpec(annotations=task.service_annotations, endpoint=task.endpoint.spec)
     label = listening.effective_label(api.Service(spec=spec, endpoint=api.Endpoint(ports=[port])))
     return listening.bind_address(label, port)

@@ -10,6 +10,7 @@ from typing import Any, Final
 import click
 
 from swarmd import api
+from swarmd.api.networking import domains
 from swarmd.api.releases.artifact_sources import normalize_inner_directory
 from swarmd.api.runtime import confinement, images, security_options
 from swarmd.api.settings.options import OPTIONS, PREFIX, InvalidOptionError, of_service, set_option
@@ -91,6 +92,8 @@ def merge(spec: api.ServiceSpec, flags: Flags) -> None:
     """Apply the flags that were set. Raise UsageError or BadParameter for invalid flags."""
     flags = {name: value for name, value in flags.items() if value is not None and value != ()}
     old = api.ServiceSpec(annotations=spec.annotations, task=spec.task)
+    domain_port = domains.named_port(spec) if of_service(spec).domains else None
+    domains.unmark(spec)
     if flags.get("force"):
         spec.task.force_update += 1
     for step in (
@@ -115,6 +118,15 @@ def merge(spec: api.ServiceSpec, flags: Flags) -> None:
     ):
         step(spec, flags)
     confinement.mark(spec, old)  # A Docker manager does not.
+    if domain_port and ("publish_add" in flags or "publish_rm" in flags):
+        _keep_domain_port(spec, domain_port)
+    domains.mark(spec)
+
+
+def _keep_domain_port(spec: api.ServiceSpec, port: int) -> None:
+    """Keep the domains from falling back to port 80 if no single published port remains."""
+    if not domains.named_port(spec) and domains.target_port(spec) not in (0, port):
+        set_option(spec, OPTIONS["domain_port"], str(port))
 
 
 def _merge_annotations(spec: api.ServiceSpec, flags: Flags) -> None:
