@@ -158,8 +158,9 @@ def _container(spec: api.ServiceSpec) -> Iterator[str]:
 
 
 def _setup_variables(spec: api.ServiceSpec) -> Iterator[str]:
-    if (release := artifacts.of_service(spec)) and release.inputs:
-        names = options.of_service(spec).artifact_setup_env
+    values = options.of_service(spec)
+    if (release := artifacts.of_service(spec)) and release.inputs and not values.secret_env_file:
+        names = values.artifact_setup_env - dict(values.secret_env).keys()
         for name in sorted(names - dict(release.inputs.variables).keys()):
             yield f"the setup command does not get {name}: the service does not set that variable"
 

@@ -97,6 +97,9 @@ def test_variables_reach_every_process_and_no_listing_or_file(node):
 
 def test_rotation_replaces_the_task_despite_a_reload_signal(node):
     service_id = deploy(node, "blog")
+    changed = write(node, "ci.env", b"TEST_DATABASE_URL=planned")
+    plan = ctl(node, f"stack deploy -c {node.root}/compose.yml --env-file {changed} --dry-run blog")
+    assert "Replaces 1 task" in plan
     deploy(node, "blog", "deployed")
     assert "deployed" == variables_of(node, service_id)["URL"]
     ctl(node, "secret update blog_db", write(node, "value", b"rotated\r\n"))
@@ -108,6 +111,28 @@ def test_rotation_replaces_the_task_despite_a_reload_signal(node):
     assert "canary" not in result.stderr
     assert "blog_app.2" not in ctl(node, "secret ls")
     ctl(node, "stack rm blog")
+
+
+def test_template_follows_the_secret_that_it_includes(node):
+    ctl(node, "secret create password", write(node, "value", b"old"))
+    template = write(node, "value", b'db:{{secret "password"}}')
+    ctl(node, "secret create --template-driver golang url", template)
+    flags = "-q --update-monitor 1ms --reload-signal CONT --secret password --secret-env URL=url"
+    service_id = ctl(node, f"service create {flags} host sleep 1000").strip()
+    ctl(node, "secret update password", write(node, "value", b"new"))
+    assert {"URL": "db:new"} == variables_of(node, service_id)
+    node.remove_service(service_id)
+
+
+def test_setup_command_gets_only_the_named_variables(node, tmp_path):
+    ctl(node, "secret create build", write(node, "value", b"A=1\nB=2"))
+    (tmp_path / "code").touch()
+    flags = f"-q --update-monitor 1ms --secret-env-file build --artifact {tmp_path}"
+    flags += " --artifact-setup-env A"
+    setup = "--artifact-setup=echo $A $B $(ls -A $CREDENTIALS_DIRECTORY) >seen"
+    service_id = ctl(node, f"service create {flags}", setup, "host", "sleep", "1000").strip()
+    assert "1\n" == Path(f"/proc/{only_pid(node, service_id)}/cwd/seen").read_text()
+    node.remove_service(service_id)
 
 
 def test_flags_add_and_remove_the_references(node):

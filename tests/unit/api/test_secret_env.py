@@ -5,7 +5,7 @@ import pytest
 from swarmd import api
 from swarmd.api.releases import artifacts
 from swarmd.api.runtime import secret_env
-from swarmd.api.settings import options
+from swarmd.api.settings import options, service_warnings
 from swarmd.errors import InvalidArgumentError
 from tests.support import compose
 from workers.agent.tasks.dependencies import DependencySet
@@ -63,6 +63,12 @@ def test_build_depends_only_on_the_secret_of_a_named_variable(name, secret):
     build = f"artifact: 'https://example.com/a', artifact_setup: make, artifact_setup_env: {name}"
     release = artifacts.of_service(service(f"{build}, secret_env: {{A: a}}, secret_env_file: b"))
     assert [secret] == [secret_id for _, secret_id in release.inputs.files]
+
+
+@pytest.mark.parametrize("setting", ["secret_env: {A: a}", "secret_env_file: a"])
+def test_build_variable_from_a_secret_causes_no_warning(setting):
+    build = "artifact: 'https://example.com/a', artifact_setup: make, artifact_setup_env: A"
+    assert [] == list(service_warnings.of_spec(service(f"{build}, {setting}")))
 
 
 def test_values_to_mask_are_unknown_without_the_secret_or_for_a_template():
