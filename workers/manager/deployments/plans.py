@@ -314,7 +314,6 @@ class Plan:
             spec.CopyFrom(service.spec)
             if payload_versions.update_references(spec, kind, version_ids, created):
                 canaries.only_scales(service, spec)  # fail before any service is updated
-                rotation_checks.check_variables(tx, spec, created)
                 users[spec.annotations.name], self.specs[spec.annotations.name] = service, spec
         self._lock([f"{kind} {deployment.subject}", *map(_lock_of, users.values())])
         for stack in deployments.stacks(deployment):

@@ -9,7 +9,6 @@ from swarmd.api.lifecycle import dependencies
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import StackHistory, StackRevision
 from swarmd.api.releases import payload_versions, revisions
-from swarmd.api.runtime import secret_env
 from swarmd.errors import FailedPreconditionError
 from swarmd.store import ReadTx, by
 from workers.manager.history import migrations, service_history, stack_history
@@ -50,12 +49,6 @@ def check_release(
             f" of failed revision {failed[0].number}, which this update would roll out; first run"
             f" `swarmctl stack rollback {history.name}`, or deploy a release that works"
         )
-
-
-def check_variables(tx: ReadTx, spec: api.ServiceSpec, created: api.Secret | api.Config) -> None:
-    """Fail if the new version, which is not stored yet, cannot provide a service's variables."""
-    if isinstance(created, api.Secret):
-        secret_env.check_spec(spec, lambda item: (tx.secrets.get(item.secret_id) or created).spec)
 
 
 def check_migrations(
