@@ -162,3 +162,10 @@ def test_error_hides_a_value_that_a_health_check_prints(node):
     wait(lambda: any("got" in task.status.err for task in node.tasks(service_id)), "the failure")
     assert "canary" not in ctl(node, "service ps --no-trunc leaky") + node.log
     node.remove_service(service_id)
+
+
+def test_error_hides_a_search_path_from_a_secret(node):
+    ctl(node, "secret create path", write(node, "value", b"/canary"))
+    result = node.ctl("service", "create", "--secret-env", "PATH=path", "host", "true")
+    assert "true is not found in $PATH" in result.stdout + result.stderr
+    node.remove_service(result.stdout.split()[0])

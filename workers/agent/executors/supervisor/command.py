@@ -18,6 +18,7 @@ def find(
     *,
     must_exist: bool = True,
     rules: Sequence[PathRule] = (),
+    is_path_secret: bool = False,
 ) -> str:
     """Resolve argv[0] against the task's PATH or working directory, and its bind mounts.
 
@@ -40,7 +41,8 @@ def find(
         file = f"{entry}/{name}"
         if entry.startswith("/") and _executable_error(host_path(rules, file)) == "":
             return file
-    raise RejectedError(f"command: {name} is not found in {search_path}{_quoting_hint(name)}")
+    searched = "$PATH" if is_path_secret else search_path
+    raise RejectedError(f"command: {name} is not found in {searched}{_quoting_hint(name)}")
 
 
 def _quoting_hint(name: str) -> str:

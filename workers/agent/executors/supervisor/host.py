@@ -102,6 +102,7 @@ class ProcessHost:
             settings.directory,
             must_exist=not context.creates(settings.directory),
             rules=settings.path_rules,
+            is_path_secret="PATH" in context.secret_variables,
         )
 
     def in_task(
