@@ -10,8 +10,10 @@ from swarmd import https
 class HttpsAdapter(HTTPAdapter):
     """An adapter for one session. `requests` adds the session's CA file and client certificate."""
 
-    def __init__(self, *, system_roots: bool, verify: bool) -> None:
+    def __init__(self, *, system_roots: bool, verify: bool = True, extra_roots: str = "") -> None:
         self._context = https.create_context(system_roots=system_roots, verify=verify)
+        if extra_roots:
+            self._context.load_verify_locations(cadata=extra_roots)
         super().__init__()
 
     def build_connection_pool_key_attributes(self, *args: Any, **kwargs: Any) -> Any:

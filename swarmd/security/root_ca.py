@@ -53,9 +53,9 @@ class RootCA:
         # Every node trusts the root, so it must stay valid if the clock is corrected later.
         start = _to_datetime(min(now - BACKDATE_SECONDS, EARLIEST_TRUE_TIME))
         end = _years_after(_to_datetime(max(now, EARLIEST_TRUE_TIME)), ROOT_YEARS)
-        builder = _make_builder(name, name, key.public_key(), start, end)
+        builder = make_builder(name, name, key.public_key(), start, end)
         builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), True)
-        builder = builder.add_extension(_key_usage(is_ca=True), True)
+        builder = builder.add_extension(key_usage(is_ca=True), True)
         builder = builder.add_extension(_key_identifier(key.public_key()), False)
         certificate = builder.sign(key, hashes.SHA256())
         return cls(
@@ -108,7 +108,7 @@ class Signer:
         public_key = parse_request_key(request_pem)
         if expiry_seconds < MIN_EXPIRY_SECONDS:
             expiry_seconds = DEFAULT_EXPIRY_SECONDS
-        builder = _make_builder(
+        builder = make_builder(
             _make_subject(node),
             self.certificate.subject,
             public_key,
@@ -123,7 +123,7 @@ class Signer:
     def cross_sign(self, other_pem: bytes) -> bytes:
         """Sign another root as an intermediate with the same subject, key and validity period."""
         other = parse_chain(other_pem)[0]
-        builder = _make_builder(
+        builder = make_builder(
             other.subject,
             self.certificate.subject,
             _check_key_type(other.public_key()),
@@ -155,7 +155,7 @@ class Signer:
         names = [node.role, node.node_id, *([CA] if node.role == MANAGER else [])]
         usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         return [
-            (_key_usage(is_ca=False), True),
+            (key_usage(is_ca=False), True),
             (x509.ExtendedKeyUsage(usages), False),
             (x509.BasicConstraints(ca=False, path_length=None), True),
             (_key_identifier(public_key), False),
@@ -196,7 +196,7 @@ def control_certificate(certificates: NodeCertificates) -> bytes:
     assert isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey)
     subject = _make_subject(certificates.identity)
     names = x509.SubjectAlternativeName([x509.DNSName(MANAGER)])
-    builder = _make_builder(subject, subject, key.public_key(), *_ALWAYS)
+    builder = make_builder(subject, subject, key.public_key(), *_ALWAYS)
     certificate = builder.add_extension(names, False).sign(key, hashes.SHA256())
     return certificate.public_bytes(serialization.Encoding.PEM)
 
@@ -294,7 +294,7 @@ def _make_subject(node: Identity) -> x509.Name:
     )
 
 
-def _make_builder(
+def make_builder(
     subject: x509.Name,
     issuer: x509.Name,
     key: PublicKey,
@@ -312,7 +312,7 @@ def _make_builder(
     )
 
 
-def _key_usage(*, is_ca: bool) -> x509.KeyUsage:
+def key_usage(*, is_ca: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
         digital_signature=not is_ca,
         content_commitment=False,

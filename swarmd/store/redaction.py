@@ -8,6 +8,7 @@ from google.protobuf.message import Message
 from swarmd import api, masking
 from swarmd.api import conditions
 from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.proxy_pb2 import ProxySettings
 from swarmd.api.protos.revisions_pb2 import StackHistory
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.settings import options
@@ -124,6 +125,11 @@ def _redact_setting(setting: Setting) -> None:
         setting.value = REDACTED
 
 
+def _redact_proxy(settings: ProxySettings) -> None:
+    """Hide the include files, which can set a header to a token."""
+    settings.includes.update(dict.fromkeys(settings.includes, REDACTED))
+
+
 _REDACTORS: Final[dict[type, Any]] = {
     api.Cluster: _redact_cluster,
     api.Secret: _redact_payload,
@@ -133,4 +139,5 @@ _REDACTORS: Final[dict[type, Any]] = {
     api.Volume: _redact_volume,
     StackHistory: _redact_stack_history,
     Setting: _redact_setting,
+    ProxySettings: _redact_proxy,
 }

@@ -26,6 +26,7 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
 from swarmd.api.protos.node_loss_pb2 import Lease, Pause
 from swarmd.api.protos.pins_pb2 import Pin
+from swarmd.api.protos.proxy_pb2 import Domain, ProxySettings
 from swarmd.api.protos.revisions_pb2 import Revision, StackHistory
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.protos.stats_pb2 import JobSuccess
@@ -227,6 +228,8 @@ SWARMD_KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("deployment", "deployments", Deployment, {}, unique=None),
     Kind("grant", "grants", Grant, {}, unique=None),
     Kind("data", "data", ReplicaData, _DATA_INDEXES, unique=None),
+    Kind("proxy", "proxies", ProxySettings, {}, unique=None),
+    Kind("domain", "domains", Domain, {}, unique=None),
 )
 ALL_KINDS: Final = (*KINDS, *SWARMD_KINDS)
 KIND_BY_NAME: Final[Mapping[str, Kind[Any]]] = {kind.name: kind for kind in ALL_KINDS}

@@ -21,6 +21,7 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
 from swarmd.api.protos.node_loss_pb2 import Lease, Pause
 from swarmd.api.protos.pins_pb2 import Pin
+from swarmd.api.protos.proxy_pb2 import Domain, ProxySettings
 from swarmd.api.protos.revisions_pb2 import Revision, StackHistory
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.protos.stats_pb2 import JobSuccess
@@ -254,6 +255,8 @@ class ReadTx:
     commands: ReadTable[LastCommand]
     grants: ReadTable[Grant]
     data: ReadTable[ReplicaData]
+    proxies: ReadTable[ProxySettings]
+    domains: ReadTable[Domain]
     leases: ReadTable[Lease]
     pauses: ReadTable[Pause]
     settings: ReadTable[Setting]
@@ -300,6 +303,8 @@ class WriteTx(ReadTx):
     commands: WriteTable[LastCommand]
     grants: WriteTable[Grant]
     data: WriteTable[ReplicaData]
+    proxies: WriteTable[ProxySettings]
+    domains: WriteTable[Domain]
     leases: WriteTable[Lease]
     pauses: WriteTable[Pause]
     settings: WriteTable[Setting]

@@ -44,6 +44,7 @@ from workers.manager.manager_status import ManagerStatus
 from workers.manager.monitoring.job_successes import JobSuccesses
 from workers.manager.node_calls.server import NodeCallRelay
 from workers.manager.orchestrators.restart_api import GovernorApi
+from workers.manager.proxy.server import ProxyApi
 from workers.manager.scheduler.explain_api import ExplainApi
 from workers.manager.startup.locked import UnlockedServicer
 
@@ -97,6 +98,7 @@ class Servicers:
         guards = {exec_requests.OPERATION: partial(access.admit, store)}
         relay = NodeCallRelay(store, clock, rng, guards, partial(_is_admin, store))
         data = DataApi(store, NodeClient(relay), clock, rng)
+        proxy = ProxyApi(store, clock, rng)
         self.all: Sequence[object] = (
             control,
             PagesServicer(control),
@@ -111,6 +113,7 @@ class Servicers:
             log_broker,
             relay,
             data,
+            proxy,
             one_off_tasks,
             Attachments(store, clock, rng),
             artifacts,
@@ -140,6 +143,7 @@ class Servicers:
             one_off_tasks,
             alerts,
             data.mover,
+            proxy,
             DeploymentRunner(store, clock, rng, log_broker.SubscribeLogs),
         )
 

@@ -58,6 +58,8 @@ SINCE: Final[dict[str, str]] = {
     "setting.alert-format": "0.4.0",
     "grant": "0.4.0",
     "data": "0.5.0",
+    "proxy": "0.5.0",
+    "domain": "0.5.0",
     "service.lifecycle": "0.5.0",
     "service.migration": "0.5.0",
     "service.health": "0.5.0",

@@ -148,6 +148,13 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
     },
     "OneOffTasks": {"RunOneOff": Rule(requests.run_one_off)},
     "Pages": _LISTS,
+    "Proxy": {
+        "FollowSites": _ADMIN,
+        "GetProxy": _ADMIN,
+        "ListDomains": _FILTERED,
+        "ReportSites": _ADMIN,
+        "UpdateProxy": _ADMIN_CHANGE,
+    },
     "Quorum": {"Join": _ADMIN, "Meet": _ADMIN},
     "Raft": dict.fromkeys(("ProcessRaftMessage", "ResolveAddress", "StreamRaftMessage"), _ADMIN),
     "RaftMembership": {"Join": _ADMIN, "Leave": _ADMIN},

@@ -20,6 +20,7 @@ from swarmd.api.protos.explain_pb2 import Placement
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalEntry, WatchJournalResponse
 from swarmd.api.protos.maintenance_pb2 import TaskChange
+from swarmd.api.protos.proxy_pb2 import DomainStatus
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.protos.settings_pb2 import SettingsResponse
 from swarmd.api.runtime.task_logs import SLOT_ATTRIBUTE
@@ -147,7 +148,7 @@ class Filter:
     def _about_service(self, message: Message, service_id: str) -> bool:
         return self._redact(message, {self._stack_of(service_id)}, [service_id])
 
-    def service_report(self, report: Alert | JournalEntry | TaskChange) -> bool:
+    def service_report(self, report: Alert | DomainStatus | JournalEntry | TaskChange) -> bool:
         return self._about_service(report, report.service_id)
 
     def deployment(self, deployment: Deployment) -> bool:
@@ -222,6 +223,7 @@ _HANDLERS: Final[dict[Any, Callable[[Filter, Any], bool]]] = {
     Breaker: Filter.breaker,
     ClusterWarning: Filter.cluster_wide,
     Deployment: Filter.deployment,
+    DomainStatus: Filter.service_report,
     GetDeploymentResponse.Progress: Filter.progress,
     JournalEntry: Filter.journal_entry,
     Placement: Filter.placement,

@@ -1,5 +1,6 @@
 """Derive alert conditions from the state of the store."""
 
+import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -8,9 +9,11 @@ from typing import Final
 from swarmd import api
 from swarmd.api import conditions, nodes, services, tasks, times
 from swarmd.api.conditions import TaskLabel, UpdateCondition
+from swarmd.api.display.words import counted
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers, node_loss, restarts, stopping
 from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
+from swarmd.api.protos.proxy_pb2 import Domain
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.store import ReadTx, by
@@ -20,6 +23,9 @@ HEALTH: Final = "service"
 """The name of the topic for crash loops and unhealthy replicas."""
 PROBLEM: Final = "problem-"
 """The prefix of the names of the topics for node problems."""
+DOMAIN: Final = "domain-"
+"""The prefix of the names of the topics for certificates."""
+_REMINDER_DAYS: Final = 7
 CRASH_LOOP_FAILURES: Final = restarts.FAILURES_BEFORE_BACKOFF + 1
 CRASH_LOOP_SECONDS: Final = 300.0
 _MAX_MESSAGE_CHARS: Final = 500
@@ -81,10 +87,31 @@ def observe_removal(topic: AlertTopic) -> Iterator[Observation]:
     kind, alert = topic.id.partition("/")[0], Alert()
     if kind.startswith(PROBLEM):
         kind = "node"
+    elif kind.startswith(DOMAIN):
+        kind = HEALTH
     if kind in (HEALTH, "node"):
         alert.CopyFrom(topic.latest)
         message = f"{kind} {alert.service_name or alert.node_name} was removed"
         yield _observation(topic.id, _RESOLVED, alert, f"{kind}.removed", message)
+
+
+def observe_domain(tx: ReadTx, domain: Domain) -> Iterator[Observation]:
+    """Yield whether a domain's certificate cannot be obtained or renewed.
+
+    The alert repeats once in each of the last days before the certificate expires.
+    """
+    if (service := tx.services.get(domain.service_id)) is None:
+        return
+    topic, alert = f"{DOMAIN}{domain.id}/{service.id}", _about(service)
+    if not domain.error:
+        message = f"domain {domain.id} has a valid certificate"
+        yield _observation(topic, _RESOLVED, alert, "domain.recovered", message)
+        return
+    days = max(-1, math.floor((domain.not_after - times.seconds(domain.meta.updated_at)) / 86400))
+    state = f"expires in {counted(days, 'day')}" if days > 0 else "expires within a day"
+    state = "has no valid certificate" if days < 0 else f"has a certificate that {state}"
+    message = f"domain {domain.id} {state}: {domain.error}"
+    yield _observation(topic, str(min(days, _REMINDER_DAYS)), alert, "domain.failed", message)
 
 
 def observe_rescheduling(tx: ReadTx, now: float) -> Observation:

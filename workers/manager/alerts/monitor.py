@@ -13,6 +13,7 @@ from swarmd.api.lifecycle import restarts
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.node_loss_pb2 import Pause
+from swarmd.api.protos.proxy_pb2 import Domain
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.scheduling import node_problems
 from swarmd.clock import Clock
@@ -88,6 +89,9 @@ class AlertMonitor:
             if times.seconds(service.meta.updated_at) > since:
                 with self._guard:
                     self._observe(detection.observe_status(service))
+        for domain in tx.domains.find():
+            with self._guard:
+                self._observe(detection.observe_domain(tx, domain))
         self._observe([detection.observe_rescheduling(tx, self._clock.now())])
         self._changed.set()
 
@@ -100,6 +104,8 @@ class AlertMonitor:
             self._observe([detection.observe_rescheduling(self._store.view(), self._clock.now())])
         elif isinstance(changed, api.Task):
             self._services_to_check.add(changed.service_id)
+        elif isinstance(changed, Domain):
+            self._observe(detection.observe_domain(self._store.view(), changed))
         elif isinstance(changed, Breaker):
             self._services_to_check.add(changed.id)
         elif isinstance(event, Updated) and isinstance(changed, api.Node):
@@ -230,4 +236,5 @@ _SELECTS: Final[Sequence[Select[Any]]] = (
     Select(api.Service, actions={Updated, Deleted}, where=_changes_update_state),
     Select(Breaker),
     Select(Pause),
+    Select(Domain),
 )

@@ -3,7 +3,7 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api.networking import private_networks
+from swarmd.api.networking import private_networks, proxy_settings
 from swarmd.errors import InvalidArgumentError
 from swarmd.store import ReadTx
 
@@ -38,6 +38,12 @@ def check_conflicts(tx: ReadTx, spec: api.EndpointSpec, own_id: str = "") -> Non
     all_ports = ingress | _published_ports(spec, _HOST)
     if not all_ports:
         return
+    proxy = tx.proxies.get(proxy_settings.ID)
+    if proxy is not None and proxy.enabled and (number := proxy_settings.conflicting_port(spec)):
+        raise InvalidArgumentError(
+            f"port '{number}' is already in use by the HTTPS proxy: give the service domains"
+            " instead, or run `swarmctl proxy disable`"
+        )
     for service in tx.services.find():
         if service.id == own_id:
             continue

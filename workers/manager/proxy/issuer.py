@@ -1,0 +1,292 @@
+"""The leader's loop that obtains and renews the certificate of each domain."""
+
+import asyncio
+import concurrent.futures
+import math
+import threading
+from collections.abc import Callable
+from datetime import UTC, datetime
+from functools import partial
+from random import Random
+from typing import Any, Final
+
+from swarmd import api
+from swarmd.api import times
+from swarmd.api.networking import proxy_settings
+from swarmd.api.protos.proxy_pb2 import Domain, ProxySettings
+from swarmd.clock import Clock
+from swarmd.concurrency import Changes, wait_event
+from swarmd.errors import SwarmError
+from swarmd.logs import fields, get_logger
+from swarmd.security.certificates import BadCertificateError, key_pem, parse_chain
+from swarmd.store import Store, WriteTx, get_cluster
+from workers.manager.guard import Guard
+from workers.manager.proxy import acme_client, certificates, records, schedule
+from workers.manager.proxy.acme_client import OrderError
+from workers.manager.proxy.certificates import Bundle
+from workers.manager.proxy.records import Claim
+
+log = get_logger(__name__)
+_MAX_ORDERS: Final = 4
+_NODE_SECONDS: Final = 15.0  # for the nodes to load a new name, or to report to a new leader
+_POLL_SECONDS: Final = 60.0  # notices a change of the wall clock
+_RETRY_SECONDS: Final = 5.0
+_PAUSE_SECONDS: Final = 0.05
+_REFRESH_SECONDS: Final = 6 * 3600.0
+_NO_NODE: Final = "no node serves this name, so it cannot be validated: see `swarmctl domain ls`"
+
+
+def prepare(tx: WriteTx, settings: ProxySettings, now: float, rng: Random) -> None:
+    """Create the ACME account's key and the local CA if they are missing."""
+    if settings.acme_ca:
+        try:
+            roots = parse_chain(settings.acme_ca.encode())
+        except BadCertificateError as error:
+            raise BadCertificateError("invalid --acme-ca: it has no PEM certificate") from error
+        settings.acme_ca = "".join(map(certificates.to_pem, roots))
+    if not records.read_secret(tx, records.ACCOUNT_KEY):
+        records.write_secret(tx, records.ACCOUNT_KEY, key_pem(certificates.new_key()), rng)
+    if not records.read_secret(tx, records.LOCAL_CA):
+        authority = certificates.create_local_ca((get_cluster(tx) or api.Cluster()).id, now)
+        records.write_secret(tx, records.LOCAL_CA, authority, rng)
+    settings.thumbprint = acme_client.thumbprint(records.read_secret(tx, records.ACCOUNT_KEY))
+
+
+class Issuer:
+    """The only writer of domain records and certificates."""
+
+    def __init__(
+        self,
+        store: Store,
+        clock: Clock,
+        rng: Random,
+        changes: Changes,
+        serving: Callable[[str], list[bool]],
+    ) -> None:
+        """`serving` returns whether each working node has a name, and `changes` covers it too."""
+        self._store = store
+        self._clock = clock
+        self._rng = rng
+        self._changes = changes
+        self._serving = serving
+        self._guard = Guard("Issuer", store)
+        self._orders: set[str] = set()
+        self._waiting_since: dict[str, float] = {}
+
+    async def run(self) -> None:
+        """Keep the certificates valid until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            while True:
+                changed, wake_at = self._changes.next, math.inf
+                tx = self._store.view()
+                claims, stored = records.claims(tx), {one.id: one for one in tx.domains.find()}
+                # Renewals go first, so that many new names cannot delay them.
+                for name in sorted({*claims, *stored}, key=lambda name: name not in stored):
+                    try:
+                        with self._guard:
+                            step = self._step(claims[name], group) if name in claims else None
+                            wake_at = min(wake_at, await (step or self._retire(name)))
+                    except SwarmError as error:
+                        log.warning("failed to store a domain", extra=fields(reason=error))
+                        wake_at = self._clock.now() + _RETRY_SECONDS
+                        break
+                await self._clock.sleep(_PAUSE_SECONDS)
+                seconds = min(_POLL_SECONDS, max(0.0, wake_at - self._clock.now()))
+                await wait_event(changed, self._clock, seconds)
+
+    async def _retire(self, name: str) -> float:
+        """Keep the record of a name that no service has, for as long as it is of use."""
+        forgets_at = schedule.forgets_at(self._read(name))
+        if name in self._orders or self._clock.now() < forgets_at:
+            await self._update(name, service_id="")
+            return math.inf
+
+        def forget(tx: WriteTx) -> None:
+            records.write_secret(tx, name, b"", self._rng)
+            tx.domains.delete(name)
+
+        await self._store.update(forget)
+        return math.inf
+
+    async def _step(self, claim: Claim, group: asyncio.TaskGroup) -> float:
+        """Do what is due for a name, and return when to look at it again."""
+        name, issuer, now, tx = claim.name, claim.issuer, self._clock.now(), self._store.view()
+        settings, domain = records.settings(tx), self._read(name)
+        if name in self._orders:
+            return math.inf
+        if domain.id and domain.service_id != claim.service.id:
+            await self._update(name, service_id=claim.service.id)
+        if issuer.startswith(records.SECRET):
+            return await self._copy_secret(claim, now)
+        due = schedule.due_at(domain, issuer, now, times.seconds(settings.meta.updated_at))
+        if now < due:
+            if domain.issuer == issuer and (domain.requested_from != issuer or not domain.failures):
+                await self._update(name, error="")  # The error was about another issuer.
+            return due
+        if issuer == records.LOCAL:
+            pem = certificates.issue_locally(records.read_secret(tx, records.LOCAL_CA), name, now)
+            await self._save(claim, _parse_issued(pem, name), issuer)
+            return now
+        return await self._start_order(claim, settings, group)
+
+    async def _start_order(
+        self, claim: Claim, settings: ProxySettings, group: asyncio.TaskGroup
+    ) -> float:
+        """Order a certificate if it can succeed, and return when to look at the name again."""
+        name, issuer, now = claim.name, claim.issuer, self._clock.now()
+        if reason := proxy_settings.why_no_acme(settings):
+            await self._fail(claim, reason)
+        elif (ready_at := self._nodes_ready_at(name, now)) > now:
+            return ready_at
+        elif not any(self._serving(name)):
+            await self._fail(claim, _NO_NODE)
+        elif len(self._orders) < _MAX_ORDERS:
+            domain = self._read(name)
+            # The attempt is stored first, so that it counts even if this manager crashes.
+            await self._update(
+                name,
+                service_id=claim.service.id,
+                requested_from=issuer,
+                attempted_at=now,
+                failures=domain.failures + 1 if domain.requested_from == issuer else 1,
+                retry_after=0,
+            )
+            self._waiting_since.pop(name, None)
+            self._orders.add(name)
+            group.create_task(self._order(claim, settings))
+        return math.inf
+
+    def _nodes_ready_at(self, name: str, now: float) -> float:
+        """Wait a limited time for all nodes, because the CA can connect to any of them."""
+        if (serving := self._serving(name)) and all(serving):
+            return now
+        return self._waiting_since.setdefault(name, now) + _NODE_SECONDS
+
+    async def _order(self, claim: Claim, settings: ProxySettings) -> None:
+        key = records.read_secret(self._store.view(), records.ACCOUNT_KEY)
+        with self._guard:
+            try:
+                pem = await _in_daemon_thread(
+                    partial(acme_client.obtain, settings, key, claim.name)
+                )
+                record = partial(self._save, claim, _parse_issued(pem, claim.name), claim.issuer)
+            except OrderError as error:
+                retry_after = self._clock.now() + error.wait_seconds
+                record = partial(self._fail, claim, str(error), retry_after=retry_after)
+            while True:  # A certificate counts against the CA's limits, so it must not be lost.
+                try:
+                    await record()
+                    break
+                except SwarmError as error:
+                    log.warning("failed to store a domain", extra=fields(reason=error))
+                    await self._clock.sleep(_RETRY_SECONDS)
+        self._orders.discard(claim.name)
+        self._changes.notify()
+
+    async def _copy_secret(self, claim: Claim, now: float) -> float:
+        """Serve a copy of the user's certificate, so that an invalid version replaces nothing."""
+        secret_name = claim.issuer.removeprefix(records.SECRET)
+        if (secret := records.latest_version(self._store.view(), secret_name)) is None:
+            fix = f"run `swarmctl secret create {secret_name} FILE`"
+            await self._fail(claim, f"secret {secret_name} does not exist: {fix}")
+            return math.inf
+        issuer, problem, wake_at = records.SECRET + secret.id, "", math.inf
+        if self._read(claim.name).issuer != issuer:
+            bundle = certificates.parse_bundle(secret.spec.data, claim.name)
+            if isinstance(bundle, str):
+                problem = bundle
+            elif now < bundle.not_before:
+                problem, wake_at = (
+                    f"is valid only from {_day(bundle.not_before)}",
+                    bundle.not_before,
+                )
+            elif now >= bundle.not_after:
+                problem = f"expired on {_day(bundle.not_after)}"
+            else:
+                await self._save(claim, bundle, issuer)
+        if not problem and now >= schedule.warns_at(domain := self._read(claim.name)):
+            problem = f"is valid only until {_day(domain.not_after)}"
+        if problem:
+            fix = f"pass a chain and its key to `swarmctl secret update {secret_name}`"
+            await self._fail(claim, f"secret {secret.spec.annotations.name} {problem}: {fix}")
+        else:
+            await self._update(claim.name, error="")
+        return wake_at
+
+    async def _save(self, claim: Claim, bundle: Bundle, issuer: str) -> None:
+        def save(tx: WriteTx) -> None:
+            records.write_secret(tx, claim.name, bundle.pem, self._rng)
+            _write(
+                tx,
+                claim.name,
+                service_id=claim.service.id,
+                issuer=issuer,
+                not_before=bundle.not_before,
+                not_after=bundle.not_after,
+                requested_from=issuer,
+                attempted_at=self._clock.now(),
+                failures=0,
+                error="",
+            )
+
+        await self._store.update(save)
+        log.info(
+            "certificate stored", extra=fields(domain=claim.name, until=_day(bundle.not_after))
+        )
+
+    async def _fail(self, claim: Claim, reason: str, **values: Any) -> None:
+        domain, now = self._read(claim.name), self._clock.now()
+        error = "".join(char if char.isprintable() else " " for char in reason[:500])
+        if error != domain.error:
+            log.warning(
+                "failed to get a certificate", extra=fields(domain=claim.name, reason=error)
+            )
+        # Alerts repeat near the expiry, which needs a change of the record.
+        is_old = now - times.seconds(domain.meta.updated_at) > _REFRESH_SECONDS
+        values |= {"service_id": claim.service.id, "error": error}
+        if is_old or _differs(domain, values):
+            await self._store.update(lambda tx: _write(tx, claim.name, **values))
+
+    def _read(self, name: str) -> Domain:
+        return self._store.view().domains.get(name) or Domain()
+
+    async def _update(self, name: str, **values: Any) -> None:
+        if _differs(self._read(name), values):
+            await self._store.update(lambda tx: _write(tx, name, **values))
+
+
+def _differs(domain: Domain, values: dict[str, Any]) -> bool:
+    return any(getattr(domain, field) != value for field, value in values.items())
+
+
+def _write(tx: WriteTx, name: str, **values: Any) -> None:
+    is_new = tx.domains.get(name) is None
+    domain = Domain(id=name, format=proxy_settings.FORMAT) if is_new else tx.domains.copy(name)
+    for field, value in values.items():
+        setattr(domain, field, value)
+    (tx.domains.create if is_new else tx.domains.update)(domain)
+
+
+def _parse_issued(pem: bytes, name: str) -> Bundle:
+    if isinstance(bundle := certificates.parse_bundle(pem, name), str):
+        raise OrderError(f"the CA's response {bundle}")
+    return bundle
+
+
+def _day(seconds: float) -> str:
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M} UTC"
+
+
+async def _in_daemon_thread(call: Callable[[], bytes]) -> bytes:
+    """Run a call that cannot be cancelled, without delaying the exit of the process."""
+    future: concurrent.futures.Future[bytes] = concurrent.futures.Future()
+    future.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            future.set_result(call())
+        except Exception as error:  # noqa: BLE001 - raised in the caller
+            future.set_exception(error)
+
+    threading.Thread(target=run, name="acme", daemon=True).start()
+    return await asyncio.wrap_future(future)

@@ -1,0 +1,109 @@
+"""Read the proxy's state from the store, and write its secrets."""
+
+from dataclasses import dataclass
+from random import Random
+from typing import Final
+
+from swarmd import api, ids
+from swarmd.api import times
+from swarmd.api.networking import domains, proxy_settings
+from swarmd.api.protos.proxy_pb2 import ProxySettings, Site, SiteTable
+from swarmd.api.releases import payload_versions
+from swarmd.api.settings import options
+from swarmd.store import ReadTx, WriteTx, by
+
+# The names of secrets, next to those of the certificates. No domain has an underscore.
+ACCOUNT_KEY: Final = "acme_account"
+LOCAL_CA: Final = "local_ca"
+LOCAL: Final = "local"
+SECRET: Final = "secret:"  # noqa: S105 - the prefix of an issuer
+
+
+@dataclass(frozen=True, slots=True)
+class Claim:
+    """A service's use of a name."""
+
+    name: str
+    service: api.Service
+    redirect: str
+    issuer: str
+    """A directory URL, LOCAL, or SECRET and the name of a secret."""
+
+
+def settings(tx: ReadTx) -> ProxySettings:
+    return tx.proxies.get(proxy_settings.ID) or ProxySettings()
+
+
+def all_claims(tx: ReadTx) -> list[Claim]:
+    """Return the claims of all services, oldest service first."""
+    directory, found = proxy_settings.directory(settings(tx)), []
+    services = tx.services.find(by.has_domains())
+    for service in sorted(services, key=lambda one: (times.seconds(one.meta.created_at), one.id)):
+        values = options.of_service(service.spec)
+        for name, redirect in values.domains.items():
+            issuer = LOCAL if domains.uses_local_ca(values, name) else directory
+            if values.domain_certificate:
+                issuer = SECRET + values.domain_certificate
+            found.append(Claim(name, service, redirect, issuer))
+    return found
+
+
+def claims(tx: ReadTx) -> dict[str, Claim]:
+    """Return the claim that is served for each name. Within a stack, the oldest service wins."""
+    return {claim.name: claim for claim in reversed(all_claims(tx))}
+
+
+def site_table(tx: ReadTx) -> SiteTable:
+    """Return what each selected node serves."""
+    current = settings(tx)
+    table = SiteTable(
+        format=proxy_settings.FORMAT,
+        version=current.meta.version.index,
+        thumbprint=current.thumbprint,
+        trusted_proxies=current.trusted_proxies,
+        include=current.includes.get(proxy_settings.HTTP_BLOCK, ""),
+    )
+    for name, claim in claims(tx).items():
+        if port := domains.published_port(claim.service):
+            site = Site(port=port, redirect=claim.redirect, certificate=read_secret(tx, name))
+            site.include = current.includes.get(name, "")
+            table.sites[name].CopyFrom(site)
+    return table
+
+
+def latest_version(tx: ReadTx, name: str) -> api.Secret | None:
+    """Return the latest version of a user's secret."""
+    versions = [
+        secret
+        for secret in tx.secrets.find(by.name_prefix(name))
+        if payload_versions.base_name(secret).lower() == name.lower() and not secret.internal
+    ]
+    return max(versions, key=payload_versions.version_number, default=None)
+
+
+def read_secret(tx: ReadTx, name: str) -> bytes:
+    """Return one of the proxy's own secrets, or nothing."""
+    secret = _find_secret(tx, name)
+    return b"" if secret is None else secret.spec.data
+
+
+def write_secret(tx: WriteTx, name: str, data: bytes, rng: Random) -> None:
+    """Replace one of the proxy's own secrets, or delete it if the data is empty."""
+    if (old := _find_secret(tx, name)) is None:
+        if data:
+            spec = api.SecretSpec(annotations=api.Annotations(name=_secret_name(name)), data=data)
+            tx.secrets.create(api.Secret(id=ids.new_id(rng), spec=spec, internal=True))
+    elif data:
+        secret = tx.secrets.copy(old.id)
+        secret.spec.data = data
+        tx.secrets.update(secret)
+    else:
+        tx.secrets.delete(old.id)
+
+
+def _find_secret(tx: ReadTx, name: str) -> api.Secret | None:
+    return next(iter(tx.secrets.find(by.name(_secret_name(name)))), None)
+
+
+def _secret_name(name: str) -> str:
+    return f"proxy/{name}"  # The API accepts no name with a slash.
