@@ -157,6 +157,16 @@ class StateDir:
         return self.root / "worker" / "discovery"
 
     @property
+    def proxy_sites(self) -> Path:
+        """The sites that the HTTPS proxy serves, with their keys, as a swarmd.v1.SiteTable."""
+        return self.root / "worker" / "sites"
+
+    @property
+    def nginx(self) -> Path:
+        """In `volatile`: the configuration and the working directory of the HTTPS proxy."""
+        return self.root / "nginx"
+
+    @property
     def dns_clients(self) -> Path:
         """The directory that maps the addresses of DNS queries to tasks."""
         return self.root / "worker" / "names"

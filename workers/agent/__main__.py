@@ -210,6 +210,7 @@ async def run_agent(
                 partial(witness.follow, clock=clock),
                 calls.follow,
                 runtime.data.follow,
+                runtime.sites.follow,
                 publisher.follow,
             ),
         )

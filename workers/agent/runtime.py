@@ -44,6 +44,7 @@ from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress.mesh import RoutingMesh
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.overlay.encryption import Encryption
+from workers.agent.networks.proxy.sites import Sites
 from workers.agent.networks.routing import Routing
 from workers.agent.node_shutdown import shut_down
 from workers.agent.probes import Prober
@@ -123,6 +124,7 @@ class Runtime:
             data_path=config.data_path_addr,
         )
         self._mesh = RoutingMesh(self.routing, host.network, clock)
+        self.sites = Sites(state_dir, clock, rng)
         self._disk_monitor = host.disk_monitor(problems, clock, engines)
         self.log_archive = LogArchive(state_dir.retained_logs, config.max_retained_log_bytes, clock)
         self.reporter = Reporter(clock, rng)
@@ -204,6 +206,7 @@ class Runtime:
                 group.create_task(tasks.run())
                 group.create_task(self.routing.run(tasks.task_statuses, lambda: networks.node))
                 group.create_task(self._mesh.run())
+                group.create_task(self.sites.run())
                 group.create_task(self.log_archive.run(tasks.assigned))
                 group.create_task(self._artifacts.run(tasks.live, links))
                 group.create_task(self._engines.clean_images(self._managers.unused_images))
@@ -219,6 +222,7 @@ class Runtime:
 
     async def _stop_tasks_on_request(self, agent: Agent) -> None:
         await self._stop_requested.wait()
+        await self.sites.shut_down()
         await shut_down(agent, self.tasks, self._clock)
         self._link.report(TasksStopped())
 

@@ -1,4 +1,4 @@
-"""Remove this node's network devices and rules, for `swarmd leave` and `swarmd stop --tasks`.
+"""Remove this node's proxy, devices and rules, for `swarmd leave` and `swarmd stop --tasks`.
 
 Usage: python -m workers.agent.networks.leftovers STATE_DIR
 
@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 
 from swarmd import api
+from swarmd.clock import SystemClock
 from swarmd.errors import SwarmError
 from swarmd.state import cache_files, mirror
 from swarmd.state.state_dir import StateDir
@@ -17,11 +18,13 @@ from workers.agent.networks.ingress import routes
 from workers.agent.networks.isolation import bound_ports, packet_filter
 from workers.agent.networks.overlay import firewall, plan
 from workers.agent.networks.overlay.kernel import Kernel
+from workers.agent.networks.proxy.nginx import Nginx
 from workers.names import redirect
 
 
 async def main(state_dir: StateDir) -> int:
     """Clean up and return the exit status. On failure, print the error and return 1."""
+    await Nginx(state_dir, SystemClock()).stop()
     path = state_dir.attachments
     node = cache_files.load(api.Node, path, lambda: mirror.read(path))
     if node is None or not node.id:

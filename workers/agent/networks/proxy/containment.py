@@ -1,0 +1,87 @@
+"""Keep a site that nginx refuses from affecting the others.
+
+A refused site keeps its previous include file or certificate. It is never served without an include
+file that it had, or was created with, because that file may restrict access.
+"""
+
+import copy
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+
+from swarmd.api.networking.proxy_settings import HTTP_BLOCK
+from swarmd.api.protos.proxy_pb2 import Site, SiteTable
+from swarmd.errors import SwarmError
+
+Test = Callable[[SiteTable], Awaitable[str]]
+"""Returns why nginx refuses a table, or ""."""
+
+
+async def select(
+    desired: SiteTable, loaded: SiteTable, test: Test
+) -> tuple[SiteTable, dict[str, str]]:
+    """Return the valid table that is closest to `desired`, and the errors by name.
+
+    Raise SwarmError if nginx refuses even a table without sites.
+    """
+    if not await test(desired):
+        return copy.copy(desired), {}
+    base, errors = copy.copy(desired), {}
+    base.ClearField("sites")
+    # The loaded sites may need a zone or variable that the old file defines.
+    kept = {name: site for name, site in loaded.sites.items() if name in desired.sites}
+    if base.include != loaded.include and (error := await test(_with(base, kept))):
+        base.include, errors[HTTP_BLOCK] = loaded.include, error
+    if error := await test(base):
+        raise SwarmError(error)
+
+    async def add(names: Sequence[str]) -> None:
+        """Add as many of these sites as possible, in a few tests for each invalid one."""
+        candidate = _with(base, {name: desired.sites[name] for name in names})
+        if not (error := await test(candidate)):
+            base.CopyFrom(candidate)
+        elif len(names) > 1:
+            await add(names[: len(names) // 2])
+            await add(names[len(names) // 2 :])
+        else:
+            (name,), errors[names[0]] = names, error
+            for site in _fallbacks(desired.sites[name], loaded.sites.get(name)):
+                if not await test(candidate := _with(base, {name: site})):
+                    base.CopyFrom(candidate)
+                    break
+
+    # In a conflict between two sites, the one that has changed loses.
+    unchanged = {name for name, site in kept.items() if site == desired.sites[name]}
+    for names in filter(None, (unchanged, desired.sites.keys() - unchanged)):
+        await add(sorted(names))
+    return base, errors
+
+
+def revert_includes(table: SiteTable, loaded: SiteTable) -> list[str]:
+    """Undo the changes of include files in a table, and return the names that they belong to."""
+    changed = [HTTP_BLOCK] if table.include != loaded.include else []
+    table.include = loaded.include
+    for name, site in list(table.sites.items()):
+        if site.include != loaded.sites.get(name, Site()).include:
+            changed.append(name)
+            if name in loaded.sites:
+                site.include = loaded.sites[name].include
+            else:
+                del table.sites[name]
+    return changed
+
+
+def _fallbacks(new: Site, old: Site | None) -> Iterator[Site]:
+    previous = old or Site(include=new.include)
+    for include, certificate in (
+        (previous.include, new.certificate),
+        (new.include, previous.certificate),
+        (previous.include, previous.certificate),
+    ):
+        site = Site(port=new.port, redirect=new.redirect, include=include, certificate=certificate)
+        if site != new:
+            yield site
+
+
+def _with(base: SiteTable, sites: Mapping[str, Site]) -> SiteTable:
+    table = SiteTable(sites=sites)
+    table.MergeFrom(base)
+    return table

@@ -1,0 +1,272 @@
+"""Start, reload and stop the node's own nginx.
+
+It runs as a daemon, so that it serves while swarmd restarts. Its processes are recognized by their
+working directory, which the workers keep even if their master is killed.
+"""
+
+import asyncio
+import contextlib
+import errno
+import os
+import pwd
+import re
+import resource
+import shutil
+import signal
+import socket
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import psutil
+
+from swarmd.api.networking.proxy_settings import PORTS
+from swarmd.api.protos.proxy_pb2 import SiteTable
+from swarmd.clock import Clock
+from swarmd.errors import SwarmError
+from swarmd.logs import fields, get_logger
+from swarmd.state.state_dir import StateDir, make_directory, swap_file
+from swarmd.system import commands
+from swarmd.system.trees import remove_tree
+from workers.agent.networks.ingress.listeners import Owner, find_owners, list_listeners
+from workers.agent.networks.proxy import config
+from workers.agent.networks.proxy.config import Config, Host
+
+log = get_logger(__name__)
+_SYSTEM_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_MIME_TYPES: Final = Path("/etc/nginx/mime.types")
+_MAX_FILES: Final = 32768
+_COMMAND_SECONDS: Final = 60.0
+_STOP_SECONDS: Final = 5.0
+_POLL_SECONDS: Final = 0.02
+_FATAL: Final = re.compile(r"\[emerg\] (?:\d+#\d+: )?(.*)")
+_RETRIED: Final = re.compile(rf"bind\(\) to .* \({errno.EADDRINUSE}: .*")
+
+
+class RefusedError(SwarmError):
+    """nginx could not start or reload with a configuration."""
+
+
+class Nginx:
+    """One node's nginx. `prepare` must precede `test` and `load`."""
+
+    def __init__(self, state_dir: StateDir, clock: Clock) -> None:
+        self._directory = state_dir.volatile.nginx.resolve()
+        self._clock = clock
+        self._program = ""
+        self._host: Host | None = None
+
+    async def prepare(self) -> None:
+        """Inspect the host and create what nginx needs, or raise SwarmError or OSError."""
+        if os.geteuid():
+            raise SwarmError("the proxy needs root: start swarmd as root, or use --constraint")
+        self._program = _find_program("nginx")
+        self._host = await asyncio.to_thread(self._inspect_host)
+
+    async def test(self, table: SiteTable) -> str:
+        """Return why nginx refuses these sites, or ""."""
+        self._write("test.conf", table)
+        return await self._run("-t", "-c", str(self._directory / "test.conf"), cwd=Path("/"))
+
+    async def load(self, table: SiteTable) -> None:
+        """Start or reload nginx, and wait until it serves these sites. Raise SwarmError."""
+        rendered = self._write("nginx.conf", table)
+        if (master := self._master()) is None:
+            await self._start()
+        elif await self._loaded_digest() != rendered.digest:
+            await self._reload(master, rendered.digest)
+        for path in (*self._directory.glob("*.pem"), *self._directory.glob("*.conf")):
+            if path.name not in (*rendered.files, "nginx.conf"):
+                path.unlink()
+
+    async def maintain(self, *, is_resync: bool) -> bool:
+        """Log nginx's errors, switch to an upgraded program, and return whether nginx runs."""
+        self._drain_log()
+        if (master := self._master()) is not None and is_resync:
+            if _is_outdated(master):
+                log.info("switching to the upgraded nginx")
+                _signal([master], signal.SIGUSR2)
+                await self._wait(lambda: self._master() not in (None, master), _STOP_SECONDS)
+            if (master := self._master()) is not None:
+                processes = await asyncio.to_thread(self._processes)
+                _signal([one for one in processes if _is_master(one) and one != master])
+        return master is not None
+
+    async def stop(self) -> None:
+        """Stop nginx after a short time for open requests, and delete its files."""
+        if not self._directory.exists():
+            return
+        for signum in (signal.SIGQUIT, signal.SIGKILL):
+            processes = await asyncio.to_thread(self._processes)
+            _signal(processes, signum)
+            await self._wait(lambda: not any(map(self._is_ours, processes)), _STOP_SECONDS)  # noqa: B023
+        with contextlib.suppress(OSError):
+            remove_tree(self._directory)
+
+    def _inspect_host(self) -> Host:
+        try:
+            pwd.getpwnam(config.USER)
+        except KeyError:
+            # A shared user would let tasks read the keys from the memory of the workers.
+            options = ("--system", "--user-group", "--no-create-home", "--home-dir=/nonexistent")
+            commands.run(_find_program("useradd"), *options, "--shell=/bin/false", config.USER)
+        make_directory(self._directory)
+        banner = subprocess.run(  # noqa: S603 - a fixed program
+            [self._program, "-v"], capture_output=True, text=True, check=False
+        ).stderr
+        version = re.search(r"/(\d+)\.(\d+)\.(\d+)", banner)
+        return Host(
+            self._directory,
+            version=tuple(map(int, version.groups())) if version else (),
+            has_ipv6=_has_ipv6(),
+            max_files=min(_MAX_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[1]),
+            mime_types=_MIME_TYPES if _MIME_TYPES.exists() else None,
+        )
+
+    def _write(self, name: str, table: SiteTable) -> Config:
+        assert self._host is not None
+        rendered = config.render(table, self._host)
+        for file_name in rendered.files.keys() - set(os.listdir(self._directory)):  # noqa: PTH208
+            swap_file(self._directory / file_name, rendered.files[file_name])
+        swap_file(self._directory / name, os.fsencode(rendered.text))
+        return rendered
+
+    async def _run(self, *arguments: str, cwd: Path) -> str:
+        """Run nginx, and return its fatal error or "". Raise SwarmError for any other failure."""
+        try:
+            result = await asyncio.to_thread(
+                subprocess.run,
+                [self._program, "-e", "stderr", *arguments],
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                cwd=cwd,
+                env={},
+                start_new_session=True,
+                timeout=_COMMAND_SECONDS,
+                check=False,
+            )
+        except subprocess.TimeoutExpired as error:
+            raise SwarmError(f"nginx did not respond in {_COMMAND_SECONDS:g} s") from error
+        output = result.stderr.decode(errors="replace")
+        if result.returncode and not _FATAL.search(output):
+            raise SwarmError(f"nginx exited with status {result.returncode}: {output.strip()}")
+        return self._explain(output) if result.returncode else ""
+
+    def _explain(self, output: str) -> str:
+        """Return the first fatal error in nginx's output, without the names of generated files."""
+        if (fatal := _FATAL.search(output)) is None:
+            return ""
+        prefix = re.escape(f"{self._directory}/")
+        text = re.sub(rf" in {prefix}\w{{32}}\.conf:(\d+)", r" in line \1 of the include", fatal[1])
+        text = re.sub(rf" in {prefix}\w+\.conf:\d+|{prefix}", "", text)
+        return f"nginx refused the configuration: {text}"
+
+    async def _start(self) -> None:
+        _signal(await asyncio.to_thread(self._processes))  # They finish their requests.
+        (self._directory / config.DIGEST_SOCKET).unlink(missing_ok=True)
+        if conflict := await asyncio.to_thread(self._find_conflict):
+            raise SwarmError(conflict)
+        if error := await self._run("-c", str(self._directory / "nginx.conf"), cwd=self._directory):
+            raise RefusedError(error)
+        await self._wait(self._master, _STOP_SECONDS)
+        log.info("nginx started")
+
+    async def _reload(self, master: psutil.Process, digest: str) -> None:
+        """Confirm the reload, because nginx keeps its old configuration after an error."""
+        self._drain_log()
+        _signal([master], signal.SIGHUP)
+        output, deadline = "", self._clock.monotonic() + _COMMAND_SECONDS
+        while await self._loaded_digest() != digest:
+            output += self._drain_log()
+            if not all(map(_RETRIED.fullmatch, _FATAL.findall(output))):
+                raise RefusedError(self._explain(output))
+            if self._clock.monotonic() > deadline or not self._is_ours(master):
+                raise SwarmError("nginx did not load its new configuration")
+            await self._clock.sleep(_POLL_SECONDS)
+
+    async def _loaded_digest(self) -> str:
+        def ask() -> str:
+            with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as connection:
+                connection.settimeout(_STOP_SECONDS)
+                connection.connect(str(self._directory / config.DIGEST_SOCKET))
+                connection.sendall(b"GET / HTTP/1.0\r\n\r\n")
+                with connection.makefile(errors="replace") as response:
+                    return response.read().rpartition("\n")[2]
+            return ""
+
+        return await asyncio.to_thread(ask)
+
+    def _drain_log(self) -> str:
+        """Return and remove nginx's new errors. Log only the last, because there can be many."""
+        path = self._directory / config.ERROR_LOG
+        text = path.read_text(errors="replace") if path.exists() else ""
+        if lines := text.splitlines():
+            os.truncate(path, 0)
+            log.info("nginx reported errors", extra=fields(count=len(lines), last=lines[-1]))
+        return text
+
+    def _find_conflict(self) -> str:
+        """Return which other program listens on one of the proxy's ports, or ""."""
+        ports = {one.inode: one.port for one in list_listeners("tcp") if one.port in PORTS}
+        owners, ours = find_owners(ports), {process.pid for process in self._processes()}
+        for inode, port in sorted(ports.items(), key=lambda item: item[1]):
+            if (owner := owners.get(inode, Owner())).lineage and owner.lineage[0] not in ours:
+                fix = "stop it, or exclude this node with --constraint"
+                if owner.name == "nginx" and not owner.program_id:
+                    fix = "if it is the package's default, run `systemctl disable --now nginx`"
+                return f"{owner} already listens on port {port}: {fix}"
+        return ""
+
+    def _master(self) -> psutil.Process | None:
+        with contextlib.suppress(OSError, ValueError, psutil.Error):
+            process = psutil.Process(int((self._directory / config.PID_FILE).read_text()))
+            return process if self._is_ours(process) else None
+        return None
+
+    def _processes(self) -> list[psutil.Process]:
+        return list(filter(self._is_ours, psutil.process_iter()))
+
+    def _is_ours(self, process: psutil.Process) -> bool:
+        with contextlib.suppress(psutil.Error):
+            return process.name() == "nginx" and process.cwd() == str(self._directory)
+        return False
+
+    async def _wait(self, condition: Callable[[], object], seconds: float) -> None:
+        deadline = self._clock.monotonic() + seconds
+        while not condition() and self._clock.monotonic() < deadline:
+            await self._clock.sleep(_POLL_SECONDS)
+
+
+def _find_program(name: str) -> str:
+    if program := shutil.which(name, path=f"{os.environ.get('PATH') or os.defpath}:{_SYSTEM_PATH}"):
+        return os.path.abspath(program)  # noqa: PTH100 - an upgrade may replace a link's target
+    fix = "run `apt install nginx && systemctl disable --now nginx`"
+    raise SwarmError(f"{name} is not installed: {fix if name == 'nginx' else 'install it'}")
+
+
+def _has_ipv6() -> bool:
+    with contextlib.suppress(OSError), socket.socket(socket.AF_INET6) as probe:
+        probe.bind(("::", 0))
+        return True
+    return False
+
+
+def _is_master(process: psutil.Process) -> bool:
+    with contextlib.suppress(psutil.Error):
+        return " ".join(process.cmdline()).startswith("nginx: master")
+    return False
+
+
+def _is_outdated(process: psutil.Process) -> bool:
+    """Return whether the process's program has been replaced on disk."""
+    with contextlib.suppress(OSError, psutil.Error):
+        return not Path(f"/proc/{process.pid}/exe").samefile(process.exe())
+    return False
+
+
+def _signal(processes: list[psutil.Process], signum: int = signal.SIGQUIT) -> None:
+    """Send a signal. The default makes nginx close its listeners and finish its requests."""
+    for process in processes:
+        with contextlib.suppress(psutil.NoSuchProcess):
+            process.send_signal(signum)
