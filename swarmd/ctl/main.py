@@ -45,6 +45,7 @@ _COMMANDS: Final = {
     "secret": LazyCommand(f"{_PACKAGE}.secret", "Manage secrets", _RESOURCES),
     "config": LazyCommand(f"{_PACKAGE}.secret", "Manage configs", _RESOURCES),
     "network": LazyCommand(f"{_PACKAGE}.network", "Manage networks", _RESOURCES),
+    "domain": LazyCommand(f"{_PACKAGE}.domain", "List domains and their certificates", _RESOURCES),
     "volume": LazyCommand(f"{_PACKAGE}.volume", "Manage cluster volumes", _RESOURCES),
     "data": LazyCommand(f"{_PACKAGE}.data", "List, move and delete data directories", _RESOURCES),
     "upload": LazyCommand(
@@ -60,6 +61,7 @@ _COMMANDS: Final = {
         f"{_PACKAGE}.cluster", "Manage cluster settings, join tokens and the unlock key", _ADMIN
     ),
     "ca": LazyCommand(f"{_PACKAGE}.ca", "Manage the root certificate authority", _ADMIN),
+    "proxy": LazyCommand(f"{_PACKAGE}.proxy", "Manage the HTTPS proxy", _ADMIN),
     "role": LazyCommand(f"{_PACKAGE}.role", "Manage the roles of Unix users and groups", _ADMIN),
     "whoami": LazyCommand(f"{_PACKAGE}.role", "Show your user and roles on the manager", _ADMIN),
     "backup": LazyCommand(f"{_PACKAGE}.backup", "Back up the cluster to an encrypted file", _ADMIN),

@@ -402,7 +402,8 @@ class RealNode:
 
     def processes(self) -> dict[int, str]:
         """Map PID to command line for every live process of this node."""
-        paths = (os.fsencode(self.root), os.fsencode(self.state_dir))
+        nginx = StateDir(self.state_dir).volatile.nginx
+        paths = [os.fsencode(path) for path in (self.root, self.state_dir, nginx)]
         marker = f"{_MARKER_VARIABLE}={self.root}".encode()
         commands = dict.fromkeys(self.task_processes(), "a task")
         for pid, environment in _read_environments():

@@ -43,6 +43,7 @@ _STUBS_WITH_TIMEOUT: Final = (
     "maintenance",
     "journal",
     "node_loss",
+    "proxy",
     "releases",
 )
 STUBS: Final = {
@@ -64,6 +65,7 @@ STUBS: Final = {
     "node_loss": ("node_loss", "NodeLossStub"),
     "one_off": ("exec", "OneOffTasksStub"),
     "pages": ("pages", "PagesStub"),
+    "proxy": ("proxy", "ProxyStub"),
     "releases": ("revisions", "ReleasesStub"),
     "watch": ("watch", "WatchStub"),
 }

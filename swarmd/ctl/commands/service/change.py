@@ -20,6 +20,7 @@ from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.artifacts import resolve_artifact_flags
 from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.client.domains import check_domains
 from swarmd.ctl.client.image_digests import is_pinning_disabled, pin_images
 from swarmd.ctl.client.references import (
     add_references,
@@ -129,6 +130,7 @@ async def _warn_about_placement_and_ports(control: Control, spec: api.ServiceSpe
     missing = [
         *await check_constraints(control, placement),
         *await check_listen_addresses(control, spec),
+        *await check_domains(control, spec),
     ]
     _print_warnings([*mistakes, *missing])
     ports = [p for p in spec.endpoint.ports if p.publish_mode == api.PortConfig.PublishMode.INGRESS]

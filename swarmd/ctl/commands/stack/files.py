@@ -19,6 +19,7 @@ from swarmd.api.settings import cluster_warnings
 from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.client.domains import check_domains
 from swarmd.ctl.client.image_digests import RESOLVE_IMAGE_ENV
 from swarmd.ctl.client.references import find_registry_auth
 from swarmd.ctl.client.resolve import list_all, list_stack_objects
@@ -194,7 +195,8 @@ async def _print_deploy_warnings(
     control: Control, desired: Stack, members: Sequence[api.Node]
 ) -> None:
     deployed = await list_stack_objects(control, "network", desired.name)
-    for warning in network_warnings(desired, deployed):
+    of_domains = await check_domains(control, *desired.services.values())
+    for warning in (*network_warnings(desired, deployed), *of_domains):
         click.echo(f"warning: {printable(warning)}", err=True)
     for service_name, spec in desired.services.items():
         for warning in cluster_warnings.of_service(spec, members):

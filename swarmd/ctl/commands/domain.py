@@ -1,0 +1,67 @@
+"""The `swarmctl domain` commands."""
+
+import time
+from datetime import UTC, datetime
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+import click
+
+from swarmd.api.protos.proxy_pb2 import DomainStatus
+from swarmd.ctl.click_extensions import AliasedGroup
+from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.client.domains import list_domains
+from swarmd.ctl.output.formats import list_format_option, show_list
+from swarmd.ctl.output.render import format_duration
+from swarmd.ctl.output.table import printable_text
+
+_COLUMNS: Final = {
+    "Domain": "DOMAIN",
+    "Service": "SERVICE",
+    "Redirect": "REDIRECT",
+    "Issuer": "ISSUER",
+    "Expires": "EXPIRES",
+    "NextAttempt": "NEXT ATTEMPT",
+    "Error": "ERROR",
+}
+
+
+@click.group(cls=AliasedGroup)
+def domain() -> None:
+    """List domains and their certificates"""
+
+
+@domain.command(examples="swarmctl domain ls --format '{{.Domain}} {{.Expires}}'")
+@list_format_option
+@with_control
+async def ls(control: Control, output_format: str) -> None:
+    """List each domain with its service, the expiry of its certificate and its last error"""
+    response = await list_domains(control)
+    show_list(
+        output_format,
+        _COLUMNS,
+        [_fields(status, list(response.problems)) for status in response.domains],
+        objects=response.domains,
+        default_columns=("Domain", "Service", "Issuer", "Expires", "Error"),
+    )
+    for problem in () if response.domains else response.problems:
+        click.echo(f"Warning: {printable_text(problem)}", err=True)
+
+
+def _fields(status: DomainStatus, problems: list[str]) -> dict[str, Any]:
+    errors, wait = [*problems, *status.errors], status.next_attempt_at - time.time()
+    if status.failures and status.errors and wait > 0:
+        errors.append(f"next attempt in {format_duration(wait)}")
+    return {
+        "Domain": status.name,
+        "Service": status.service_name,
+        "Redirect": status.redirect,
+        "Issuer": urlsplit(status.issuer).netloc or status.issuer,
+        "Expires": _format_time(status.expires_at),
+        "NextAttempt": _format_time(status.next_attempt_at),
+        "Error": "; ".join(errors),
+    }
+
+
+def _format_time(seconds: float) -> str:
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}" if seconds else ""

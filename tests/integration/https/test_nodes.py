@@ -1,0 +1,165 @@
+"""The life of a node's nginx: its start, crashes, upgrades, reboots and end."""
+
+import contextlib
+import os
+import shutil
+import signal
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import psutil
+import pytest
+
+from swarmd.state.state_dir import StateDir
+from tests.integration.https.sites import (
+    OPTIONS,
+    Cluster,
+    is_listening,
+    nginx_master,
+    single_node,
+)
+from tests.support import disks
+from tests.support.cluster import wait
+from tests.support.networks import Host, Lan, NetNode, lan
+
+URL = "https://shop.internal"
+
+
+@pytest.fixture
+def net() -> Iterator[Lan]:
+    if shutil.which("nginx") is None:
+        pytest.skip("not installed: nginx")
+    with lan() as net:
+        yield net
+
+
+@pytest.fixture
+def cluster(net: Lan) -> Iterator[Cluster]:
+    with single_node(net) as cluster:
+        yield cluster
+
+
+class NodeWithoutNginx(NetNode):
+    """A node that finds nginx only once the test has copied it to its PATH."""
+
+    def __init__(self, host: Host) -> None:
+        super().__init__(host, "--hostname=node2", *OPTIONS)
+        self.environment["PATH"] = f"{self.root}:{os.environ['PATH']}"
+
+    def argv(self, command: str = "run", *options: str) -> list[str]:
+        hide = f'mount --bind /dev/null {shutil.which("nginx")} && exec "$@"'
+        return ["unshare", "--mount", "sh", "-c", hide, "sh", *super().argv(command, *options)]
+
+    def install_nginx(self) -> None:
+        Path(shutil.copy(shutil.which("nginx"), self.root / "new")).replace(self.root / "nginx")
+
+
+@contextlib.contextmanager
+def default_nginx(host: Host, directory: Path) -> Iterator[None]:
+    """Run an nginx on port 80, as Debian's package does."""
+    (config := directory / "nginx.conf").write_text(
+        f"daemon off; pid {directory}/pid; events {{}} http {{ access_log off; server {{}} }}"
+    )
+    with subprocess.Popen(host.enter("nginx", "-c", str(config))) as process:
+        try:
+            wait(lambda: is_listening(host, 80), "the other nginx")
+            yield
+        finally:
+            process.terminate()
+
+
+def test_node_without_nginx_or_a_free_port(net: Lan, cluster: Cluster, tmp_path: Path):
+    with NodeWithoutNginx(net.host()) as worker:
+        worker.environment |= {
+            "SWARMD_JOIN_ADDR": cluster.manager.address,
+            "SWARMD_JOIN_TOKEN": cluster.manager.worker_token,
+        }
+        worker.start()
+        cluster.create("web", "shop.internal")
+
+        assert "node2: nginx is not installed: run `apt install" in cluster.fails("proxy", "enable")
+        cluster.get(URL)
+        with default_nginx(worker.host, tmp_path):
+            worker.install_nginx()
+            error = cluster.wait_error("shop.internal", "already listens on port 80")
+            assert "systemctl disable --now nginx" in error
+        cluster.get(URL, node=worker)
+
+        # A security update of nginx takes effect without a restart.
+        old = nginx_master(worker)
+        worker.install_nginx()
+        assert worker.swarmd("restart").returncode == 0
+        wait(lambda: nginx_master(worker) not in (None, old), "the new nginx")
+        wait(lambda: not old.is_running() or old.status() == psutil.STATUS_ZOMBIE, "the old nginx")
+        cluster.ctl("service", "update", "--domains=shop.internal,new.internal", "web")
+        cluster.get("https://new.internal", node=worker)
+
+        # A node that is not selected keeps no keys.
+        cache = StateDir(worker.state_dir).proxy_sites
+        wait(lambda: b"PRIVATE KEY" in cache.read_bytes(), "the cache")
+        output = cluster.ctl("proxy", "enable", "--constraint=node.hostname==node1")
+        assert output == "The proxy runs on node1\n"
+        wait(lambda: b"PRIVATE KEY" not in cache.read_bytes(), "the keys to be deleted")
+        assert not is_listening(worker.host, 443)
+
+
+def test_node_serves_after_a_boot_without_a_manager(net: Lan, cluster: Cluster):
+    with NetNode(net.host(), "--hostname=node2", *OPTIONS) as worker:
+        worker.join(cluster.manager.address, cluster.manager.worker_token)
+        cluster.ctl("proxy", "enable")
+        cluster.create("web", "shop.internal", "--mode=global")
+        client, certificate = cluster.client(), cluster.get(URL, node=worker).certificate
+        cache = StateDir(worker.state_dir).proxy_sites
+        wait(lambda: b"PRIVATE KEY" in cache.read_bytes(), "the cache")
+        assert cache.stat().st_mode & 0o077 == 0
+        for node in (cluster.manager, worker):
+            node.kill_all()
+            StateDir(node.state_dir).remove_volatile()
+        assert not is_listening(worker.host, 443)
+
+        worker.run()
+
+        assert client.wait(worker.host.address, URL).certificate == certificate
+
+
+def test_crashed_nginx_is_restarted_and_ends_with_the_tasks(cluster: Cluster):
+    node = cluster.manager
+    cluster.ctl("proxy", "enable")
+    cluster.create("web", "shop.internal")
+    cluster.get(URL)
+    master = nginx_master(node)
+    assert {worker.username() for worker in master.children()} == {"swarmd-proxy"}
+
+    master.kill()
+
+    wait(lambda: nginx_master(node) not in (None, master), "a new nginx")
+    cluster.ctl("service", "update", "--domains=new.internal", "web")
+    cluster.get("https://new.internal")
+    cluster.ctl("proxy", "disable")
+    wait(lambda: not is_listening(node.host, 443), "nginx to stop")
+    cluster.ctl("proxy", "enable")
+    client = cluster.client()
+    os.kill(node.pid, signal.SIGTERM)
+    node.wait_exit()
+    assert client.request(node.host.address, "https://new.internal").status == 200
+    result = subprocess.run(node.argv("stop", "--tasks"), capture_output=True, check=False)
+    assert result.returncode == 0, result.stderr
+    assert not is_listening(node.host, 443)
+
+
+def test_full_disk_blocks_no_new_certificate(net: Lan, cluster: Cluster):
+    with disks.tmpfs_mounts() as mount, NetNode(net.host(), *OPTIONS) as worker:
+        disk = mount("size=20m")
+        worker.state_dir = disk / "state"
+        worker.join(cluster.manager.address, cluster.manager.worker_token)
+        cluster.ctl("proxy", "enable")
+        ballast = disks.fill(disk)
+
+        cluster.create("web", "shop.internal", "--constraint=node.role==manager")
+
+        cluster.get(URL, node=worker)
+        assert cluster.client().request(worker.host.address, URL, bytes(100_000)).status == 200
+        ballast.unlink()
+        cache = StateDir(worker.state_dir).proxy_sites
+        wait(lambda: b"PRIVATE KEY" in cache.read_bytes(), "the cache")
