@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.integration.networks.cluster import connects
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
 from tests.interop.net_nodes import ctl, task_address
 from tests.support.cluster import wait
@@ -51,6 +52,8 @@ def test_container_reaches_only_its_own_network(manager):
         request = rf"printf 'GET / HTTP/1.0\r\n\r\n' | nc -w 10 {manager.host.address} {port}"
         output = manager.engine.docker("exec", manager.container("web"), "sh", "-c", request)
         assert "response" in output, port
+        # The containers' default route, and so their response, does not use the ingress network.
+        assert connects(manager.host, "127.0.0.1", port), port
 
 
 def test_private_network_connects_to_containers_on_its_network_only(manager):

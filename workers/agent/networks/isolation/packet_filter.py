@@ -42,8 +42,8 @@ class PacketFilter:
                 isolated, lambda found: ruleset.build_table(replace(policy, processes=found))
             )
             await asyncio.to_thread(self._forwarding.enable, interfaces)
-            if policy.private and policy.private.bridges:
-                await asyncio.to_thread(private_tasks.route_to_loopback, policy.private.bridges)
+            if bridges := _loopback_bridges(policy):
+                await asyncio.to_thread(private_tasks.route_to_loopback, bridges)
         else:
             await asyncio.to_thread(self._forwarding.restore)
             await self._table.apply(None)
@@ -101,3 +101,14 @@ async def _has_family(family: str) -> bool:
     except CommandError:
         return False
     return True
+
+
+def _loopback_bridges(policy: Policy) -> set[str]:
+    """Return the bridges on which translated packets for 127.0.0.1 arrive.
+
+    A container responds to a local client of the routing mesh through its default route, which can
+    be on any of its networks.
+    """
+    if any(network.is_ingress for network in policy.networks):
+        return {network.bridge for network in policy.networks}
+    return set(policy.private.bridges if policy.private else ())
