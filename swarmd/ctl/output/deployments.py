@@ -51,7 +51,8 @@ def _events(deployment: Deployment) -> Iterator[_Event]:
     for warning in deployment.warnings:
         yield _Event(f"Warning: {warning}")
     if deployment.created_id:
-        users = ", ".join(member.name for member in deployment.members) or "no service yet"
+        names = [member.name for member in deployment.members]
+        users = ", ".join(names + ["the proxy"] * deployment.is_certificate) or "no service yet"
         yield _Event(f"{deployment.created_name} is used by {users}")
     elif deployment.action == Deployment.ROLLBACK:
         yield from _rollback_events(deployment, deployment.members)

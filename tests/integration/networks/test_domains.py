@@ -109,7 +109,7 @@ def test_stack_changes_its_names_and_certificate_without_restarts(cluster, tmp_p
     certificate.write_text("two")
     deploy(cluster, tmp_path, "shop", [*names, "new.test"], auto_port=True)
     certificate.write_text("three")
-    ctl(cluster, "secret", "update", "shop_tls", str(certificate))
+    assert "used by the proxy" in ctl(cluster, "secret", "update", "shop_tls", str(certificate))
     assert "in use" in ctl(cluster, "secret", "rm", "shop_tls.3", fails=True)
     ctl(cluster, "secret", "rm", "shop_tls", "shop_tls.2")
     ctl(cluster, "service", "rollback", "shop_web")

@@ -328,6 +328,7 @@ class Plan:
             self._add(users[name], Deployment.UPDATE)
         self._protect(self._running_migrations())
         if kind == "secret":
+            deployment.is_certificate = bool(tx.services.find(by.certificate(deployment.subject)))
             self._retire(latest, created)
         table.create(created)
 
