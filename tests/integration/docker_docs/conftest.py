@@ -23,6 +23,7 @@ from tests.support import builders, store_helpers
 from tests.unit.manager.control.calls import SingleManager
 from workers.manager.control.pages import PagesServicer
 from workers.manager.control.server import ControlServicer
+from workers.manager.proxy.server import ProxyApi
 
 
 class Swarm:
@@ -109,7 +110,7 @@ async def _serve(swarm: Swarm, ready: threading.Event, network_driver: str) -> N
         await store_helpers.add(store, builders.cluster(), node, ingress)
         control = ControlServicer(store, clock, random.Random("control"), SingleManager("m"))
         server = make_server(
-            [control, PagesServicer(control)],
+            [control, PagesServicer(control), ProxyApi(store, clock, random.Random(2))],
             Authorizer(SERVER_CERTIFICATES.identity),
             certificates=SERVER_CERTIFICATES,
             clock=clock,
