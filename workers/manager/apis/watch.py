@@ -130,6 +130,8 @@ def _build_select(entry: api.WatchRequest.WatchEntry) -> Select[Any]:
 def _build_predicates(entry: api.WatchRequest.WatchEntry) -> list[Predicate]:
     """Convert an entry's filters to predicates. Two filters on the same field conflict."""
     kind, predicates, used_fields = entry.kind, list[Predicate](), set[str]()
+    if kind == "secret":  # as in ListSecrets
+        predicates.append(lambda secret: not secret.internal)
     if kind not in _KINDS:  # defined by an extension
         predicates.append(lambda resource: resource.kind == kind)
     for selector in entry.filters:

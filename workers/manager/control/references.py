@@ -75,7 +75,8 @@ def _check_exist(
     missing = []
     for object_id, name in references:
         stored = table.get(object_id)
-        if stored is None or stored.spec.annotations.name != name:
+        is_internal = isinstance(stored, api.Secret) and stored.internal
+        if stored is None or stored.spec.annotations.name != name or is_internal:
             missing.append(name)
     if missing:
         raise InvalidArgumentError(f"{plural(kind, missing)} not found: {', '.join(missing)}")

@@ -232,6 +232,15 @@ async def test_secret_data_is_redacted(store: Store) -> None:
     assert b"hidden" == secret.spec.data
 
 
+async def test_internal_secrets_are_hidden(store: Store) -> None:
+    async with Stream(store, entry("secret")) as stream:
+        hidden = builders.secret("proxy/shop.example.com")
+        hidden.internal = True
+        await put(store, hidden)
+        await put(store, builders.secret("s"))
+        assert "s" == (await stream.event()).object.secret.spec.annotations.name
+
+
 async def test_cluster_keys_are_redacted(store: Store) -> None:
     key = b"a key"
     root = api.RootCA(ca_cert=b"cert", ca_key=key, root_rotation={"ca_key": key})
