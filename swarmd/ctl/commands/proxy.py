@@ -9,10 +9,12 @@ import click
 
 from swarmd.api.networking import domain_names, proxy_settings
 from swarmd.api.protos.proxy_pb2 import GetProxyRequest, GetProxyResponse, ProxySettings
+from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.domains import UNSUPPORTED, list_domains
 from swarmd.ctl.client.older_releases import call_or_explain
+from swarmd.ctl.client.resolve import list_all
 from swarmd.ctl.output.table import printable_text
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 
@@ -59,6 +61,7 @@ async def enable(
 
     The nodes need nginx. Repeat the command to change a setting; the others are kept.
     """
+    await wait_for_reports(lambda: list_all(control, "node"))
     settings = (await _get(control)).settings
     settings.enabled = True
     if constraints:

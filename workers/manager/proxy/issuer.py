@@ -157,8 +157,9 @@ class Issuer:
         return math.inf
 
     def _nodes_ready_at(self, name: str, now: float) -> float:
-        """Wait a limited time for all nodes, because the CA can connect to any of them."""
-        if (serving := self._serving(name)) and all(serving):
+        """Wait a limited time for all nodes to load a new name, as the CA can connect to any."""
+        serving = self._serving(name)
+        if any(serving) and (all(serving) or self._read(name).not_after):
             return now
         return self._waiting_since.setdefault(name, now) + _NODE_SECONDS
 

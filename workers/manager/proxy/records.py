@@ -73,12 +73,7 @@ def site_table(tx: ReadTx) -> SiteTable:
 
 def latest_version(tx: ReadTx, name: str) -> api.Secret | None:
     """Return the latest version of a user's secret."""
-    versions = [
-        secret
-        for secret in tx.secrets.find(by.name_prefix(name))
-        if payload_versions.base_name(secret).lower() == name.lower() and not secret.internal
-    ]
-    return max(versions, key=payload_versions.version_number, default=None)
+    return payload_versions.latest(name, tx.secrets.find(by.name_prefix(name)))
 
 
 def read_secret(tx: ReadTx, name: str) -> bytes:

@@ -20,7 +20,7 @@ from swarmd.api.protos.proxy_pb2 import (
     SiteTable,
 )
 from swarmd.api.protos.proxy_pb2_grpc import ProxyServicer
-from swarmd.api.settings import options
+from swarmd.api.settings import kinds, options
 from swarmd.clock import Clock
 from swarmd.concurrency import Changes, Watched, background
 from swarmd.errors import FailedPreconditionError, OutOfSequenceError
@@ -77,7 +77,7 @@ class ProxyApi(ProxyServicer):
         return status.of_domains(self._store.view(), self._reports, self._clock.now())
 
     async def ReportSites(self, request: SiteReport, context: Any) -> ReportSitesResponse:
-        if (node_id := get_caller(context).node_id) in self._selected():
+        if self._store.view().nodes.get(node_id := get_caller(context).node_id) is not None:
             self._reports[node_id] = request
             self._changes.notify()
         return ReportSitesResponse()
@@ -100,13 +100,11 @@ class ProxyApi(ProxyServicer):
             await self._store.follow(self._follow_settings, Select(ProxySettings))
         finally:
             self._plan.set(None)
-            self._reports.clear()
 
     async def _follow_settings(self, watcher: Watcher) -> None:
         while True:
             while not self._is_enabled():
                 self._plan.set((SiteTable(), frozenset()))
-                self._reports.clear()
                 await watcher.next()
             from workers.manager.proxy.issuer import Issuer  # noqa: PLC0415 - as above
 
@@ -124,7 +122,7 @@ class ProxyApi(ProxyServicer):
             with self._guard:
                 selected = frozenset(node.id for node in status.selected_nodes(tx))
                 self._plan.set((records.site_table(tx), selected))
-                self._reports = {key: self._reports[key] for key in selected & {*self._reports}}
+            self._reports = {key: one for key, one in self._reports.items() if tx.nodes.get(key)}
             self._changes.notify()
             await self._clock.sleep(_PAUSE_SECONDS)
             await watcher.next()
@@ -137,9 +135,12 @@ class ProxyApi(ProxyServicer):
 
     def _serving(self, name: str) -> list[bool]:
         """Return whether each selected node that may accept connections has loaded a name."""
-        tx = self._store.view()
-        present = (key for key in self._selected() if not nodes.is_down(tx.nodes.get(key)))
-        reports = (self._reports.get(key, SiteReport()) for key in present)
+        selected = filter(None, map(self._store.view().nodes.get, self._selected()))
+        reports = (
+            self._reports.get(node.id, SiteReport())
+            for node in selected
+            if not nodes.is_down(node) and kinds.reads(node, proxy_settings.ID)
+        )
         return [name in report.sites for report in reports if not report.error]
 
 
