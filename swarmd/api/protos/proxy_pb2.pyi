@@ -435,7 +435,7 @@ class Site(_message.Message):
     CERTIFICATE_FIELD_NUMBER: _builtins.int
     INCLUDE_FIELD_NUMBER: _builtins.int
     port: _builtins.int
-    """The service's port on 127.0.0.1."""
+    """The service's port on 127.0.0.1. A node uses 0 for a site that it cannot serve."""
     redirect: _builtins.str
     """The name to redirect to, instead of proxying."""
     certificate: _builtins.bytes

@@ -81,6 +81,7 @@ def test_forwarded_headers_are_believed_only_from_trusted_proxies(cluster: Clust
     assert received["Host"] == received["X-Forwarded-Host"] == "shop.internal"
     assert received["X-Forwarded-Proto"] == "https"
     assert "Forwarded" not in received
+    assert "Upgrade" not in json.loads(send(cluster, URL, Upgrade="h2c").text)
     assert send(cluster, "http://shop.internal", **forged).status == 308
 
     cluster.ctl("proxy", "enable", f"--trusted-proxy={cluster.outside.address}/24")
@@ -88,6 +89,7 @@ def test_forwarded_headers_are_believed_only_from_trusted_proxies(cluster: Clust
     wait(lambda: "192.0.2.7" in send(cluster, URL, **forged).text, "the client's address")
     assert "192.0.2.1" not in send(cluster, URL, **forged).text
     assert send(cluster, "http://shop.internal").status == 308
+    assert send(cluster, URL, X_Forwarded_Proto="http").status == 308
     cluster.ctl("proxy", "enable", "--trusted-proxy=")
 
 
@@ -150,7 +152,7 @@ def test_new_site_is_not_served_without_its_include(cluster: Cluster, tmp_path: 
     cluster.wait_error("late.internal", "node1: nginx refused the configuration")
 
     cluster.get("https://fine.internal")
-    assert send(cluster, "http://late.internal").status == 404
+    cluster.get("https://late.internal", 503)
     include(cluster, tmp_path / "site.conf", "deny all;", "late.internal")
     cluster.get("https://late.internal", 403)
 

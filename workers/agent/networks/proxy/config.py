@@ -16,12 +16,13 @@ PID_FILE: Final = "nginx.pid"
 ERROR_LOG: Final = "error.log"
 DIGEST_SOCKET: Final = "digest.sock"
 _TEMPORARY_DIRECTORY: Final = f"/var/lib/{USER}"  # The workers cannot enter the state directory.
+_MAX_WORKERS: Final = 8  # Each reload keeps a set of them for as long as they have connections.
 _HTTP2_DIRECTIVE_SINCE: Final = (1, 25, 1)
 _MAIN: Final = r"""
 user {user};
 pid {pid};
 error_log {error_log};
-worker_processes auto;
+worker_processes {workers};
 worker_rlimit_nofile {max_files};
 worker_shutdown_timeout 24h;  # After a reload, the old workers keep their WebSockets.
 events {{ worker_connections {connections}; }}
@@ -56,9 +57,15 @@ http {{
     real_ip_header X-Forwarded-For;
     real_ip_recursive on;
     geo $realip_remote_addr $swarmd_trusted {{ default 0; {trusted} }}
-    map $swarmd_trusted$http_x_forwarded_proto $swarmd_scheme {{ default $scheme; 1https https; }}
+    map $swarmd_trusted$http_x_forwarded_proto $swarmd_scheme {{
+        default $scheme;
+        1http http;
+        1https https;
+    }}
     map $http_host $swarmd_port {{ default ""; "~(:[0-9]{{1,5}})$" $1; }}
-    map $http_upgrade $swarmd_connection {{ default upgrade; "" close; }}
+    # Requests inside an h2c tunnel would bypass these headers and the include files.
+    map $http_upgrade $swarmd_upgrade {{ default $http_upgrade; ~*h2c ""; }}
+    map $swarmd_upgrade $swarmd_connection {{ default upgrade; "" close; }}
     map $request_uri $swarmd_token {{
         default "";
         "~^/\.well-known/acme-challenge/([A-Za-z0-9_-]{{1,128}})$" $1;
@@ -85,7 +92,7 @@ _SITE: Final = """
         if ($swarmd_scheme = http) {{ return 308 https://{host}$request_uri; }}
         set $swarmd_service port-{port};
         proxy_set_header Host $host$swarmd_port;
-        proxy_set_header Upgrade $http_upgrade;
+        proxy_set_header Upgrade $swarmd_upgrade;
         proxy_set_header Connection $swarmd_connection;
         proxy_set_header X-Real-IP $remote_addr;
         proxy_set_header X-Forwarded-For $remote_addr;
@@ -96,6 +103,7 @@ _SITE: Final = """
         location / {{ {action}; }}
     }}
 """
+_NO_CERTIFICATE: Final = "ssl_reject_handshake on;"
 _REMOVED_HEADERS: Final = " ".join(
     f'proxy_set_header {name} "";'
     for name in (
@@ -112,6 +120,7 @@ class Host:
     directory: Path
     version: tuple[int, ...]
     has_ipv6: bool
+    cpus: int
     max_files: int
     mime_types: Path | None
 
@@ -136,29 +145,32 @@ def render(table: SiteTable, host: Host) -> Config:
 
     def render_site(name: str, site: Site) -> str:
         certificate = "ssl_certificate {0}; ssl_certificate_key {0};"
-        redirect = f"return 308 https://{site.redirect}$swarmd_port$request_uri"
+        action = f"proxy_pass http://port-{site.port}" if site.port else "return 503"
+        if site.redirect:
+            action = f"return 308 https://{site.redirect}$swarmd_port$request_uri"
         return _SITE.format(
-            listen=_listen(host, "", "" if site.certificate else None),
+            listen=_listen(host, "", ""),
             name=name,
-            certificate=refer(certificate, site.certificate, ".pem"),
+            certificate=refer(certificate, site.certificate, ".pem") or _NO_CERTIFICATE,
             thumbprint=table.thumbprint,
             host=site.redirect or "$host",
             port=site.port,
             removed_headers=_REMOVED_HEADERS,
             include=refer("include {};", site.include.encode(), ".conf"),
-            action=redirect if site.redirect else f"proxy_pass http://port-{site.port}",
+            action=action,
         )
 
     sites = [render_site(name, table.sites[name]) for name in sorted(table.sites)]
     sites += [
         _UPSTREAM.format(port=port, servers=f"server 127.0.0.1:{port} max_fails=0; " * 3)
-        for port in sorted({site.port for site in table.sites.values()})
+        for port in sorted({site.port for site in table.sites.values()} - {0})
     ]
     has_directive = host.version >= _HTTP2_DIRECTIVE_SINCE
     text = _MAIN.format(
         user=USER,
         pid=_quote(host.directory / PID_FILE),
         error_log=_quote(host.directory / ERROR_LOG),
+        workers=min(host.cpus, _MAX_WORKERS),
         max_files=host.max_files,
         connections=host.max_files // 2,
         types=f"include {_quote(host.mime_types)};" if host.mime_types else "",
@@ -181,9 +193,8 @@ def render(table: SiteTable, host: Host) -> Config:
     )
 
 
-def _listen(host: Host, options: str, tls_options: str | None) -> str:
-    """Return the listeners of a server. It has none for TLS if `tls_options` is None."""
-    ports = ["80"] if tls_options is None else ["80", f"443 ssl{tls_options}"]
+def _listen(host: Host, options: str, tls_options: str) -> str:
+    ports = ("80", f"443 ssl{tls_options}")
     addresses = ("", "[::]:") if host.has_ipv6 else ("",)
     return " ".join(f"listen {address}{port}{options};" for address in addresses for port in ports)
 

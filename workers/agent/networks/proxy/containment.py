@@ -1,7 +1,7 @@
 """Keep a site that nginx refuses from affecting the others.
 
-A refused site keeps its previous include file or certificate. It is never served without an include
-file that it had, or was created with, because that file may restrict access.
+A refused site keeps its previous include file or certificate. If it has no valid include file, it
+returns an error to all requests, because that file may restrict access.
 """
 
 import copy
@@ -43,7 +43,7 @@ async def select(
             await add(names[len(names) // 2 :])
         else:
             (name,), errors[names[0]] = names, error
-            for site in _fallbacks(desired.sites[name], loaded.sites.get(name)):
+            for site in _fallbacks(desired.sites[name], loaded.sites.get(name, Site())):
                 if not await test(candidate := _with(base, {name: site})):
                     base.CopyFrom(candidate)
                     break
@@ -59,18 +59,16 @@ def revert_includes(table: SiteTable, loaded: SiteTable) -> list[str]:
     """Undo the changes of include files in a table, and return the names that they belong to."""
     changed = [HTTP_BLOCK] if table.include != loaded.include else []
     table.include = loaded.include
-    for name, site in list(table.sites.items()):
-        if site.include != loaded.sites.get(name, Site()).include:
+    for name, site in table.sites.items():
+        old = loaded.sites.get(name, Site())
+        if site.include != old.include:
             changed.append(name)
-            if name in loaded.sites:
-                site.include = loaded.sites[name].include
-            else:
-                del table.sites[name]
+            site.include, site.port = old.include, site.port if old.port else 0
     return changed
 
 
-def _fallbacks(new: Site, old: Site | None) -> Iterator[Site]:
-    previous = old or Site(include=new.include)
+def _fallbacks(new: Site, old: Site) -> Iterator[Site]:
+    previous = old if old.port else Site(include=new.include, certificate=old.certificate)
     for include, certificate in (
         (previous.include, new.certificate),
         (new.include, previous.certificate),
@@ -79,6 +77,8 @@ def _fallbacks(new: Site, old: Site | None) -> Iterator[Site]:
         site = Site(port=new.port, redirect=new.redirect, include=include, certificate=certificate)
         if site != new:
             yield site
+    yield Site(certificate=new.certificate)
+    yield Site()
 
 
 def _with(base: SiteTable, sites: Mapping[str, Site]) -> SiteTable:

@@ -120,6 +120,7 @@ class Nginx:
             self._directory,
             version=tuple(map(int, version.groups())) if version else (),
             has_ipv6=_has_ipv6(),
+            cpus=len(os.sched_getaffinity(0)),
             max_files=min(_MAX_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[1]),
             mime_types=_MIME_TYPES if _MIME_TYPES.exists() else None,
         )
