@@ -1,0 +1,88 @@
+"""The proxy through an upgrade from 0.4.0, a rollback and a restore, and under roles."""
+
+import shutil
+
+import pytest
+
+from tests.integration.https.sites import OPTIONS, Cluster, is_listening, single_node
+from tests.interop.net_nodes import UpgradableNetNode
+from tests.support.networks import Lan, NetNode, lan
+from tests.support.paths import ROOT
+from tests.support.releases import check_out, install_release, switch_release
+from tests.support.unix_users import NAMES, User, open_to_users
+
+URL = "https://shop.internal"
+
+
+@pytest.fixture
+def net():
+    if shutil.which("nginx") is None:
+        pytest.skip("not installed: nginx")
+    with lan() as net:
+        yield net
+
+
+def test_upgrade_and_rollback(net: Lan):
+    with (
+        UpgradableNetNode(net.host(), "--hostname=node1", *OPTIONS) as manager,
+        UpgradableNetNode(net.host(), "--hostname=node2", *OPTIONS) as worker,
+    ):
+        old = install_release(check_out("0b20e5c0", manager.root / "source"), manager.root / "old")
+        new, cluster = install_release(ROOT, manager.root / "new"), Cluster(manager, net.host())
+        for node in (manager, worker):
+            node.use(old)
+        manager.start()
+        worker.join(manager.address, manager.worker_token)
+        switch_release(manager, new)
+
+        assert "node2: upgrade swarmd to 0.5.0" in cluster.fails("proxy", "enable")
+        cluster.create("web", "shop.internal", "--constraint=node.role==worker")
+        certificate = cluster.get(URL).certificate
+
+        cluster.ctl("service", "rm", "web")
+        cluster.ctl("proxy", "disable")
+        switch_release(manager, old)
+        assert "proxy" not in cluster.ctl("secret", "ls")
+        switch_release(manager, new)
+        cluster.ctl("proxy", "enable", "--constraint=node.role==manager")
+        cluster.create("web", "shop.internal")
+        assert cluster.get(URL).certificate == certificate
+
+
+def test_restore_keeps_the_certificates(net: Lan, tmp_path):
+    (tmp_path / "pass").write_text("correct horse battery staple")
+    backup = (f"--passphrase-file={tmp_path}/pass", f"{tmp_path}/backup")
+    with single_node(net) as cluster:
+        cluster.ctl("proxy", "enable")
+        cluster.create("web", "shop.internal")
+        certificate, client = cluster.get(URL).certificate, cluster.client()
+        cluster.ctl("backup", *backup)
+
+    with NetNode(net.host(), *OPTIONS) as node:
+        result = node.swarmd("restore", "--force", *backup)
+        assert result.returncode == 0, result.stderr
+        node.run()
+
+        assert client.wait(node.host.address, URL).certificate == certificate
+        result = node.swarmd("leave", "--force")
+        assert result.returncode == 0, result.stderr
+        assert not is_listening(node.host, 443)
+
+
+def test_deployer_sees_only_its_domains_and_sets_no_include(net: Lan):
+    with NetNode(net.host(), *OPTIONS) as node:
+        open_to_users(node)
+        node.run()
+        cluster = Cluster(node, net.host())
+        cluster.ctl("proxy", "enable")
+        for stack in ("shop", "blog"):
+            label = f"--label=com.docker.stack.namespace={stack}"
+            cluster.create(f"{stack}_web", f"{stack}.internal", label)
+        user = User(node, NAMES[0]).grant(
+            "deployer", "--stack=shop", "--domain=shop.internal", "--run-as=nobody"
+        )
+
+        assert user.output("domain", "ls", "--format={{.Domain}}") == "shop.internal\n"
+        assert "BEGIN CERTIFICATE" in user.output("proxy", "ca")
+        for command in (("include", "--domain=shop.internal", "-"), ("include",), ("disable",)):
+            assert "admin" in user.ctl("proxy", *command, stdin="root /;").stderr
