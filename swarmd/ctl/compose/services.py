@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import times
+from swarmd.api.lifecycle import overlap
 from swarmd.api.networking import domains, listening, routing_mesh
 from swarmd.api.networks import NODES
 from swarmd.api.releases.artifact_sources import is_inner_directory, normalize_inner_directory
@@ -97,6 +98,9 @@ def service_spec(
         spec, service, key_path, mesh=had_mesh or joins_overlay_by_default(service, context)
     )
     service_options.resolve_domains(spec, service, _full_names("secret", stack, project), key_path)
+    for kind in ("update", "rollback") if overlap.suits_start_first(spec) else ():
+        if "order" not in deploy.get(f"{kind}_config", {}):
+            overlap.set_order(spec, kind, starts_first=True)
     spec.task.networks.extend(_build_attachments(stack, name, service, project, context))
     if not images.is_host(image):  # as in Docker; a host process keeps its first network first
         spec.task.networks.sort(key=lambda attachment: attachment.target)

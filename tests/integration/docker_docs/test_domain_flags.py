@@ -30,6 +30,18 @@ def test_automatic_port_follows_the_published_ports(swarm: Swarm):
     assert ports(swarm) == []
 
 
+def orders(swarm: Swarm) -> list[str]:
+    service = swarm.inspect("web")
+    return [service[f"Spec.{kind}Config.Order"] for kind in ("Update", "Rollback")]
+
+
+def test_site_starts_first_unless_it_has_data_or_an_order(swarm: Swarm):
+    swarm(f"{CREATE} --rollback-order stop-first nginx")
+    assert orders(swarm) == ["start-first", "stop-first"]
+    swarm("docker service update --mount-add source=data,target=/data web")
+    assert orders(swarm) == ["stop-first", "stop-first"]
+
+
 @pytest.mark.parametrize(
     ("flags", "message"),
     [

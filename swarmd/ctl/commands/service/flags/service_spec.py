@@ -10,6 +10,7 @@ from typing import Any, Final
 import click
 
 from swarmd import api
+from swarmd.api.lifecycle import overlap
 from swarmd.api.networking import domains
 from swarmd.api.releases.artifact_sources import normalize_inner_directory
 from swarmd.api.runtime import confinement, images, security_options
@@ -40,6 +41,7 @@ _CONDITIONS: Final = {
     "on-failure": _Condition.ON_FAILURE,
     "any": _Condition.ANY,
 }
+_UPDATE_KINDS: Final = ("update", "rollback")
 
 
 def new_spec(flags: Flags) -> api.ServiceSpec:
@@ -94,6 +96,8 @@ def merge(spec: api.ServiceSpec, flags: Flags) -> None:
     old = api.ServiceSpec(annotations=spec.annotations, task=spec.task)
     domain_port = domains.named_port(spec) if of_service(spec).domains else None
     domains.unmark(spec)
+    could_overlap = overlap.suits_start_first(spec)
+    configured = {field.name for field, _ in spec.ListFields()}
     if flags.get("force"):
         spec.task.force_update += 1
     for step in (
@@ -121,6 +125,11 @@ def merge(spec: api.ServiceSpec, flags: Flags) -> None:
     if domain_port and ("publish_add" in flags or "publish_rm" in flags):
         _keep_domain_port(spec, domain_port)
     domains.mark(spec)
+    can_overlap = overlap.suits_start_first(spec)
+    if can_overlap != could_overlap and of_service(spec).domains:
+        for kind in _UPDATE_KINDS:
+            if f"{kind}_order" not in flags and not (can_overlap and kind in configured):
+                overlap.set_order(spec, kind, starts_first=can_overlap)
 
 
 def _keep_domain_port(spec: api.ServiceSpec, port: int) -> None:
@@ -300,7 +309,7 @@ def _merge_swap(spec: api.ServiceSpec, flags: Flags) -> None:
 
 
 def _merge_update_configs(spec: api.ServiceSpec, flags: Flags) -> None:
-    for kind in ("update", "rollback"):
+    for kind in _UPDATE_KINDS:
         is_new = not spec.HasField(kind)
         config = getattr(spec, kind)  # reading an unset field does not create it
         _merge_update_config(config, kind, flags)
