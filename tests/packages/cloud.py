@@ -14,6 +14,7 @@ from pathlib import Path
 
 from tests.packages.system import System, SystemdSystem
 
+CLIENT = "203.0.113.2"
 NAME_SERVER = "10.0.1.2"
 INDEX = "index.example.com"
 _GATEWAY = "10.0.0.254"
@@ -47,7 +48,7 @@ class Cloud(contextlib.ExitStack):
         _configure_links(
             self.client,
             "link set eth0 up",
-            "address add 203.0.113.2/24 dev eth0",
+            f"address add {CLIENT}/24 dev eth0",
             "route add default via 203.0.113.1",
         )
         self._router.check(f"""
@@ -110,6 +111,9 @@ class Cloud(contextlib.ExitStack):
     def power_off(self, server: SystemdSystem) -> None:
         server.shut_down()
         self._power[server].close()
+        # The network namespace can outlive its processes, and would keep the server's addresses.
+        with contextlib.suppress(subprocess.CalledProcessError):
+            _configure_links(self._router, f"link del port{server.init.pid}")
 
     def cut_power(self, server: SystemdSystem) -> None:
         """Kill all of the server's processes. The page cache is shared, so it is not lost."""
