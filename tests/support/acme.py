@@ -10,7 +10,6 @@ with lan() as net, pebble(net.host(), lifetime=60) as ca:
 import contextlib
 import http.client
 import json
-import os
 import shutil
 import socket
 import ssl
@@ -31,7 +30,8 @@ from tests.support.networks import Host
 
 _ACME_PORT, _MANAGEMENT_PORT, _DNS_PORT, _DNS_MANAGEMENT_PORT = 14000, 15000, 8053, 8055
 _TIMEOUT_SECONDS = 20
-_ENVIRONMENT = {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_AUTHZREUSE": "0", "PEBBLE_WFE_NONCEREJECT": "0"}
+_LIFETIME = 90 * 86400
+ENVIRONMENT = ("PEBBLE_VA_NOSLEEP=1", "PEBBLE_AUTHZREUSE=0", "PEBBLE_WFE_NONCEREJECT=0")
 
 
 @dataclass(frozen=True)
@@ -152,24 +152,12 @@ class Pebble:
     @contextlib.contextmanager
     def running(self, lifetime: int) -> Iterator[None]:
         """Run the servers. Each run has a new root, and no accounts or DNS records."""
-        key, config = self._directory / "server.key", self._directory / "pebble.json"
-        if not key.exists():
-            _create_certificate(self.host.address, self.ca_file, key)
-        settings = {
-            "listenAddress": f":{_ACME_PORT}",
-            "managementListenAddress": f":{_MANAGEMENT_PORT}",
-            "certificate": str(self.ca_file),
-            "privateKey": str(key),
-            "httpPort": 80,
-            "tlsPort": 443,
-            "certificateValidityPeriod": lifetime,
-        }
-        config.write_text(json.dumps({"pebble": settings}))
+        configure(self._directory, self.host.address, lifetime)
         disabled = ("defaultIPv4", "defaultIPv6", "http01", "https01", "tlsalpn01")
         self._client = Client(self.host, self.ca_file.read_text())
         with (
             self._process("pebble-challtestsrv", *(f"-{name}=" for name in disabled)),
-            self._process("pebble", f"-config={config}", f"-dnsserver=127.0.0.1:{_DNS_PORT}"),
+            self._process("pebble", "-config=pebble.json", f"-dnsserver=127.0.0.1:{_DNS_PORT}"),
         ):
             address = self.host.address
             self._client.wait(address, f"http://localhost:{_DNS_MANAGEMENT_PORT}/", 404)
@@ -180,10 +168,10 @@ class Pebble:
 
     @contextlib.contextmanager
     def _process(self, *command: str) -> Iterator[None]:
-        argv, environment = self.host.enter(*command), os.environ | _ENVIRONMENT
+        argv = self.host.enter("env", *ENVIRONMENT, *command)
         with (
             (self._directory / "log").open("a") as log,
-            subprocess.Popen(argv, env=environment, stdout=log, stderr=log) as process,
+            subprocess.Popen(argv, cwd=self._directory, stdout=log, stderr=log) as process,
         ):
             try:
                 yield
@@ -192,7 +180,7 @@ class Pebble:
 
 
 @contextlib.contextmanager
-def pebble(host: Host, lifetime: int = 90 * 86400) -> Iterator[Pebble]:
+def pebble(host: Host, lifetime: int = _LIFETIME) -> Iterator[Pebble]:
     """Run a CA whose certificates are valid for `lifetime` seconds, or skip the test."""
     programs = ("pebble", "pebble-challtestsrv", "openssl", "nginx")
     if missing := [program for program in programs if shutil.which(program) is None]:
@@ -203,7 +191,24 @@ def pebble(host: Host, lifetime: int = 90 * 86400) -> Iterator[Pebble]:
             yield ca
 
 
-def _create_certificate(address: str, certificate: Path, key: Path) -> None:
+def configure(directory: Path, address: str, lifetime: int = _LIFETIME) -> None:
+    """Write pebble.json and server.crt for a Pebble that runs in this directory."""
+    if not (directory / "server.key").exists():
+        create_certificate(address, directory / "server.crt", directory / "server.key")
+    settings = {
+        "listenAddress": f":{_ACME_PORT}",
+        "managementListenAddress": f":{_MANAGEMENT_PORT}",
+        "certificate": "server.crt",
+        "privateKey": "server.key",
+        "httpPort": 80,
+        "tlsPort": 443,
+        "certificateValidityPeriod": lifetime,
+    }
+    (directory / "pebble.json").write_text(json.dumps({"pebble": settings}))
+
+
+def create_certificate(address: str, certificate: Path, key: Path) -> None:
+    """Write a self-signed certificate for an IP address."""
     command = ["openssl", "req", "-x509", "-nodes", "-subj", "/CN=pebble", "-days", "2"]
     command += ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]
     command += ["-addext", f"subjectAltName=IP:{address}"]
