@@ -11,7 +11,7 @@ import json
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
@@ -39,9 +39,11 @@ def skip_reason() -> str:
 class Browser:
     """A browser window with a separate profile."""
 
-    def __init__(self, port: int, *, dark: bool, size: tuple[int, int], profile: str) -> None:
+    def __init__(
+        self, port: int, flags: Sequence[str], *, dark: bool, size: tuple[int, int]
+    ) -> None:
         self._url = f"http://127.0.0.1:{port}/session"
-        flags = ["--headless=new", "--no-sandbox", "--disable-gpu", f"--user-data-dir={profile}"]
+        flags = ["--headless=new", "--no-sandbox", "--disable-gpu", *flags]
         flags += [f"--window-size={size[0]},{size[1]}", "--hide-scrollbars"]
         flags += ["--force-dark-mode", "--blink-settings=preferredColorScheme=0"] if dark else []
         options: dict[str, Any] = {"args": flags}
@@ -89,8 +91,10 @@ class Browser:
 
 
 @contextlib.contextmanager
-def browser(*, dark: bool = False, size: tuple[int, int] = (1280, 900)) -> Iterator[Browser]:
-    """Run a browser with a temporary profile until the block exits."""
+def browser(
+    *flags: str, dark: bool = False, size: tuple[int, int] = (1280, 900)
+) -> Iterator[Browser]:
+    """Run a browser with a temporary profile until the block exits. `flags` are Chromium's."""
     port = free_port()
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as profile:
         driver = subprocess.Popen(
@@ -98,7 +102,7 @@ def browser(*, dark: bool = False, size: tuple[int, int] = (1280, 900)) -> Itera
         )
         try:
             wait(lambda: _is_driver_ready(port), "chromedriver")
-            page = Browser(port, dark=dark, size=size, profile=profile)
+            page = Browser(port, [f"--user-data-dir={profile}", *flags], dark=dark, size=size)
             try:
                 yield page
             finally:
