@@ -1,8 +1,8 @@
 """Run the tutorial's releases under load, and count failed requests: python -m bench.tutorial.
 
 Steps 5 to 8 run as written, on three nodes in separate network and mount namespaces. No node can
-see the files of another. Requires root, redis-server and a package index: the nodes have no route
-to one, so the application's wheels are downloaded first.
+see the files of another. Requires root, nginx, redis-server and a package index: the nodes have no
+route to one, so the application's wheels are downloaded first.
 """
 
 import contextlib
@@ -26,14 +26,17 @@ from tests.support.networks import Host, lan
 _PAGE = DocPage("getting-started/tutorial.md")
 _DEPLOY = "swarmctl stack deploy -c compose.yml shop"
 _CLIENT = """
-import itertools, json, select, sys, urllib.request
-opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+import http.client, itertools, json, select, socket, ssl, sys
+context = ssl.create_default_context(cafile=sys.argv[1])
 for number in itertools.count():
     if select.select([sys.stdin], [], [], 0.02)[0]:
         break
     try:
-        with opener.open(f"http://10.0.0.{number % 3 + 1}:8000", timeout=10) as response:
-            print("release", json.load(response)["release"])
+        sock = socket.create_connection((f"10.0.0.{number % 3 + 1}", 443), 10)
+        connection = http.client.HTTPConnection("shop.localhost")
+        connection.sock = context.wrap_socket(sock, server_hostname=connection.host)
+        connection.request("GET", "/")
+        print("release", json.load(connection.getresponse())["release"])
     except Exception as error:
         print("failed:", error)
 """
@@ -105,6 +108,7 @@ def _form_cluster(first: Operator, others: Sequence[Operator]) -> None:
 
 
 def _deploy(node: Operator) -> None:
+    _run(node, "swarmctl proxy enable")
     _run_block(node, "mkdir -p shop/app")
     for name, text in re.findall(
         r"Save this as `(.*?)`:\n\n```\w+\n(.*?)```", _PAGE.text, re.DOTALL
@@ -119,7 +123,7 @@ def _ship_and_roll_back(node: Operator) -> None:
     assert shipped == {"release": 2, "schema": "2", "shipped": "1"}
     _run_block(node, "sed -i 's/^RELEASE = 2", status=1)
     assert json.loads(_run_block(node, "swarmctl stack history")[-1]) == shipped
-    _run(node, "curl -s -X POST http://10.0.0.2:8000/orders")
+    _run(node, "curl -sS --cacert ca.crt -X POST https://shop.localhost/orders")
     logs = "swarmctl service logs --tail 3 shop_worker"
     wait(lambda: "release 2 shipped order 2" in _run(node, logs), "the rolled back worker")
 
@@ -143,7 +147,7 @@ def main() -> None:
         _form_cluster(nodes[0], nodes[1:])
         _deploy(nodes[0])
         results = stack.enter_context(tempfile.TemporaryFile("w+"))
-        client = net.host().enter(sys.executable, "-c", _CLIENT)
+        client = net.host().enter(sys.executable, "-c", _CLIENT, f"{nodes[0].root}/shop/ca.crt")
         with subprocess.Popen(client, stdin=subprocess.PIPE, stdout=results):
             _ship_and_roll_back(nodes[0])
         results.seek(0)

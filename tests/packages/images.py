@@ -6,7 +6,7 @@ from tests.support.debian import bootstrap
 
 _TOOLS = "procps,man-db,bash-completion"
 _DEPENDENCIES = "python3 iproute2 nftables netbase"
-_SERVERS = "etcd-server redis-server docker.io docker-cli dnsmasq-base ufw firewalld"
+_SERVERS = "etcd-server redis-server docker.io docker-cli dnsmasq-base ufw firewalld nginx pebble"
 _DATABASE = "postgresql alembic gunicorn python3-psycopg2 restic restic-rest-server"
 _PACKAGES = {
     "bullseye": (_TOOLS, f"{_DEPENDENCIES} etcd-server"),

@@ -9,7 +9,7 @@ import shutil
 
 import pytest
 
-from tests.packages.cloud import INDEX, NAME_SERVER
+from tests.packages.cloud import CLIENT, INDEX, NAME_SERVER, Cloud
 from tests.packages.manual import (
     ADDRESSES,
     CURL,
@@ -19,6 +19,7 @@ from tests.packages.manual import (
     blocks,
     placement,
 )
+from tests.support import acme
 
 pytestmark = pytest.mark.usefixtures("stop_after_a_failure")
 
@@ -29,8 +30,13 @@ def fetch(cloud, port):
     return [cloud.client.check(f"{CURL} {url}") for url in urls]
 
 
+def shop_request(address):
+    return f"{CURL} --cacert /ca.crt --resolve shop.localhost:443:{address} https://shop.localhost"
+
+
 def releases(cloud):
-    return {json.loads(response)["release"] for response in fetch(cloud, 8000)}
+    commands = [shop_request(address) for address in ADDRESSES for _ in range(3)]
+    return {json.loads(cloud.client.check(command))["release"] for command in commands}
 
 
 @pytest.fixture(scope="module")
@@ -94,8 +100,10 @@ def test_step_5_adds_two_nodes(cloud, servers):
     assert all("Directory listing" in response for response in fetch(cloud, 8080))
 
 
-def test_step_6_deploys_an_application(cloud, node1):
-    install, create, code, stack, deploy = blocks("6.")
+def test_step_6_deploys_an_application(cloud, servers, node1):
+    install_nginx, install, create, code, stack, deploy = blocks("6.")
+    for server in servers:
+        server.check(install_nginx)
     node1.check(install + create)
     project = node1.tree / "shop"
     for name, text in zip(re.findall(r"Save this as `(.*)`", TUTORIAL), (code, stack), strict=True):
@@ -103,6 +111,7 @@ def test_step_6_deploys_an_application(cloud, node1):
     cloud.publish_wheels(project / "app/requirements.txt", node1.check("python3 -V").split()[1])
     assert '{"queued":1}' in node1.check(f"cd shop; {deploy}")
     node1.wait("swarmctl service logs shop_worker | grep 'release 1 shipped order 1'")
+    shutil.copy(project / "ca.crt", cloud.client.tree)
     assert releases(cloud) == {1}
 
 
@@ -117,7 +126,7 @@ def test_hosts_keep_their_name_server_and_neighbouring_subnets(servers):
 def test_step_7_ships_a_release(cloud, node1):
     (deploy,) = blocks("7.")
     cloud.client.check(f"""
-        for _ in $(seq 3000); do {CURL} {ADDRESSES[1]}:8000 || true; sleep 0.2; done &>/run/log &
+        for _ in $(seq 3000); do {shop_request(ADDRESSES[1])} || true; sleep 0.2; done &>/run/log &
         echo $! >/run/pid
     """)
     assert '"release":2' in node1.check(f"cd shop; {deploy}")
@@ -131,16 +140,36 @@ def test_step_8_rolls_back_a_broken_release(cloud, node1):
     status, output = node1.run(f"cd shop; {deploy}")
     assert (status, "AttributeError" in output) == (1, True), output
     assert releases(cloud) == {2}
-    assert '{"release":2,"schema":"3","shipped":"1"}' in node1.check(roll_back)
+    assert '{"release":2,"schema":"3","shipped":"1"}' in node1.check(f"cd shop; {roll_back}")
+
+
+def test_public_name_gets_a_certificate_from_an_acme_server(cloud, node1):
+    acme.configure(cloud.client.tree, CLIENT)
+    shutil.copy(cloud.client.tree / "server.crt", node1.tree)
+    cloud.client.check(f"""
+        apt-get install -y pebble
+        pebble-challtestsrv -defaultIPv4 {ADDRESSES[1]} -defaultIPv6 '' &>/dev/null &
+        {" ".join(acme.ENVIRONMENT)} pebble -config pebble.json -dnsserver 127.0.0.1:8053 &>log &
+    """)
+    cloud.client.wait(f"{CURL} --cacert server.crt -o acme.crt https://{CLIENT}:15000/roots/0")
+    node1.check(f"""
+        swarmctl proxy enable --accept-terms --acme-directory https://{CLIENT}:14000/dir \\
+          --acme-ca server.crt
+        swarmctl service update --domains files.test web
+    """)
+    for address in ADDRESSES:
+        options = f"--cacert acme.crt --resolve files.test:443:{address} -w %{{http_version}}"
+        cloud.client.wait(f"{CURL} {options} https://files.test | grep -x 2", 60)
 
 
 def test_upgrade_keeps_tasks(servers):
     node3, release = servers[2], "readlink /opt/swarmd/current"
-    old, tasks = node3.check(release), node3.check("pgrep -f 'http[.]server'")
+    processes = "pgrep -f 'http[.]server|nginx: [m]aster'"
+    old, tasks = node3.check(release), node3.check(processes)
     node3.check("sudo apt install --reinstall /srv/dist/*.deb; swarmd restart")
     assert node3.check(release) != old
     node3.check(f'pgrep -f "$({release})/.*workers[.]agent"')
-    assert node3.check("pgrep -f 'http[.]server'") == tasks
+    assert node3.check(processes) == tasks
 
 
 def test_published_port_of_a_container_is_open_on_every_node(cloud, servers, node1):
@@ -195,13 +224,14 @@ def test_step_10_drains_a_node(cloud, node1):
     assert releases(cloud) == {2}
 
 
-def test_node_and_its_data_return_after_a_reboot(cloud, servers, node1):
-    cloud.power_off(node1)
+@pytest.mark.parametrize("stop", [Cloud.power_off, Cloud.cut_power])
+def test_node_and_its_data_return_after_a_boot(cloud, servers, node1, stop):
+    stop(cloud, node1)
     servers[1].wait("swarmctl node update --label-add written=yes node2")
     cloud.power_on(node1)
     node1.wait(HAS_THREE_MANAGERS)
     for address in ADDRESSES:
-        cloud.client.wait(f"""{CURL} {address}:8000 | grep '"shipped":"1"'""")
+        cloud.client.wait(f"""{shop_request(address)} | grep '"shipped":"1"'""")
 
 
 def test_doctor_finds_no_network_or_boot_problem(servers):
@@ -216,7 +246,7 @@ def test_step_11_cleans_up(servers, node1):
     for server in reversed(servers):
         server.check(leave)
         assert "swarmd" not in server.check("nft list tables; ip link")
-        assert server.run("pgrep 'gunicorn|httpd|etcd'") == (1, "")
+        assert server.run("pgrep 'gunicorn|httpd|etcd|nginx'") == (1, "")
 
 
 def test_purge_keeps_the_application_data(node1):

@@ -83,8 +83,8 @@ def site() -> Iterator[Site]:
         for name in ("node2", "node3"):  # one node is enough to build the tutorial's code
             site.as_root("node", "update", "--availability=pause", name)
         site.as_root("role", "grant", "admin", "--user", admin.pw_name)
-        grant = ("--stack", "shop", "--run-as", "www-data", "--port", "8000", "--private-network")
-        site.as_root("role", "grant", "deployer", "--user", ci.pw_name, *grant)
+        grant = ("--stack", "shop", "--run-as", "www-data", "--domain", "shop.localhost")
+        site.as_root("role", "grant", "deployer", "--user", ci.pw_name, *grant, "--private-network")
         site.as_root("service", "create", "--name=counter", "host", "sh", "-c", COUNTER)
         yield site
 
@@ -101,8 +101,9 @@ def read_until(stream, text: str) -> str:
 def write_tutorial_project(laptop: Laptop) -> None:
     """Write the tutorial's files. Without a package index, the nodes use Debian's packages."""
     modules = ["/usr/bin/python3", "-c", "import ensurepip, flask, gunicorn, redis"]
-    if not shutil.which("redis-server") or subprocess.run(modules, check=False).returncode:
-        pytest.skip("requires redis-server and python3-{flask,gunicorn,redis,venv}")
+    has_servers = shutil.which("nginx") and shutil.which("redis-server")
+    if not has_servers or subprocess.run(modules, check=False).returncode:
+        pytest.skip("requires nginx, redis-server and python3-{flask,gunicorn,redis,venv}")
     if obstacle := find_obstacle():
         pytest.skip(f"requires a kernel with sandboxes: {obstacle.cause}")
     page = DocPage("getting-started/tutorial.md").text
@@ -114,18 +115,16 @@ def write_tutorial_project(laptop: Laptop) -> None:
 
 
 def test_deployer_ships_and_rolls_back_the_tutorial_stack(site: Site):
-    laptop, shop = site.laptop, "http://10.0.0.1:8000"
+    laptop, shop = site.laptop, "https://shop.localhost"
     write_tutorial_project(laptop)
-    block, inline = (
-        "s/^  sandbox: true/&\\n  private_network: true/",
-        "s/}$/, private_network: true}/",
-    )
-    laptop.run("sed", "-i", "-e", block, "-e", f"/sandbox: true/{inline}", "shop/compose.yml")
+    laptop.run("sed", "-i", "s/^  sandbox: true/&\\n  private_network: true/", "shop/compose.yml")
+    site.as_root("proxy", "enable", "--constraint=node.hostname==node1")
+    curl = ("curl", "-fsS", "--cacert", "ca.crt", "--resolve", "shop.localhost:443:10.0.0.1")
     ctl = (f"SWARM_HOST={site.first.url(site.ci)}", "swarmctl")
     deploy = (*ctl, "stack", "deploy", "-c", "shop/compose.yml", "shop")
 
     def release() -> int:
-        return json.loads(laptop.run("curl", "-fsS", shop).stdout)["release"]
+        return json.loads(laptop.run(*curl, shop).stdout)["release"]
 
     assert "deployer" in laptop.run(*ctl, "whoami").stdout
     with laptop.spawn(*deploy) as process:
@@ -134,13 +133,14 @@ def test_deployer_ships_and_rolls_back_the_tutorial_stack(site: Site):
             read_until(process.stderr, "Waiting up to 60 s for a manager")
         output = process.communicate()
         assert 0 == process.returncode, output
+    laptop.run("tee", "ca.crt", stdin=laptop.run(*ctl, "proxy", "ca").stdout)
     assert 1 == release()
 
     laptop.run("sed", "-i", "s/^RELEASE = 1/RELEASE = 2/", "shop/app/shop.py")
     laptop.run(*deploy)
     assert 2 == release()
     with laptop.spawn(*ctl, "service", "logs", "-f", "shop_worker") as process:
-        laptop.run("curl", "-fsS", "-X", "POST", f"{shop}/orders")
+        laptop.run(*curl, "-X", "POST", f"{shop}/orders")
         read_until(process.stdout, "release 2 shipped order 1")
 
     laptop.run(*ctl, "stack", "rollback", "shop")

@@ -20,7 +20,7 @@ from tests.fakes.clock import FakeClock
 from tests.support import builders, compose
 from tests.support.paths import ROOT
 from tests.support.store_helpers import add
-from tests.unit.manager.access.specs import service
+from tests.unit.manager.access.specs import grant, service
 from workers.manager.access import fields, specs
 from workers.manager.access.permissions import Permissions, RefusedError
 
@@ -73,7 +73,8 @@ def test_tutorial_stack_is_allowed(refusal):
         *(api.Secret(spec=spec) for spec in stack.secrets.values()),
         *(api.Network(spec=spec) for spec in stack.networks.values()),
     ]
-    assert [""] * 6 == list(map(refusal, objects))
+    permissions = Permissions(UnixAccount("ci"), [grant(domains=["shop.localhost"])])
+    assert [""] * 6 == [refusal(new, permissions=permissions) for new in objects]
 
 
 def test_ordinary_container_is_allowed(refusal):
