@@ -4,7 +4,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import labels, services
-from swarmd.api.networking import domain_names, listening
+from swarmd.api.networking import domain_names, listening, proxy_settings
 from swarmd.api.networking.sockets import TcpAddress
 from swarmd.api.runtime import images
 from swarmd.api.settings import options
@@ -13,7 +13,6 @@ from swarmd.api.settings.options import ServiceOptions
 from swarmd.errors import InvalidArgumentError
 
 _DEFAULT_PORT: Final = 80
-_PROXY_PORTS: Final = (80, 443)
 _PRIVATE_SUFFIXES: Final = (".localhost", ".local", ".internal", ".lan", ".home.arpa")
 
 
@@ -95,7 +94,7 @@ def _find_port_problem(spec: api.ServiceSpec, values: ServiceOptions) -> str:
             "cannot use a socket in swarmd.socket: let the program open a port itself, and set"
             " --auto-port or --domain-port"
         )
-    if port in _PROXY_PORTS and not (values.auto_port or values.private_network):
+    if port in proxy_settings.PORTS and not (values.auto_port or values.private_network):
         return (
             f"would use port {port} of the node, which belongs to the proxy: set --domain-port to"
             " the program's port, or use --auto-port or --private-network"

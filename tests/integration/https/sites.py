@@ -81,8 +81,8 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def single_node(net: Lan, *options: str) -> Iterator[Cluster]:
-    with NetNode(net.host(), "--hostname=node1", *OPTIONS, *options) as node:
+def single_node(net: Lan) -> Iterator[Cluster]:
+    with NetNode(net.host(), "--hostname=node1", *OPTIONS) as node:
         node.run()
         yield Cluster(node, net.host())
 

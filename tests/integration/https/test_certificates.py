@@ -4,28 +4,13 @@ import json
 import os
 import signal
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
-
-from tests.integration.https.sites import Cluster, single_node
+from tests.integration.https.sites import Cluster
 from tests.support.acme import Client, pebble
 from tests.support.cluster import wait
-from tests.support.networks import Lan, lan
+from tests.support.networks import Lan
 from tests.support.system_python import PYTHON
-
-
-@pytest.fixture
-def net() -> Iterator[Lan]:
-    with lan() as net:
-        yield net
-
-
-@pytest.fixture
-def cluster(net: Lan) -> Iterator[Cluster]:
-    with single_node(net) as cluster:
-        yield cluster
 
 
 def test_each_failure_names_its_fix(net: Lan, cluster: Cluster):

@@ -9,7 +9,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import psutil
-import pytest
 
 from swarmd.state.state_dir import StateDir
 from tests.integration.https.sites import (
@@ -17,27 +16,12 @@ from tests.integration.https.sites import (
     Cluster,
     is_listening,
     nginx_master,
-    single_node,
 )
 from tests.support import disks
 from tests.support.cluster import wait
-from tests.support.networks import Host, Lan, NetNode, lan
+from tests.support.networks import Host, Lan, NetNode
 
 URL = "https://shop.internal"
-
-
-@pytest.fixture
-def net() -> Iterator[Lan]:
-    if shutil.which("nginx") is None:
-        pytest.skip("not installed: nginx")
-    with lan() as net:
-        yield net
-
-
-@pytest.fixture
-def cluster(net: Lan) -> Iterator[Cluster]:
-    with single_node(net) as cluster:
-        yield cluster
 
 
 class NodeWithoutNginx(NetNode):

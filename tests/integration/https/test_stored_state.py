@@ -1,25 +1,13 @@
 """The proxy through an upgrade from 0.4.0, a rollback and a restore, and under roles."""
 
-import shutil
-
-import pytest
-
 from tests.integration.https.sites import OPTIONS, Cluster, is_listening, single_node
 from tests.interop.net_nodes import UpgradableNetNode
-from tests.support.networks import Lan, NetNode, lan
+from tests.support.networks import Lan, NetNode
 from tests.support.paths import ROOT
 from tests.support.releases import check_out, install_release, switch_release
 from tests.support.unix_users import NAMES, User, open_to_users
 
 URL = "https://shop.internal"
-
-
-@pytest.fixture
-def net():
-    if shutil.which("nginx") is None:
-        pytest.skip("not installed: nginx")
-    with lan() as net:
-        yield net
 
 
 def test_upgrade_and_rollback(net: Lan):

@@ -79,9 +79,11 @@ class Issuer:
             while True:
                 changed, wake_at = self._changes.next, math.inf
                 tx = self._store.view()
-                claims, stored = records.claims(tx), {one.id: one for one in tx.domains.find()}
+                claims, stored = records.claims(tx), tx.domains.find()
                 # Renewals go first, so that many new names cannot delay them.
-                for name in sorted({*claims, *stored}, key=lambda name: name not in stored):
+                renewals = {domain.id for domain in stored if domain.not_after}
+                names = {*claims, *(domain.id for domain in stored)}
+                for name in sorted(names, key=lambda name: (name not in renewals, name)):
                     try:
                         with self._guard:
                             step = self._step(claims[name], group) if name in claims else None
@@ -117,7 +119,8 @@ class Issuer:
         if domain.id and domain.service_id != claim.service.id:
             await self._update(name, service_id=claim.service.id)
         if issuer.startswith(records.SECRET):
-            return await self._copy_secret(claim, now)
+            await self._copy_secret(claim, now)
+            return math.inf
         due = schedule.due_at(domain, issuer, now, times.seconds(settings.meta.updated_at))
         if now < due:
             if domain.issuer == issuer and (domain.requested_from != issuer or not domain.failures):
@@ -184,27 +187,21 @@ class Issuer:
         self._orders.discard(claim.name)
         self._changes.notify()
 
-    async def _copy_secret(self, claim: Claim, now: float) -> float:
+    async def _copy_secret(self, claim: Claim, now: float) -> None:
         """Serve a copy of the user's certificate, so that an invalid version replaces nothing."""
         secret_name = claim.issuer.removeprefix(records.SECRET)
         if (secret := records.latest_version(self._store.view(), secret_name)) is None:
             fix = f"run `swarmctl secret create {secret_name} FILE`"
             await self._fail(claim, f"secret {secret_name} does not exist: {fix}")
-            return math.inf
-        issuer, problem, wake_at = records.SECRET + secret.id, "", math.inf
+            return
+        issuer, problem = records.SECRET + secret.id, ""
         if self._read(claim.name).issuer != issuer:
-            bundle = certificates.parse_bundle(secret.spec.data, claim.name)
-            if isinstance(bundle, str):
+            if isinstance(bundle := certificates.parse_bundle(secret.spec.data, claim.name), str):
                 problem = bundle
-            elif now < bundle.not_before:
-                problem, wake_at = (
-                    f"is valid only from {_day(bundle.not_before)}",
-                    bundle.not_before,
-                )
-            elif now >= bundle.not_after:
-                problem = f"expired on {_day(bundle.not_after)}"
-            else:
+            elif bundle.not_before <= now < bundle.not_after:
                 await self._save(claim, bundle, issuer)
+            else:
+                problem = f"is valid from {_day(bundle.not_before)} to {_day(bundle.not_after)}"
         if not problem and now >= schedule.warns_at(domain := self._read(claim.name)):
             problem = f"is valid only until {_day(domain.not_after)}"
         if problem:
@@ -212,12 +209,11 @@ class Issuer:
             await self._fail(claim, f"secret {secret.spec.annotations.name} {problem}: {fix}")
         else:
             await self._update(claim.name, error="")
-        return wake_at
 
     async def _save(self, claim: Claim, bundle: Bundle, issuer: str) -> None:
         def save(tx: WriteTx) -> None:
             records.write_secret(tx, claim.name, bundle.pem, self._rng)
-            _write(
+            records.write_domain(
                 tx,
                 claim.name,
                 service_id=claim.service.id,
@@ -246,26 +242,18 @@ class Issuer:
         is_old = now - times.seconds(domain.meta.updated_at) > _REFRESH_SECONDS
         values |= {"service_id": claim.service.id, "error": error}
         if is_old or _differs(domain, values):
-            await self._store.update(lambda tx: _write(tx, claim.name, **values))
+            await self._store.update(lambda tx: records.write_domain(tx, claim.name, **values))
 
     def _read(self, name: str) -> Domain:
         return self._store.view().domains.get(name) or Domain()
 
     async def _update(self, name: str, **values: Any) -> None:
         if _differs(self._read(name), values):
-            await self._store.update(lambda tx: _write(tx, name, **values))
+            await self._store.update(lambda tx: records.write_domain(tx, name, **values))
 
 
 def _differs(domain: Domain, values: dict[str, Any]) -> bool:
     return any(getattr(domain, field) != value for field, value in values.items())
-
-
-def _write(tx: WriteTx, name: str, **values: Any) -> None:
-    is_new = tx.domains.get(name) is None
-    domain = Domain(id=name, format=proxy_settings.FORMAT) if is_new else tx.domains.copy(name)
-    for field, value in values.items():
-        setattr(domain, field, value)
-    (tx.domains.create if is_new else tx.domains.update)(domain)
 
 
 def _parse_issued(pem: bytes, name: str) -> Bundle:

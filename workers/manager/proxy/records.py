@@ -1,13 +1,13 @@
-"""Read the proxy's state from the store, and write its secrets."""
+"""The proxy's objects in the store: its settings, the domains and their secrets."""
 
 from dataclasses import dataclass
 from random import Random
-from typing import Final
+from typing import Any, Final
 
 from swarmd import api, ids
 from swarmd.api import times
 from swarmd.api.networking import domains, proxy_settings
-from swarmd.api.protos.proxy_pb2 import ProxySettings, Site, SiteTable
+from swarmd.api.protos.proxy_pb2 import Domain, ProxySettings, Site, SiteTable
 from swarmd.api.releases import payload_versions
 from swarmd.api.settings import options
 from swarmd.store import ReadTx, WriteTx, by
@@ -69,6 +69,15 @@ def site_table(tx: ReadTx) -> SiteTable:
             site.include = current.includes.get(name, "")
             table.sites[name].CopyFrom(site)
     return table
+
+
+def write_domain(tx: WriteTx, name: str, **values: Any) -> None:
+    """Set these fields of a name's record, and create it if necessary."""
+    is_new = tx.domains.get(name) is None
+    domain = Domain(id=name, format=proxy_settings.FORMAT) if is_new else tx.domains.copy(name)
+    for field, value in values.items():
+        setattr(domain, field, value)
+    (tx.domains.create if is_new else tx.domains.update)(domain)
 
 
 def latest_version(tx: ReadTx, name: str) -> api.Secret | None:
