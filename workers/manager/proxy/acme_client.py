@@ -4,6 +4,7 @@ Every proxy node answers HTTP-01 challenges without state, so nothing is publish
 """
 
 import logging
+import re
 import threading
 from datetime import datetime, timedelta
 from typing import Any, Final
@@ -25,6 +26,7 @@ _REQUEST_SECONDS: Final = 30
 _ORDER_SECONDS: Final = 120
 _RATE_LIMIT_SECONDS: Final = 3600
 _MAX_RETRY_AFTER_SECONDS: Final = 7 * 86400.0
+_CHALLENGE_PATH: Final = re.compile(r"/\.well-known/acme-challenge/[\w-]+")  # new in each order
 _OTHER_SERVER: Final = (
     "another server answered on port 80: point the A and AAAA records of {name} at a proxy node,"
     " or make that server forward /.well-known/acme-challenge/"
@@ -126,7 +128,8 @@ def _order(acme: client.ClientV2, name: str) -> bytes:
 
 def _explain(problem: messages.Error, name: str, advice: dict[str, str]) -> str:
     summary = advice.get(problem.code or "", "the CA refused the order").format(name=name)
-    return f"{summary} ({problem.detail or problem.typ})"
+    detail = _CHALLENGE_PATH.sub("/…", problem.detail or problem.typ)
+    return f"{summary} ({detail})"
 
 
 def _now() -> datetime:
