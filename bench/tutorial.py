@@ -122,7 +122,8 @@ def _ship_and_roll_back(node: Operator) -> None:
     shipped = json.loads(_run_block(node, "sed -i 's/^RELEASE = 1")[-1])
     assert shipped == {"release": 2, "schema": "2", "shipped": "1"}
     _run_block(node, "sed -i 's/^RELEASE = 2", status=1)
-    assert json.loads(_run_block(node, "swarmctl stack history")[-1]) == shipped
+    rolled_back = json.loads(_run_block(node, "swarmctl stack history")[-1])
+    assert rolled_back == shipped | {"schema": "3"}  # A rollback skips the migration.
     _run(node, "curl -sS --cacert ca.crt -X POST https://shop.localhost/orders")
     logs = "swarmctl service logs --tail 3 shop_worker"
     wait(lambda: "release 2 shipped order 2" in _run(node, logs), "the rolled back worker")
