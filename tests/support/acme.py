@@ -55,12 +55,18 @@ class Client:
         parts = urlsplit(url)
         is_secure = parts.scheme in {"https", "wss"}
         target = (address, parts.port or (443 if is_secure else 80))
+        family = socket.AF_INET6 if ":" in address else socket.AF_INET
         with ThreadPoolExecutor(1, "", enter_network_namespace, (self._namespace,)) as thread:
-            sock = thread.submit(socket.create_connection, target, _TIMEOUT_SECONDS).result()
-        if not is_secure:
-            return sock
-        with sock:
-            return self._context.wrap_socket(sock, server_hostname=parts.hostname)
+            sock = thread.submit(socket.socket, family).result()
+        if is_secure:  # Wrapping a connection that has already been reset leaks its socket.
+            sock = self._context.wrap_socket(sock, server_hostname=parts.hostname)
+        try:
+            sock.settimeout(_TIMEOUT_SECONDS)
+            sock.connect(target)
+        except OSError:
+            sock.close()
+            raise
+        return sock
 
     def request(
         self,
