@@ -402,13 +402,14 @@ class RealNode:
 
     def processes(self) -> dict[int, str]:
         """Map PID to command line for every live process of this node."""
-        nginx = StateDir(self.state_dir).volatile.nginx
-        paths = [os.fsencode(path) for path in (self.root, self.state_dir, nginx)]
+        paths = (os.fsencode(self.root), os.fsencode(self.state_dir))
+        proxy = StateDir(self.state_dir).volatile.nginx
         marker = f"{_MARKER_VARIABLE}={self.root}".encode()
         commands = dict.fromkeys(self.task_processes(), "a task")
         for pid, environment in _read_environments():
             command = _read(f"/proc/{pid}/cmdline")
-            if marker in environment or any(path in command for path in paths):
+            is_proxy = command.startswith(b"nginx:") and _working_directory(pid) == proxy
+            if is_proxy or marker in environment or any(path in command for path in paths):
                 commands[pid] = command.replace(b"\0", b" ").decode(errors="replace").strip()
         return {pid: command for pid, command in commands.items() if is_alive(pid)}
 
@@ -493,6 +494,12 @@ def _with_descendants(pids: Collection[int]) -> list[int]:
     for pid in found:
         found += children.pop(pid, [])  # The loop also visits these.
     return found
+
+
+def _working_directory(pid: int) -> Path | None:
+    with contextlib.suppress(OSError):
+        return Path(f"/proc/{pid}/cwd").readlink()
+    return None
 
 
 def _read_environments() -> Iterator[tuple[int, bytes]]:
