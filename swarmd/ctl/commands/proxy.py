@@ -101,7 +101,7 @@ async def disable(control: Control) -> None:
     click.echo("The proxy is disabled")
 
 
-@proxy.command(examples="swarmctl proxy include --domain shop.example.com shop.conf")
+@proxy.command(examples="swarmctl proxy include --domain shop.example.com ./shop.conf")
 @click.argument("file", type=click.File("rb"), required=False)
 @click.option("--domain", metavar="NAME", help="The domain whose server block includes the file")
 @with_control

@@ -157,5 +157,6 @@ def test_workers_can_call_only_agent_methods():
         "LogBroker": "ListenSubscriptions PublishLogs",
         "NodeCalls": "AnswerCall WatchCalls",
         "NodeLoss": "FollowProbes RenewLeases ReportProbes",
+        "Proxy": "FollowSites ReportSites",
         "ResourceAllocator": "AttachNetwork DetachNetwork",
     }
