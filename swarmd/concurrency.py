@@ -5,7 +5,9 @@ one during a block, and `OwnedTasks` for tasks that outlive the call that starts
 """
 
 import asyncio
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine, Iterable
+from concurrent.futures import Future
 from contextlib import asynccontextmanager
 from typing import Any, Final, Generic, Self, TypeVar
 
@@ -189,6 +191,21 @@ async def run_in_task(
             await cancel_and_wait(task)
         raise
     task.result()
+
+
+async def run_in_daemon_thread(call: Callable[[], T]) -> T:
+    """Run a blocking call in a daemon thread. asyncio would wait for its own threads on exit."""
+    future: Future[T] = Future()
+    future.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            future.set_result(call())
+        except BaseException as error:  # noqa: BLE001 - re-raised in the awaiting task
+            future.set_exception(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    return await asyncio.wrap_future(future)
 
 
 async def sleep_aligned(clock: Clock, period: float) -> None:

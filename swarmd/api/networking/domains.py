@@ -17,7 +17,7 @@ _PRIVATE_SUFFIXES: Final = (".localhost", ".local", ".internal", ".lan", ".home.
 
 
 def published_port(service: api.Service) -> int:
-    """Return the port on 127.0.0.1 that leads to the service, or 0 if none is allocated yet."""
+    """Return the port on 127.0.0.1 that forwards to the service, or 0 if none is allocated yet."""
     ports = filter(listening.is_domain_port, service.endpoint.ports)
     return next((port.published_port for port in ports), 0)
 

@@ -75,7 +75,7 @@ class ProxySettings(_message.Message):
 
     @_builtins.property
     def trusted_proxies(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The networks whose forwarded headers are believed."""
+        """The networks whose forwarded headers are trusted."""
 
     @_builtins.property
     def includes(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:

@@ -7,15 +7,14 @@ previous one. A failed lookup is only a warning, because the image may exist onl
 import asyncio
 import os
 import threading
-from collections.abc import Callable, Iterable
-from concurrent.futures import Future
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 import click
 
 from swarmd import api, registry_login
 from swarmd.api.runtime import images
-from swarmd.concurrency import OwnedTasks
+from swarmd.concurrency import OwnedTasks, run_in_daemon_thread
 from swarmd.errors import SwarmError
 
 if TYPE_CHECKING:
@@ -122,23 +121,8 @@ async def _resolve_image(image: str, known_digest: str) -> "ResolvedImage | str"
 
     responded = threading.Event()
     async with OwnedTasks() as owned:
-        lookup = owned.start(_run_in_daemon_thread(look_up))
+        lookup = owned.start(run_in_daemon_thread(look_up))
         await owned.join(_FIRST_RESPONSE_SECONDS)
         if responded.is_set():
             await owned.join(_REMAINING_RESPONSES_SECONDS)
         return lookup.result() if lookup.done() else f"{name.domain} did not respond"
-
-
-async def _run_in_daemon_thread(call: Callable[[], "ResolvedImage | str"]) -> "ResolvedImage | str":
-    """Run a blocking call in a daemon thread. asyncio would wait for its own threads on exit."""
-    future: Future[ResolvedImage | str] = Future()
-
-    def run() -> None:
-        future.set_running_or_notify_cancel()
-        try:
-            future.set_result(call())
-        except BaseException as error:  # noqa: BLE001 - re-raised in the awaiting task
-            future.set_exception(error)
-
-    threading.Thread(target=run, daemon=True).start()
-    return await asyncio.wrap_future(future)

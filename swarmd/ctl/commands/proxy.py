@@ -41,7 +41,7 @@ def proxy() -> None:
     "trusted_proxies",
     multiple=True,
     metavar="CIDR",
-    help='Believe the forwarded headers from this load balancer or CDN ("" for none)',
+    help='Trust the forwarded headers from this load balancer or CDN ("" for none)',
 )
 @click.option("--acme-directory", metavar="URL", help="Use this CA instead of Let's Encrypt")
 @click.option(
@@ -125,7 +125,9 @@ async def include(control: Control, file: BinaryIO | None, domain: str | None) -
         await _set_include(control, (await _get(control)).settings, name, previous)
         reason = refused.site_errors[name]
         raise InvalidArgumentError(f"{file.name} is not in use: {refused.hostname}: {reason}")
-    is_served = not name or any(one.name == name for one in (await list_domains(control)).domains)
+    is_served = not name or any(
+        status.name == name for status in (await list_domains(control)).domains
+    )
     if not (is_served and any(not node.error for node in nodes)):
         click.echo("Warning: the file is not checked until a node serves its domain", err=True)
 

@@ -23,7 +23,9 @@ def test_each_failure_names_its_fix(net: Lan, cluster: Cluster):
             ca.set_addresses("closed.test", cluster.outside.address)
             ca.set_addresses("other.test", other.address)
             cluster.create("web", "good.test,closed.test,other.test,missing.test")
-            cluster.ctl("proxy", "enable", *(one for one in ca.options if one != "--accept-terms"))
+            cluster.ctl(
+                "proxy", "enable", *(flag for flag in ca.options if flag != "--accept-terms")
+            )
             cluster.wait_error("good.test", "swarmctl proxy enable --accept-terms")
             assert "POST /sign-me-up" not in ca.log
 

@@ -74,7 +74,7 @@ def test_local_ca_is_not_the_clusters(cluster: Cluster):
     assert "PRIVATE" not in cluster.ctl("proxy", "ca")
 
 
-def test_forwarded_headers_are_believed_only_from_trusted_proxies(cluster: Cluster):
+def test_forwarded_headers_are_used_only_from_trusted_proxies(cluster: Cluster):
     forged = {"X_Forwarded_For": "192.0.2.1, 192.0.2.7", "X_Forwarded_Proto": "https"}
     received = json.loads(send(cluster, URL, Forwarded="for=x", **forged).text)
     assert received["X-Forwarded-For"] == received["X-Real-IP"] == cluster.outside.address

@@ -118,7 +118,9 @@ def _order(acme: client.ClientV2, name: str) -> bytes:
         if authorization.body.status != messages.STATUS_PENDING:
             continue  # The CA remembers an earlier validation.
         offered: list[Any] = authorization.body.challenges
-        challenge = next((one for one in offered if isinstance(one.chall, challenges.HTTP01)), None)
+        challenge = next(
+            (offer for offer in offered if isinstance(offer.chall, challenges.HTTP01)), None
+        )
         if challenge is None:
             raise OrderError("the CA offers no HTTP-01 challenge: set domain_certificate instead")
         acme.answer_challenge(challenge, challenge.response(acme.net.key))

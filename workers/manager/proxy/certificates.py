@@ -34,7 +34,10 @@ def parse_bundle(pem: bytes, name: str) -> Bundle | str:
         return "has no PEM certificate"
     try:
         key = serialization.load_pem_private_key(pem, None, unsafe_skip_rsa_key_validation=True)
-        leaf = next((one for one in chain if one.public_key() == key.public_key()), None)
+        leaf = next(
+            (certificate for certificate in chain if certificate.public_key() == key.public_key()),
+            None,
+        )
     except (ValueError, TypeError, UnsupportedAlgorithm):
         return "has no unencrypted PEM private key"
     if leaf is None:
@@ -42,7 +45,7 @@ def parse_bundle(pem: bytes, name: str) -> Bundle | str:
     names = _names(leaf)
     if name not in names and f"*.{name.partition('.')[2]}" not in names:
         return f"is not valid for {name}, only for: {', '.join(names[:5]) or 'no DNS name'}"
-    parts = [one.public_bytes(_PEM) for one in dict.fromkeys([leaf, *chain])]
+    parts = [certificate.public_bytes(_PEM) for certificate in dict.fromkeys([leaf, *chain])]
     parts.append(
         key.private_bytes(_PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
     )

@@ -1,9 +1,7 @@
 """The leader's loop that obtains and renews the certificate of each domain."""
 
 import asyncio
-import concurrent.futures
 import math
-import threading
 from collections.abc import Callable
 from datetime import UTC, datetime
 from functools import partial
@@ -15,11 +13,12 @@ from swarmd.api import times
 from swarmd.api.networking import proxy_settings
 from swarmd.api.protos.proxy_pb2 import Domain, ProxySettings
 from swarmd.clock import Clock
-from swarmd.concurrency import Changes, wait_event
+from swarmd.concurrency import Changes, run_in_daemon_thread, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.security.certificates import BadCertificateError, key_pem, parse_chain
 from swarmd.store import Store, WriteTx, get_cluster
+from workers.manager.alerts.text import single_line
 from workers.manager.guard import Guard
 from workers.manager.proxy import acme_client, certificates, records, schedule
 from workers.manager.proxy.acme_client import OrderError
@@ -28,6 +27,7 @@ from workers.manager.proxy.records import Claim
 
 log = get_logger(__name__)
 _MAX_ORDERS: Final = 4
+_MAX_ERROR_CHARS: Final = 500
 _NODE_SECONDS: Final = 15.0  # for the nodes to load a new name, or to report to a new leader
 _POLL_SECONDS: Final = 60.0  # notices a change of the wall clock
 _RETRY_SECONDS: Final = 5.0
@@ -170,7 +170,7 @@ class Issuer:
         key = records.read_secret(self._store.view(), records.ACCOUNT_KEY)
         with self._guard:
             try:
-                pem = await _in_daemon_thread(
+                pem = await run_in_daemon_thread(
                     partial(acme_client.obtain, settings, key, claim.name)
                 )
                 record = partial(self._save, claim, _parse_issued(pem, claim.name), claim.issuer)
@@ -233,7 +233,7 @@ class Issuer:
 
     async def _fail(self, claim: Claim, reason: str, **values: Any) -> None:
         domain, now = self._read(claim.name), self._clock.now()
-        error = "".join(char if char.isprintable() else " " for char in reason[:500])
+        error = single_line(reason[:_MAX_ERROR_CHARS])
         if error != domain.error:
             log.warning(
                 "failed to get a certificate", extra=fields(domain=claim.name, reason=error)
@@ -264,18 +264,3 @@ def _parse_issued(pem: bytes, name: str) -> Bundle:
 
 def _day(seconds: float) -> str:
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M} UTC"
-
-
-async def _in_daemon_thread(call: Callable[[], bytes]) -> bytes:
-    """Run a call that cannot be cancelled, without delaying the exit of the process."""
-    future: concurrent.futures.Future[bytes] = concurrent.futures.Future()
-    future.set_running_or_notify_cancel()
-
-    def run() -> None:
-        try:
-            future.set_result(call())
-        except Exception as error:  # noqa: BLE001 - raised in the caller
-            future.set_exception(error)
-
-    threading.Thread(target=run, name="acme", daemon=True).start()
-    return await asyncio.wrap_future(future)

@@ -37,8 +37,7 @@ def settings(tx: ReadTx) -> ProxySettings:
 def all_claims(tx: ReadTx) -> list[Claim]:
     """Return the claims of all services, oldest service first."""
     directory, found = proxy_settings.directory(settings(tx)), []
-    services = tx.services.find(by.has_domains())
-    for service in sorted(services, key=lambda one: (times.seconds(one.meta.created_at), one.id)):
+    for service in sorted(tx.services.find(by.has_domains()), key=_creation_order):
         values = options.of_service(service.spec)
         for name, redirect in values.domains.items():
             issuer = LOCAL if domains.uses_local_ca(values, name) else directory
@@ -46,6 +45,10 @@ def all_claims(tx: ReadTx) -> list[Claim]:
                 issuer = SECRET + values.domain_certificate
             found.append(Claim(name, service, redirect, issuer))
     return found
+
+
+def _creation_order(service: api.Service) -> tuple[float, str]:
+    return times.seconds(service.meta.created_at), service.id
 
 
 def claims(tx: ReadTx) -> dict[str, Claim]:

@@ -122,7 +122,9 @@ class ProxyApi(ProxyServicer):
             with self._guard:
                 selected = frozenset(node.id for node in status.selected_nodes(tx))
                 self._plan.set((records.site_table(tx), selected))
-            self._reports = {key: one for key, one in self._reports.items() if tx.nodes.get(key)}
+            self._reports = {
+                key: report for key, report in self._reports.items() if tx.nodes.get(key)
+            }
             self._changes.notify()
             await self._clock.sleep(_PAUSE_SECONDS)
             await watcher.next()

@@ -29,12 +29,12 @@ from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import StateDir, make_directory, swap_file
 from swarmd.system import commands
 from swarmd.system.trees import remove_tree
+from workers.agent.executors.supervisor.program import DEFAULT_PATH
 from workers.agent.networks.ingress.listeners import Owner, find_owners, list_listeners
 from workers.agent.networks.proxy import config
 from workers.agent.networks.proxy.config import Config, Host
 
 log = get_logger(__name__)
-_SYSTEM_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _MIME_TYPES: Final = Path("/etc/nginx/mime.types")
 _MAX_FILES: Final = 32768
 _COMMAND_SECONDS: Final = 60.0
@@ -90,7 +90,7 @@ class Nginx:
                 await self._wait(lambda: self._master() not in (None, master), _STOP_SECONDS)
             if (master := self._master()) is not None:
                 processes = await asyncio.to_thread(self._processes)
-                _signal([one for one in processes if _is_master(one) and one != master])
+                _signal([other for other in processes if _is_master(other) and other != master])
         return master is not None
 
     async def stop(self) -> None:
@@ -209,7 +209,11 @@ class Nginx:
 
     def _find_conflict(self) -> str:
         """Return which other program listens on one of the proxy's ports, or ""."""
-        ports = {one.inode: one.port for one in list_listeners("tcp") if one.port in PORTS}
+        ports = {
+            listener.inode: listener.port
+            for listener in list_listeners("tcp")
+            if listener.port in PORTS
+        }
         owners, ours = find_owners(ports), {process.pid for process in self._processes()}
         for inode, port in sorted(ports.items(), key=lambda item: item[1]):
             if (owner := owners.get(inode, Owner())).lineage and owner.lineage[0] not in ours:
@@ -240,7 +244,7 @@ class Nginx:
 
 
 def _find_program(name: str) -> str:
-    if program := shutil.which(name, path=f"{os.environ.get('PATH') or os.defpath}:{_SYSTEM_PATH}"):
+    if program := shutil.which(name, path=f"{os.environ.get('PATH') or os.defpath}:{DEFAULT_PATH}"):
         return os.path.abspath(program)  # noqa: PTH100 - an upgrade may replace a link's target
     fix = "run `apt install nginx && systemctl disable --now nginx`"
     raise SwarmError(f"{name} is not installed: {fix if name == 'nginx' else 'install it'}")

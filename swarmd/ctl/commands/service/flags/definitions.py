@@ -88,7 +88,7 @@ def _rollout(kind: str, *actions: str) -> tuple[Command, ...]:
             f"Task replacement order during the {kind}",
             "stop-first",
             "start-first",
-            default="stop-first",
+            default="stop-first, or start-first for most services with domains",
         ),
     )
 
