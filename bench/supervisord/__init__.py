@@ -1,5 +1,5 @@
 """python -m bench.supervisord: one supervisord.conf, plain and converted to a stack.
 
 Both process managers are driven through their commands, in alternating rounds.
-docs/reference/benchmarks.md lists the start and the end of each measurement.
+docs/development/performance.md lists the start and the end of each measurement.
 """
