@@ -44,8 +44,8 @@ def test_links_resolve():
 
 
 def test_each_security_promise_names_existing_tests():
-    page = ROOT / "docs/operations/security.md"
-    model = page.read_text().partition("## Security model")[2].partition("\n## ")[0]
+    page = ROOT / "docs/reference/security-model.md"
+    model = page.read_text().partition("\n## Hidden values")[0]
     promises = re.findall(r"^\| .* \| (?!Tests)(.*)\|$", model, re.MULTILINE)
     assert promises
     for promise in promises:
