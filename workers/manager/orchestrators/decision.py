@@ -2,7 +2,7 @@
 
 The orchestrators, the mover and `swarmctl plan` only select tasks and set timers. They pass each
 task to `decide`, and `actions.apply` carries out the result. The manual's copy of RULES is in
-docs/workloads/replacement.md.
+docs/reference/replacement.md.
 """
 
 from collections.abc import Callable, Sequence

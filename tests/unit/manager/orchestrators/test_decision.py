@@ -16,7 +16,7 @@ from workers.manager.orchestrators.decision import RULES, Action, Situation, dec
 from workers.manager.placement.causes import Cause
 
 State = api.TaskState
-MANUAL = (ROOT / "docs/workloads/replacement.md").read_text()
+MANUAL = (ROOT / "docs/reference/replacement.md").read_text()
 
 
 def table(first_heading):
