@@ -1,7 +1,6 @@
 """The code blocks of the manual, and the steps that several suites take from it."""
 
-import re
-
+from tests.support.doc_page import code_blocks
 from tests.support.paths import ROOT
 
 ADDRESSES = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
@@ -13,8 +12,7 @@ HAS_THREE_MANAGERS = "[ $(swarmctl node ls | grep -cE 'Ready.*(Leader|Reachable)
 
 def blocks(heading, page=TUTORIAL):
     """Return the code blocks of a section. Tests unpack them, so that none is left out."""
-    (section,) = (text for text in page.split("\n## ") if text.startswith(heading))
-    return re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)
+    return code_blocks(page, heading)
 
 
 def placement(server, service):

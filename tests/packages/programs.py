@@ -3,19 +3,19 @@
 The tests share one server and run in order.
 """
 
-import re
 import shutil
 
 import pytest
 
 from tests.packages.cloud import Cloud
 from tests.packages.images import create_image
-from tests.support.paths import ROOT
+from tests.support.doc_page import DocPage
 
 pytestmark = pytest.mark.timeout(1800)
-GUIDE = (ROOT / "docs/migration/from-supervisord.md").read_text()
+GUIDE = DocPage("migration/from-supervisord.md")
 PACKAGES = (
-    "supervisor gunicorn celery python3-rq redis-server default-jre-headless php-fpm libfcgi-bin"
+    "supervisor cron gunicorn celery python3-rq redis-server default-jre-headless php-fpm"
+    " libfcgi-bin"
 )
 FILES = {
     "etc/supervisor/conf.d/shop.conf": """
@@ -78,7 +78,7 @@ class Main {
 }
 """,
     "srv/index.php": "<?php echo 'limit ', ini_get('memory_limit');",
-    "srv/cache.service": """
+    "etc/systemd/system/cache.service": """
 [Unit]
 Before=php8.4-fpm.service
 [Service]
@@ -97,7 +97,7 @@ PHP_REQUEST = (
 def cloud(files, tmp_path_factory):
     directory = tmp_path_factory.mktemp("programs")
     image = create_image(directory, "trixie", PACKAGES)
-    with Cloud(image, files.package.parent, directory) as cloud:
+    with Cloud(image, files.package.parent, directory, layered=False) as cloud:
         cloud.start_network()
         yield cloud
     shutil.rmtree(directory)
@@ -126,24 +126,32 @@ def assert_programs_work(server, version):
         server.wait(condition, 120)
 
 
-def test_programs_are_converted(server):
+def test_supervisord_programs_are_converted(server):
+    _example, convert = GUIDE.blocks("Convert and deploy")
     server.check("systemctl enable --now swarmd")
-    server.check("cd /etc/supervisor\n" + re.findall(r"```\w*\n(.*?)```", GUIDE, re.DOTALL)[1])
-    server.check("""
-        rm /etc/supervisor/conf.d/shop.conf
-        cd /srv
-        swarmctl stack from-systemd php8.4-fpm.service ./cache.service >php.yml
-        systemctl disable --now php8.4-fpm
-        swarmctl stack deploy -c php.yml php
-        echo '@reboot echo ran >>/srv/cron.log' | swarmctl stack from-crontab - >cron.yml
-        swarmctl stack deploy -c cron.yml cron
-    """)
+    server.check(f"cd /etc/supervisor; {convert} rm conf.d/shop.conf")
+    assert "RUNNING" not in server.run("supervisorctl status")[1]
     assert_programs_work(server, "one")
     assert server.check("hostname -I") == "10.0.0.1"
 
 
+def test_systemd_units_are_converted(server):
+    (convert,) = GUIDE.blocks("Convert systemd units")
+    server.check(convert.replace("web.service backup.timer", "php8.4-fpm.service cache.service"))
+    assert server.run("systemctl is-active php8.4-fpm")[1] == "inactive"
+    assert_programs_work(server, "one")
+
+
+def test_crontab_is_converted(server):
+    (convert,) = GUIDE.blocks("Convert a crontab")
+    server.check("echo '@reboot echo ran >>/srv/cron.log' | crontab -")
+    server.check(convert)
+    assert server.run("crontab -l") == (1, "no crontab for root")
+    server.wait("grep ran /srv/cron.log", 60)
+
+
 def test_programs_survive_a_crash(server):
-    server.check("swarmctl service signal KILL shop_{web,celery,beat,java} php_php8-4-fpm")
+    server.check("swarmctl service signal KILL shop_{web,celery,beat,java} units_php8-4-fpm")
     server.wait("swarmctl service signal KILL shop_rq")  # A worker may be restarting.
     assert_programs_work(server, "one")
 
@@ -160,7 +168,7 @@ def test_php_fpm_reloads_in_place(server):
     master = server.check("pgrep -o php-fpm")
     server.check("""
         echo memory_limit=77M >/etc/php/8.4/fpm/conf.d/99-limit.ini
-        swarmctl service reload php_php8-4-fpm
+        swarmctl service reload units_php8-4-fpm
     """)
     server.wait(f"{PHP_REQUEST} | grep 77M", 60)
     assert server.check("pgrep -o php-fpm") == master
@@ -168,7 +176,7 @@ def test_php_fpm_reloads_in_place(server):
 
 def test_programs_survive_a_reboot_with_a_new_name_and_address(cloud, server):
     server.check("""
-        swarmctl service signal KILL php_php8-4-fpm
+        swarmctl service signal KILL units_php8-4-fpm
         sed -i s/box/web01/ /etc/hostname /etc/hosts
         sed -i s,10.0.0.1/,10.0.0.7/, /etc/systemd/network/eth0.network
     """)

@@ -1,5 +1,6 @@
-"""Run commands from a documentation page verbatim on simulated hosts.
+"""Read the commands of a documentation page, and run them verbatim on simulated hosts.
 
+create, verify = DocPage("operations/backup.md").blocks("Create a backup")
 operator = Operator(net.host(), "one", DocPage("operations/high-availability.md"))
 operator.run_documented("swarmd start --advertise-remote-api 10.0.0.1:4242")
 operator.run_documented("swarmctl node demote NODE", NODE="three")    # fills in a placeholder
@@ -9,6 +10,7 @@ import re
 import shutil
 import subprocess
 import sys
+import textwrap
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +24,13 @@ _PROGRAMS = ("swarmd", "swarmctl")
 _VERSION_FILE = "swarmd/__init__.py"
 
 
+def code_blocks(text: str, heading: str = "") -> list[str]:
+    """Return the code blocks of a page, or of the section whose heading starts with `heading`."""
+    if heading:
+        (text,) = (section for section in text.split("\n## ") if section.startswith(heading))
+    return [textwrap.dedent(block) for block in re.findall(r"(?s)```\w*\n(.*?) *```", text)]
+
+
 class DocPage:
     """A page of the manual, plus related pages whose commands an operator may also run."""
 
@@ -30,10 +39,14 @@ class DocPage:
         self._main_text = texts[0]
         self.text = "\n".join(texts)
 
+    def blocks(self, heading: str) -> list[str]:
+        """Return the code blocks of a section. Tests unpack them, so that none is left out."""
+        return code_blocks(self._main_text, heading)
+
     @property
     def commands(self) -> set[str]:
         """The commands in the main page's code blocks and inline code, without comments."""
-        blocks = "".join(re.findall(r"```sh\n(.*?)```", self._main_text, re.DOTALL))
+        blocks = "".join(code_blocks(self._main_text))
         lines = re.findall(r"^(\S.*?)(?: {2,}#.*)?$", blocks, re.MULTILINE)
         inline = re.findall(r"`([^`\n]+)`", self._main_text)
         return {

@@ -1,4 +1,4 @@
-"""Run every command in docs/migration/from-supervisord.md on a real node."""
+"""Run the example and the equivalent commands of docs/migration/from-supervisord.md."""
 
 import os
 import re
@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster import RealNode
-from tests.support.paths import ROOT
+from tests.support.doc_page import DocPage
 from tests.support.ports import free_port
 
 pytestmark = pytest.mark.timeout(300)
-TEXT = (ROOT / "docs/migration/from-supervisord.md").read_text()
-CONFIG, SETUP = re.findall(r"```(?:ini)?\n(.*?)```", TEXT, re.DOTALL)
-EQUIVALENTS = dict(re.findall(r"^\| `([^`]+)` \| `(swarm[^`]+)` \|$", TEXT, re.MULTILINE))
+GUIDE = DocPage("migration/from-supervisord.md")
+CONFIG, SETUP = GUIDE.blocks("Convert and deploy")
+EQUIVALENTS = dict(re.findall(r"^\| `([^`]+)` \| `(swarm[^`]+)` \|$", GUIDE.text, re.MULTILINE))
 
 
 class Shell:
