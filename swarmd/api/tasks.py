@@ -268,6 +268,11 @@ def uptime_seconds(task: api.Task) -> float:
     return max(0.0, since(task) - start_time(task) - extra_delay)
 
 
+def restart_count(task: api.Task, status: api.TaskStatus) -> int:
+    """Return how often the replica has restarted since its service was last updated."""
+    return TaskLabel.RESTART_ATTEMPT.read(task) + conditions.local_restarts(status)
+
+
 def name(task: api.Task) -> str:
     """Return the task's name: SERVICE.SLOT.ID, or SERVICE.NODE.ID for a global service."""
     if task.annotations.name:

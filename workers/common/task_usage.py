@@ -16,8 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.api import conditions, tasks
-from swarmd.api.conditions import TaskLabel
+from swarmd.api import tasks
 from swarmd.system import oom_kills, proc_stat
 
 _V2: Final = ""  # the name of the unified hierarchy in /proc/PID/cgroup
@@ -65,8 +64,7 @@ def read_tasks(local_tasks: Iterable[tuple[api.Task, api.TaskStatus]]) -> dict[s
         if not (owner and has_process(status)):
             continue
         if usage := reader.read(status.container.pid, owner, require_cgroup=is_container):
-            count = TaskLabel.RESTART_ATTEMPT.read(task) + conditions.local_restarts(status)
-            samples[task.id] = Sample(**asdict(usage), restarts=count)
+            samples[task.id] = Sample(**asdict(usage), restarts=tasks.restart_count(task, status))
     return samples
 
 

@@ -3,8 +3,9 @@
 from collections.abc import Sequence
 from typing import Final
 
-from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.deployments_pb2 import Deployment, GetDeploymentResponse
 from swarmd.api.protos.revisions_pb2 import StackRevision
+from swarmd.api.releases.verdicts import Progress, Verdict
 
 KIND: Final = "deployment"
 _ACTIONS: Final = {
@@ -50,6 +51,19 @@ def title(deployment: Deployment) -> str:
 
 def state_name(deployment: Deployment) -> str:
     return Deployment.State.Name(deployment.state).lower().replace("_", " ")
+
+
+def to_progress(entry: GetDeploymentResponse.Progress) -> Progress:
+    """Convert the progress that the leader reports for one service."""
+    return Progress(
+        Verdict.CONVERGED if entry.is_converged else Verdict.WAITING,
+        entry.converged,
+        entry.desired,
+        dict(sorted(entry.states.items())),
+        tuple(entry.reasons),
+        entry.goal,
+        updated=entry.updated,
+    )
 
 
 def describe_kept(stack: str, history: Sequence[StackRevision]) -> str:

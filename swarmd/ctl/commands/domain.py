@@ -3,10 +3,10 @@
 import time
 from datetime import UTC, datetime
 from typing import Any, Final
-from urllib.parse import urlsplit
 
 import click
 
+from swarmd.api.display.domains import awaits_retry, display_issuer
 from swarmd.api.protos.proxy_pb2 import DomainStatus
 from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
@@ -49,14 +49,14 @@ async def ls(control: Control, output_format: str) -> None:
 
 
 def _fields(status: DomainStatus, problems: list[str]) -> dict[str, Any]:
-    errors, wait = [*problems, *status.errors], status.next_attempt_at - time.time()
-    if status.failures and status.errors and wait > 0:
-        errors.append(f"next attempt in {format_duration(wait)}")
+    errors, now = [*problems, *status.errors], time.time()
+    if awaits_retry(status, now):
+        errors.append(f"next attempt in {format_duration(status.next_attempt_at - now)}")
     return {
         "Domain": status.name,
         "Service": status.service_name,
         "Redirect": status.redirect,
-        "Issuer": urlsplit(status.issuer).netloc or status.issuer,
+        "Issuer": display_issuer(status),
         "Expires": _format_time(status.expires_at),
         "NextAttempt": _format_time(status.next_attempt_at),
         "Error": "; ".join(errors),

@@ -17,6 +17,7 @@ import click
 
 from swarmd import api
 from swarmd.api import defaults, nodes, services
+from swarmd.api.display.next_run import format_next_run
 from swarmd.api.enums import ANY_ACTION
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers
@@ -29,7 +30,6 @@ from swarmd.concurrency import OwnedTasks, cancel_and_wait, time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_tasks
 from swarmd.ctl.commands.service.resume import list_breakers
-from swarmd.ctl.output.next_run import format_next_run
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout import scaling
 from swarmd.ctl.rollout.advice import explain_failure, explain_wait, list_node_problems

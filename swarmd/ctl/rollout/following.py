@@ -11,19 +11,18 @@ from typing import Any, Final
 import click
 from grpc import aio
 
+from swarmd.api.display.next_run import format_next_run
 from swarmd.api.jobs import runs
 from swarmd.api.labels import STACK
 from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.releases import deployments
-from swarmd.api.releases.verdicts import Progress, Verdict
 from swarmd.command_line.timeouts import Timeout
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.deployments import Starter, UnsupportedError, call
 from swarmd.ctl.client.resolve import list_labelled
 from swarmd.ctl.ignored_flags import IndependentOption
 from swarmd.ctl.output import deployments as output
-from swarmd.ctl.output.next_run import format_next_run
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.converge import Advisor, warn_of_node_problems
 from swarmd.ctl.rollout.progress import ProgressDisplay
@@ -154,11 +153,11 @@ async def _follow(control: Control, deployment: Deployment, options: Options) ->
             with display.replacing():
                 log.update(deployment)
                 for entry in response.progress:
-                    display.show(entry.service, _to_progress(entry))
+                    display.show(entry.service, deployments.to_progress(entry))
             for entry in (entry for entry in response.progress if not entry.is_converged):
                 advisor = advisors.setdefault(entry.service.id, Advisor(control, display))
                 with contextlib.suppress(aio.AioRpcError):  # the next call waits for a manager
-                    await advisor.advise(entry.service, _to_progress(entry))
+                    await advisor.advise(entry.service, deployments.to_progress(entry))
     except asyncio.CancelledError:  # Ctrl+C stops the client only
         display.close()
         click.echo(
@@ -180,18 +179,6 @@ def _can_detach(deployment: Deployment, options: Options) -> bool:
     """Return whether the deployment has made all of its changes and the user will not wait."""
     is_applied = not any(member.pending for member in deployment.members)
     return options.detach and is_applied and deployment.state == Deployment.RUNNING
-
-
-def _to_progress(entry: messages.GetDeploymentResponse.Progress) -> Progress:
-    return Progress(
-        Verdict.CONVERGED if entry.is_converged else Verdict.WAITING,
-        entry.converged,
-        entry.desired,
-        dict(sorted(entry.states.items())),
-        tuple(entry.reasons),
-        entry.goal,
-        updated=entry.updated,
-    )
 
 
 async def _show_next_runs(control: Control, deployment: Deployment) -> None:

@@ -6,6 +6,7 @@ from typing import Any
 import click
 
 from swarmd import api
+from swarmd.api.display.next_run import format_next_run
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, list_tasks, resolve
@@ -13,7 +14,6 @@ from swarmd.ctl.commands.service.resume import report_blocked_services
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.output.filtering import COMMON_FILTERS, apply_filters, filter_option, one_of
 from swarmd.ctl.output.formats import list_format_option, show_list
-from swarmd.ctl.output.next_run import format_next_run
 from swarmd.ctl.output.render import quiet_option
 from swarmd.ctl.output.rows import SERVICE_TITLES, name_sort_key, service_fields
 from swarmd.ctl.output.task_table import ps_options, show_ps

@@ -1,4 +1,6 @@
-"""Format the next run time of a scheduled service."""
+"""Describe the next run of a scheduled service."""
+
+import time
 
 from swarmd import api
 from swarmd.api import labels
@@ -7,15 +9,21 @@ from swarmd.errors import InvalidArgumentError
 
 def format_next_run(service: api.Service, now: float) -> str:
     """Return the next run in local time, or an empty string if the service has no schedule."""
+    due = find_next_run(service, now)
+    if isinstance(due, str):
+        return due
+    return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(due)).removesuffix(":00")
+
+
+def find_next_run(service: api.Service, now: float) -> float | str:
+    """Return a future time, "now", "paused" or "never", or "" if the service has no schedule."""
     keys = service.spec.annotations.labels
     is_scheduled = labels.CRON in keys or labels.CRONJOB in keys
-    return _format_scheduled_run(service, now) if is_scheduled else ""
+    return _find_scheduled_run(service, now) if is_scheduled else ""
 
 
-def _format_scheduled_run(service: api.Service, now: float) -> str:
+def _find_scheduled_run(service: api.Service, now: float) -> float | str:
     # These modules add about 10% to the import time, and few services have a schedule.
-    from datetime import datetime  # noqa: PLC0415
-
     from swarmd.api.jobs import runs, schedules  # noqa: PLC0415
 
     try:
@@ -32,7 +40,4 @@ def _format_scheduled_run(service: api.Service, now: float) -> str:
         due = schedule.next_after(now)
     if due is None:
         return "never"
-    if due <= now:
-        return "now"
-    moment = datetime.fromtimestamp(due).astimezone()
-    return moment.strftime("%Y-%m-%d %H:%M:%S").removesuffix(":00")
+    return "now" if due <= now else due
