@@ -1,6 +1,5 @@
 """Live updates and access control of the dashboard, in a real Chromium."""
 
-import json
 import os
 import signal
 import sys
@@ -12,6 +11,7 @@ import pytest
 
 from tests.support.browser import Browser, browser, skip_reason
 from tests.support.cluster import RealNode, wait
+from tests.support.dashboard import enable_dashboard, link, open_dashboard, row, wait_text
 from tests.support.ports import free_port
 
 pytestmark = [
@@ -29,28 +29,20 @@ print("ready", flush=True)
 server.serve_forever()
 """
 REQUEST = "import('/session.js').then(session => session.request({}))"
-TILE = "[...document.querySelectorAll('#services .tile')].find(el => el.textContent.includes({}))"
 
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[RealNode]:
     with RealNode("--engine-addr=supervisor://") as node:
-        node.options += (f"--listen-engine-api={node.root / 'swarmd-docker.sock'}",)
+        enable_dashboard(node)
         node.run()
         yield node
-
-
-def link(node: RealNode, *flags: str) -> str:
-    result = node.ctl("ui", "--print", *flags)
-    assert result.returncode == 0, result.stderr
-    return result.stdout.strip()
 
 
 @pytest.fixture(scope="module")
 def page(node: RealNode) -> Iterator[Browser]:
     with browser() as window:
-        window.open(link(node))
-        window.wait("document.querySelector('#nodes b')")
+        open_dashboard(window, node)
         yield window
 
 
@@ -60,23 +52,19 @@ def create(node: RealNode, name: str, script: str, replicas: int = 1) -> None:
     assert result.returncode == 0, result.stderr
 
 
-def tile(name: str) -> str:
-    return TILE.format(json.dumps(name))
-
-
 def test_service_changes_appear_without_reload(node, page):
     create(node, "web", "echo '<b>hello</b>'; exec sleep 1000", replicas=2)
-    page.wait(f"{tile('web')}?.textContent.includes('2/2')")
+    page.wait(f"{row('web')}?.textContent.includes('2/2')")
     create(node, "broken", "exit 3")
     page.wait("document.querySelector('#top-problem').textContent.startsWith('broken is ')", 60)
     assert "swarmctl explain broken" in page.text("#problems")
-    page.wait(f"document.querySelector('#services .tile') === {tile('broken')}")
+    page.wait(f"document.querySelector('.service') === {row('broken')}")
     assert node.ctl("service", "rm", "broken").returncode == 0
     page.wait("document.querySelector('#top-problem').textContent === 'No problems detected'")
 
 
 def test_service_details_show_tasks_and_logs_and_allow_scaling(node, page):
-    page.run(f"{tile('web')}.click()")
+    page.run(f"{row('web')}.click()")
     page.wait("document.querySelectorAll('#tasks tr').length === 2")
     page.wait("document.querySelector('#logs').innerText.includes('<b>hello</b>')")
     assert 0 == page.run("document.querySelectorAll('#logs b').length"), "logs must be escaped"
@@ -86,14 +74,14 @@ def test_service_details_show_tasks_and_logs_and_allow_scaling(node, page):
     )
     assert "swarmctl service scale web=3" == page.text("#command")
     page.click("#confirm")
-    page.wait(f"{tile('web')}?.textContent.includes('3/3')")
+    page.wait(f"{row('web')}?.textContent.includes('3/3')")
     page.click("#close")
 
 
 def test_service_panel_shows_command_usage_and_searchable_logs_in_time_order(node, page):
     create(node, "ticker", "for i in 1 2 3; do echo tick $i; sleep 0.2; done; exec sleep 1000", 2)
-    page.wait(f"{tile('ticker')}?.textContent.includes('2/2')", 60)
-    page.run(f"{tile('ticker')}.click()")
+    page.wait(f"{row('ticker')}?.textContent.includes('2/2')", 60)
+    page.run(f"{row('ticker')}.click()")
     page.wait("document.querySelectorAll('#logs time').length === 6", 60)
     stamps = page.run("[...document.querySelectorAll('#logs time')].map(time => time.dateTime)")
     assert stamps == sorted(stamps)
@@ -113,7 +101,7 @@ def test_service_panel_shows_command_usage_and_searchable_logs_in_time_order(nod
 
 
 def test_service_can_be_stopped_and_started(node, page):
-    for action, expected in (("Stop", "0/0stopped"), ("Start", "2/2")):
+    for action, expected in (("Stop", "stopped0/0"), ("Start", "2/2")):
         buttons = "[...document.querySelectorAll('#actions button')]"
         button = f"{buttons}.find(button => button.textContent === '{action}')"
         page.wait(button, 60)
@@ -121,7 +109,7 @@ def test_service_can_be_stopped_and_started(node, page):
         assert page.text("#command") == f"swarmctl service {action.lower()} ticker"
         page.click("#confirm")
         page.wait("!document.querySelector('#action-dialog').open", 60)
-        page.wait(f"{tile('ticker')}.textContent.includes('{expected}')", 60)
+        page.wait(f"{row('ticker')}.textContent.includes('{expected}')", 60)
     page.click("#close")
     assert node.ctl("service", "rm", "ticker").returncode == 0
 
@@ -133,13 +121,14 @@ def test_update_progress_is_shown(node, page):
         assert result.returncode == 0, result.stderr
 
     update("1h")
-    page.wait(f"{tile('web')}.textContent.includes('updating: 1 of 3 updated')")
+    page.wait(f"{row('web')}.textContent.includes('1 of 3 updated')")
     update("0s")
-    page.wait(f"{tile('web')}.textContent === 'web3/3host'")
+    wait_text(page, row("web"), ".state", "^running$")
 
 
 def test_node_load_and_last_backup_are_shown(node, page):
-    page.wait("document.querySelector('#nodes .value').textContent.endsWith(' %')")
+    page.click("#infrastructure summary")
+    page.wait("document.querySelector('#nodes .value').textContent.endsWith('%')")
     assert "none yet" in page.text("#managers")
     assert node.ctl("backup", str(node.root / "backup")).returncode == 0
     page.wait("document.querySelector('#managers').innerText.includes('minute ago')")
@@ -147,10 +136,10 @@ def test_node_load_and_last_backup_are_shown(node, page):
 
 def test_keyboard_navigation(node, page):
     create(node, "zebra", "exec sleep 1000")
-    page.wait(f"{tile('zebra')}?.textContent.includes('1/1')")
+    page.wait(f"{row('zebra')}?.textContent.includes('1/1')")
     for key in ("/", "z", "e"):
         page.press(key)
-    page.wait("document.querySelectorAll('#services .tile').length === 1")
+    page.wait("document.querySelectorAll('.service').length === 1")
     for key in ("Tab", "Enter"):
         page.press(key)
     page.wait("document.querySelector('#details-title').textContent === 'zebra'")
@@ -166,7 +155,7 @@ def test_dashboard_reconnects_after_manager_restart(node, page):
     os.kill(pid, signal.SIGKILL)
     node.wait_ready(without=pid)
     create(node, "late", "exec sleep 1000")
-    page.wait(f"{tile('late')}?.textContent.includes('1/1')", 60)
+    page.wait(f"{row('late')}?.textContent.includes('1/1')", 60)
 
 
 def test_login_link_is_single_use(node, page):
@@ -193,7 +182,7 @@ def test_other_local_ports_receive_no_credential(node, page):
     assert not names & {"cookie", "referer", "authorization"}
     assert ["/", "", 0] == page.run("[location.pathname, location.search, localStorage.length]")
     page.open(dashboard)
-    page.wait(tile("echo"))
+    page.wait(row("echo"))
 
 
 def test_foreign_host_read_only_link_and_revoked_session(node, page):
@@ -203,8 +192,8 @@ def test_foreign_host_read_only_link_and_revoked_session(node, page):
     caught.value.close()
     with browser() as viewer:
         viewer.open(link(node, "--read-only"))
-        viewer.wait(tile("web"))
-        viewer.run(f"{tile('web')}.click()")
+        viewer.wait(row("web"))
+        viewer.run(f"{row('web')}.click()")
         viewer.wait("document.querySelectorAll('#tasks tr').length")
         assert 0 == viewer.run("document.querySelectorAll('#actions button').length")
         post = "'/stop', {method: 'POST', headers: {'Content-Type': 'application/json'}}"

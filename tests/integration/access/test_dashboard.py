@@ -106,6 +106,28 @@ def test_restarts_do_not_roll_out_a_failed_release(node, users, tmp_path):
     ctl(node, "stack rm late")
 
 
+def test_viewer_sees_only_the_deployments_and_usage_of_its_stack(node, users, tmp_path):
+    def read_feed(session, count):
+        """Return all updates until each kind has this many objects."""
+        text, seen = "", {"deployment": {}, "usage": {}}
+        with session.open("/live") as live:
+            while any(len(views) < count for views in seen.values()):
+                text += (line := live.readline().decode())
+                for kind, views in seen.items():
+                    views.update(json.loads(line)[kind])
+        return text, seen
+
+    for name in ("ours", "theirs"):
+        ctl(node, f"{write_release(tmp_path, 1)} {name}")
+    viewer = log_in(users[0].grant("viewer", "--stack=ours"))
+    assert "theirs" in read_feed(Session(node.ctl("ui", "--print").stdout), 2)[0]
+    text, seen = read_feed(viewer, 1)
+    assert "theirs" not in text
+    assert [["ours"]] == [view["stacks"] for view in seen["deployment"].values()]
+    assert 1 == len(seen["usage"])
+    ctl(node, "stack rm ours theirs")
+
+
 def test_revocation_ends_streams_and_later_requests(users, services):
     user = users[0].grant("viewer")
     session = log_in(user)

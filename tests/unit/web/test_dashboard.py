@@ -65,6 +65,26 @@ def test_waiting_service_shows_reason():
     assert ("waiting", "no suitable node") == state(web, waiting)
 
 
+def test_service_without_active_tasks_shows_how_its_replicas_ended():
+    def activity(*tasks):
+        view = service_view(web, tasks, None, NOW, {})
+        return view["activity"], view["error"]
+
+    web = builders.service("web", replicas=2)
+    complete = builders.task(web, state=State.COMPLETE, slot=2)
+    assert ("idle", "") == activity()
+    assert ("complete", "") == activity(complete)
+    assert ("failed", "exit 3") == activity(failed(web, 1), complete)
+    assert ("starting", "") == activity(failed(web, 1), builders.task(web))
+
+
+def test_swarm_cronjob_service_takes_its_last_run_from_its_tasks():
+    labels = {"swarm.cronjob.enable": "true", "swarm.cronjob.schedule": "* * * * *"}
+    job = builders.service("job", replicas=0, labels=labels)
+    schedule = service_view(job, [failed(job, 1)], None, NOW, {})["schedule"]
+    assert ("failed: exit 3", NOW + 40) == (schedule["last"]["outcome"], schedule["next"])
+
+
 def test_node_view_counts_active_tasks_and_reservations():
     web = builders.service("web")
     node = builders.node(id="a")
@@ -76,7 +96,7 @@ def test_node_view_counts_active_tasks_and_reservations():
 
 
 def test_problems_are_sorted_by_severity_and_suggest_command():
-    ok = {"name": "web", "state": "ok", "why": ""}
+    ok = {"name": "web", "state": "ok", "why": "", "activity": "running"}
     bad = {"name": "db", "state": "held", "why": "exit code 3"}
     up = {"name": "one", "state": "ready", "manager": False, "degraded": False, "problems": []}
     down = up | {"name": "two", "state": "down", "manager": True}

@@ -37,10 +37,13 @@ from workers.web.http.messages import (
 
 log = logs.get_logger(__name__)
 _ALLOWED_HOSTS: Final = frozenset({"127.0.0.1", "localhost", "[::1]"})
-_SCRIPTS: Final = ("page", "tiles", "details", "actions", "logs", "usage", "helpers", "session")
+_SCRIPTS: Final = (
+    *("page", "stacks", "services", "nodes", "details"),
+    *("actions", "logs", "usage", "keyboard", "helpers", "session"),
+)
 _FILES: Final[Mapping[str, tuple[str, str]]] = {
     "/": ("page.html", "text/html"),
-    "/page.css": ("page.css", "text/css"),
+    **{f"/{name}.css": (f"{name}.css", "text/css") for name in ("page", "stacks")},
     **{f"/{name}.js": (f"{name}.js", "text/javascript") for name in _SCRIPTS},
 }
 _HEADERS: Final[Mapping[str, str]] = {

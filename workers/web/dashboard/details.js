@@ -3,7 +3,14 @@
 import { drawActions } from "./actions.js";
 import { followLogs } from "./logs.js";
 import { followUsage } from "./usage.js";
-import { describeResources, isUpdating, statusClass } from "./tiles.js";
+import { describeResources } from "./nodes.js";
+import {
+  describeLastRun,
+  describeNextRun,
+  displayState,
+  isUpdating,
+  statusClass,
+} from "./services.js";
 import { $, createElement, formatDate, formatTime, pluralize } from "./helpers.js";
 import { request } from "./session.js";
 
@@ -94,9 +101,12 @@ function summaryRows(kind, item, cluster) {
   if (kind === "service") {
     const update = isUpdating(item) ? `, ${item.new} updated` : "";
     return [
-      ["State", item.state, statusClass(item)],
-      ["Reason", item.why],
+      ["State", displayState(item), statusClass(item)],
+      ["Reason", item.why || (!item.schedule && item.error)],
+      ["Last run", item.schedule && describeLastRun(item.schedule)],
+      ["Next run", item.schedule && describeNextRun(item.schedule)],
       ["Running", `${item.running} of ${item.wanted}${update}`],
+      ["Stack", item.stack],
       ["Image", item.image],
       ["Command", item.command, "command"],
       ["Ports", item.ports],
@@ -130,7 +140,7 @@ function draw(kind, item, details, cluster) {
       const name = `${task.service}.${task.slot || nodeName(task.node)}`;
       const cells = [
         createElement("td", name),
-        createElement("td", task.node && nodeName(task.node)),
+        createElement("td", task.node && nodeName(task.node), "cluster-only"),
         createElement("td", task.state, className),
         createElement("td", formatTime(task.since)),
         createElement("td", task.error),

@@ -3,10 +3,10 @@
 import asyncio
 import time
 from collections import deque
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from typing import Any, Final
 
-from grpc import StatusCode, aio
+from grpc import aio
 
 from swarmd import api, logs
 from swarmd.api.enums import ANY_ACTION
@@ -20,7 +20,7 @@ from swarmd.concurrency import Changes, OwnedTasks, first_of
 from swarmd.errors import SwarmError
 from swarmd.rpc.lists import get_status_name
 from workers.web.cluster import Cluster
-from workers.web.dashboard import details, views
+from workers.web.dashboard import details, stacks, views
 from workers.web.dashboard.usage import UsageHistory
 from workers.web.dashboard.views import View
 from workers.web.host import Host
@@ -30,10 +30,12 @@ _MIN_PUBLISH_INTERVAL: Final = 0.4
 _INTERVAL_PER_NODE: Final = 0.001  # larger clusters take longer to render
 _RETRY_SECONDS: Final = 1.0
 _CONDITION_SECONDS: Final = 5.0  # the rate at which nodes report resource usage
+_DEPLOYMENT_SECONDS: Final = 2.0
+_PROGRESS_SECONDS: Final = 0.5  # while a deployment is active
 _MAX_REMOVALS: Final = 1000
 _REMOVE: Final = api.WatchActionKind.WATCH_ACTION_REMOVE
 _KINDS: Final = ("node", "service", "task")
-_VIEW_KINDS: Final = ("node", "service", "vitals")
+_VIEW_KINDS: Final = ("node", "service", "vitals", "usage", "deployment", "domain")
 
 
 class Feed:
@@ -65,6 +67,7 @@ class Feed:
         self._summary: View | None = None
         self._listed = asyncio.Event()
         self._disconnected = False
+        self.usage.latest = {}
 
     def tasks(self, owner_id: str) -> list[api.Task] | None:
         """Return the tasks of a service or node, or None if they have not been loaded yet."""
@@ -125,6 +128,8 @@ class Feed:
             self._watch_objects(Cluster(channel)),
             self._watch_journal(channel),
             self._poll_condition(channel),
+            self._poll_deployments(channel),
+            self._poll_domains(channel),
             self._sample_usage(channel),
             self._publish(),
         )
@@ -198,13 +203,22 @@ class Feed:
             breakers = {breaker.id: breaker for breaker in reply.breakers}
             self._dirty |= breakers.keys() ^ self._breakers.keys()
             self._breakers = breakers
-            try:
-                self._condition = await condition.GetCondition(GetConditionRequest())
-            except aio.AioRpcError as error:
-                if error.code() is not StatusCode.UNIMPLEMENTED:  # the leader runs an older version
-                    raise
+            if current := await stacks.if_supported(condition.GetCondition(GetConditionRequest())):
+                self._condition = current
             await self._listed.wait()
             self._apply_condition()
+            await asyncio.sleep(_CONDITION_SECONDS)
+
+    async def _poll_deployments(self, channel: aio.Channel) -> None:
+        while True:
+            current = await stacks.read_deployments(channel, self._views["deployment"])
+            self._replace_views("deployment", current)
+            is_active = any(view["active"] for view in current.values())
+            await asyncio.sleep(_PROGRESS_SECONDS if is_active else _DEPLOYMENT_SECONDS)
+
+    async def _poll_domains(self, channel: aio.Channel) -> None:
+        while True:
+            self._replace_views("domain", await stacks.read_domains(channel))
             await asyncio.sleep(_CONDITION_SECONDS)
 
     async def _sample_usage(self, channel: aio.Channel) -> None:
@@ -217,9 +231,11 @@ class Feed:
             if condition.node_id in nodes:
                 memory = nodes[condition.node_id].description.resources.memory_bytes
                 self._set_view("vitals", condition.node_id, views.vitals_view(condition, memory))
-        # The "failing" state expires with time, so recompute it even if nothing has changed.
+        # The "failing" state and the next run depend on the time, even if nothing has changed.
         self._dirty |= {
-            service_id for service_id, view in services.items() if view["state"] == "failing"
+            service_id
+            for service_id, view in services.items()
+            if view["state"] == "failing" or view["schedule"]
         }
 
     async def _publish(self) -> None:
@@ -227,6 +243,7 @@ class Feed:
         published = 0
         while True:
             dirty, self._dirty = self._dirty, set()
+            self._replace_views("usage", self.usage.latest)
             self._rebuild_views(dirty)
             if published != self._serial:
                 published = self._serial
@@ -249,11 +266,16 @@ class Feed:
                 )
                 self._set_view("service", object_id, view)
             else:
-                for kind in self._views:
+                for kind in ("node", "service", "vitals"):
                     if self._views[kind].pop(object_id, None):
                         self._mark_changed(kind, object_id)
         self._prune_removals()
-        summary = views.cluster_view(self._condition, self._views["node"], self._views["service"])
+        summary = views.cluster_view(
+            self._condition,
+            self._views["node"],
+            self._views["service"],
+            self._views["domain"].values(),
+        )
         if summary != self._summary:
             self._summary = summary
             self._serial += 1
@@ -266,6 +288,13 @@ class Feed:
                 if object_id in self._views[kind]
             }
             self._complete_since = self._serial
+
+    def _replace_views(self, kind: str, current: Mapping[str, View]) -> None:
+        for object_id in self._views[kind].keys() - current.keys():
+            del self._views[kind][object_id]
+            self._mark_changed(kind, object_id)
+        for object_id, view in current.items():
+            self._set_view(kind, object_id, view)
 
     def _set_view(self, kind: str, object_id: str, view: Any) -> None:
         if self._views[kind].get(object_id) != view:

@@ -1,15 +1,10 @@
 // Dashboard entry point: apply updates from the feed and redraw the parts that changed.
 
 import { hide, isOpen, isShowing, journalItem, refresh, show } from "./details.js";
-import {
-  bySeverity,
-  describeNode,
-  enableArrowKeys,
-  layoutNodes,
-  nodeTile,
-  serviceTile,
-  syncChildren,
-} from "./tiles.js";
+import { enableArrowKeys } from "./keyboard.js";
+import { describeNode, layoutNodes, nodeTile } from "./nodes.js";
+import { displayState, serviceRow } from "./services.js";
+import { drawStacks } from "./stacks.js";
 import {
   $,
   collator,
@@ -17,6 +12,7 @@ import {
   formatDate,
   formatDuration,
   pluralize,
+  renderIfChanged,
   serviceColour,
   setText,
 } from "./helpers.js";
@@ -25,13 +21,17 @@ import { readRecords, request } from "./session.js";
 const RETRY_MILLISECONDS = 2000;
 const MAX_JOURNAL_ENTRIES = 60;
 const MAX_MANAGER_LAG = 5; // seconds of lag at which a manager is shown as behind
-const cluster = { node: new Map(), service: new Map(), vitals: new Map(), readOnly: true };
-const tiles = { node: new Map(), service: new Map() };
+const KINDS = ["service", "node", "vitals", "usage", "deployment", "domain"];
+const cluster = { ...Object.fromEntries(KINDS.map((kind) => [kind, new Map()])), readOnly: true };
+const elements = { node: new Map(), service: new Map() };
 const tabStopUpdaters = [enableArrowKeys($("services")), enableArrowKeys($("nodes"))];
 
 function handleUpdate(update) {
   if (update.lost) {
-    drawProblems([["This node cannot reach a manager; retrying", "swarmd status"]]);
+    const cause = cluster.isOneServer
+      ? "swarmd is not responding"
+      : "This node cannot reach a manager";
+    drawDisconnected(`${cause}; retrying`, "swarmd status");
     return;
   }
   cluster.readOnly = update.readOnly;
@@ -39,15 +39,9 @@ function handleUpdate(update) {
   if (update.all) reset();
   applyUpdate(update);
   const managers = [...cluster.node.values()].filter((node) => node.manager);
-  const running = [...cluster.service.values()].reduce((sum, service) => sum + service.running, 0);
-  setText(
-    $("totals"),
-    [
-      pluralize(cluster.node.size, "node"),
-      pluralize(cluster.service.size, "service"),
-      `${pluralize(running, "task")} running`,
-    ].join(" · "),
-  );
+  document.body.classList.remove("stale");
+  drawMode();
+  setText($("totals"), describeTotals().filter(Boolean).join(" · "));
   drawProblems(update.wrong, update.more);
   drawLists();
   drawManagers(managers, update);
@@ -62,14 +56,52 @@ function handleUpdate(update) {
     refresh(cluster);
 }
 
+// With one node, the page lists programs, and the sections about the cluster start collapsed.
+function drawMode() {
+  const isOneServer = cluster.node.size === 1;
+  if (isOneServer === cluster.isOneServer) return;
+  cluster.isOneServer = isOneServer;
+  document.body.classList.toggle("one-server", isOneServer);
+  $("infrastructure").hidden = false;
+  $("infrastructure").open = !isOneServer;
+  setText($("services-title"), isOneServer ? "Programs" : "Services");
+  const hint = isOneServer ? "Find a program" : "Find a service or node";
+  $("search").placeholder = $("search").ariaLabel = hint;
+}
+
+function describeTotals() {
+  if (cluster.isOneServer) {
+    const [node] = cluster.node.values();
+    const { cpu, memory } = cluster.vitals.get(node.id) ?? {};
+    return [
+      node.name,
+      pluralize(cluster.service.size, "program"),
+      cpu != null && `CPU ${cpu}%`,
+      memory != null && `memory ${memory}%`,
+    ];
+  }
+  const running = [...cluster.service.values()].reduce((sum, service) => sum + service.running, 0);
+  return [
+    pluralize(cluster.node.size, "node"),
+    pluralize(cluster.service.size, "service"),
+    `${pluralize(running, "task")} running`,
+  ];
+}
+
+// Keep the last known state visible, but mark it as outdated.
+function drawDisconnected(message, command) {
+  document.body.classList.add("stale");
+  drawProblems([[message, command]]);
+}
+
 function reset() {
-  for (const cache of [cluster.node, cluster.service, cluster.vitals]) cache.clear();
+  for (const kind of KINDS) cluster[kind].clear();
   $("nodes").layoutKey = null;
   $("journal").replaceChildren();
 }
 
 function applyUpdate(update) {
-  for (const kind of ["service", "node", "vitals"]) {
+  for (const kind of KINDS) {
     for (const [id, item] of Object.entries(update[kind])) {
       if (item === null) cluster[kind].delete(id);
       else cluster[kind].set(id, item);
@@ -80,41 +112,37 @@ function applyUpdate(update) {
     .filter(Boolean)
     .sort((a, b) => collator.compare(a.name, b.name)))
     serviceColour(service.id);
-  for (const id of Object.keys(update.service)) redraw("service", id, serviceTile);
+  for (const id of Object.keys({ ...update.service, ...update.usage })) {
+    redraw("service", id, (service, row) => serviceRow(service, cluster.usage.get(id), row));
+  }
   for (const id of new Set([...Object.keys(update.node), ...Object.keys(update.vitals)])) {
     redraw("node", id, (node, existing) => nodeTile(node, cluster.vitals.get(id), existing));
   }
   for (const kind of ["node", "service"]) {
-    for (const id of tiles[kind].keys()) if (!cluster[kind].has(id)) tiles[kind].delete(id);
+    for (const id of elements[kind].keys()) if (!cluster[kind].has(id)) elements[kind].delete(id);
   }
 }
 
 function redraw(kind, id, draw) {
   const item = cluster[kind].get(id);
-  if (item) tiles[kind].set(id, draw(item, tiles[kind].get(id)));
-}
-
-function matches(item) {
-  const query = $("search").value.trim().toLowerCase();
-  return (
-    !query ||
-    [item.name, item.image, item.rack, item.state].some((text) =>
-      text?.toLowerCase().includes(query),
-    )
-  );
+  if (item) elements[kind].set(id, draw(item, elements[kind].get(id)));
 }
 
 function drawLists() {
-  const services = [...cluster.service.values()].filter(matches).sort(bySeverity);
-  syncChildren(
-    $("services"),
-    services.map((service) => tiles.service.get(service.id)),
+  const query = $("search").value.trim().toLowerCase();
+  const matches = (...texts) => texts.some((text) => text.toLowerCase().includes(query));
+  const services = [...cluster.service.values()].filter((service) =>
+    matches(service.name, service.stack, service.image, displayState(service)),
   );
-  const nodes = [...cluster.node.values()].filter(matches);
+  drawStacks(cluster, services, elements.service, Boolean(query));
+  const nodes = [...cluster.node.values()].filter(
+    (node) => cluster.isOneServer || matches(node.name, node.rack, node.state),
+  );
   nodes.sort((a, b) => collator.compare(a.name, b.name) || collator.compare(a.id, b.id));
-  layoutNodes($("nodes"), nodes, tiles.node);
+  layoutNodes($("nodes"), nodes, elements.node);
   $("no-services").hidden = cluster.service.size > 0;
-  $("no-matches").hidden = !cluster.node.size || services.length + nodes.length > 0;
+  $("no-matches").hidden =
+    !query || services.length + (cluster.isOneServer ? 0 : nodes.length) > 0;
   for (const updateTabStop of tabStopUpdaters) updateTabStop();
 }
 
@@ -133,9 +161,7 @@ function drawProblems(problems, more = 0) {
     createElement("li", `${message} `, "", createElement("code", command)),
   );
   if (more) lines.push(createElement("li", `… and ${more} more`));
-  if ($("other-problems").renderedKey !== JSON.stringify(others))
-    $("other-problems").lastElementChild.replaceChildren(...lines);
-  $("other-problems").renderedKey = JSON.stringify(others);
+  renderIfChanged($("other-problems").lastElementChild, [others, more], () => lines);
 }
 
 function drawManagers(managers, { backup, root }) {
@@ -177,11 +203,8 @@ function drawManagers(managers, { backup, root }) {
     ]);
     rows.push(["Root CA", `until ${formatDate(root)}`, ""]);
   }
-  const text = JSON.stringify(rows);
-  if ($("managers").renderedKey === text) return;
-  $("managers").renderedKey = text;
-  $("managers").replaceChildren(
-    ...rows.map(([label, value, className]) =>
+  renderIfChanged($("managers"), rows, () =>
+    rows.map(([label, value, className]) =>
       createElement(
         "div",
         "",
@@ -210,11 +233,11 @@ function syncDetails() {
 function close() {
   const subject = location.hash.slice(1);
   hide();
-  document.querySelector(`.tile[data-subject="${CSS.escape(subject)}"]`)?.focus();
+  document.querySelector(`[data-subject="${CSS.escape(subject)}"]`)?.focus();
 }
 
 document.addEventListener("click", ({ target }) => {
-  const subject = target.closest(".tile")?.dataset.subject;
+  const subject = target.closest(".service, .tile-item")?.querySelector("button").dataset.subject;
   if (subject && `#${subject}` !== location.hash) location.hash = subject;
 });
 function showTooltip({ target }) {
@@ -249,14 +272,14 @@ async function followFeed() {
   try {
     const response = await request("/live");
     if (response.status === 403) {
-      drawProblems([["This session has ended", "swarmctl ui"]]);
+      drawDisconnected("This session has ended", "swarmctl ui");
       return;
     }
     if (response.ok) for await (const updates of readRecords(response)) updates.forEach(handleUpdate);
   } catch (error) {
     console.error(error);
   }
-  drawProblems([["Connection to the node lost; retrying", "swarmd status"]]);
+  drawDisconnected("Connection to swarmd lost; retrying", "swarmd status");
   setTimeout(followFeed, RETRY_MILLISECONDS);
 }
 

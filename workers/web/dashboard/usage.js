@@ -1,18 +1,11 @@
 // The graphs of a service's recent CPU and memory use.
 
-import { $, createElement, formatTime, pluralize } from "./helpers.js";
+import { $, createElement, formatBytes, formatPercent, formatTime, pluralize } from "./helpers.js";
 import { request } from "./session.js";
 
 const POLL_MS = 2000;
 const MIN_SPAN_SECONDS = 60;
 const [WIDTH, HEIGHT] = [300, 60];
-
-const formatPercent = (value) => `${Number(value.toFixed(value < 10 ? 1 : 0))}%`;
-
-function formatBytes(bytes) {
-  const [size, unit] = bytes >= 2 ** 30 ? [2 ** 30, "GiB"] : [2 ** 20, "MiB"];
-  return `${Number((bytes / size).toFixed(1))} ${unit}`;
-}
 
 export async function followUsage(id, signal) {
   $("usage").replaceChildren();

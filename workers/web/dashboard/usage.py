@@ -36,6 +36,8 @@ class UsageHistory:
     def __init__(self) -> None:
         self._points: dict[str, deque[Point]] = defaultdict(deque)
         self._interval = _MIN_INTERVAL
+        self.latest: dict[str, View] = {}
+        """The last sample by service ID, with the uptime of the task that started last."""
 
     async def sample(
         self, channel: aio.Channel, all_tasks: Callable[[], Iterable[api.Task]]
@@ -61,10 +63,13 @@ class UsageHistory:
         by_service = defaultdict(list)
         for stats in current.values():
             by_service[stats.service_id].append(stats)
+        self.latest = {}
         for service_id, measured in by_service.items():
             cpu = sum(_cpu_percent(previous.get(stats.task_id), stats) for stats in measured)
             memory = sum(stats.memory_bytes for stats in measured)
             self._points[service_id].append(Point(now, round(cpu, 2), memory, len(measured)))
+            uptime = round(min(stats.uptime_seconds for stats in measured))
+            self.latest[service_id] = {"cpu": round(cpu, 1), "memory": memory, "uptime": uptime}
         for service_id, points in list(self._points.items()):
             while points and abs(now - points[0].at) > HISTORY_SECONDS:
                 points.popleft()

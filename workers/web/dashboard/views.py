@@ -16,6 +16,7 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.releases import canaries
 from swarmd.api.scheduling import node_problems
 from swarmd.docker_json.enums import AVAILABILITIES, NODE_STATES
+from workers.web.dashboard.activity import FAILED_STATES, activity_view
 
 View = dict[str, Any]
 _FAILURE_WINDOW: Final = 300.0
@@ -23,21 +24,10 @@ _FAILURE_THRESHOLD: Final = 3  # failures within the window that mark a service 
 _MAX_PROBLEMS: Final = 20
 _MAX_COMMAND_CHARS: Final = 2000
 _MAX_PORTS: Final = 20
-_FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
 _Update = api.UpdateStatus.UpdateState
 _IN_PROGRESS: Final = {_Update.UPDATING: "updating", _Update.ROLLBACK_STARTED: "rolling back"}
 _PAUSED: Final = frozenset({_Update.PAUSED, _Update.ROLLBACK_PAUSED})
-STATES_BY_SEVERITY: Final = (
-    "held",
-    "failing",
-    "paused",
-    "waiting",
-    "updating",
-    "rolling back",
-    "ok",
-    "stopped",
-)
-"""Service states, most severe first."""
+_PROBLEM_STATES: Final = ("held", "failing", "paused", "waiting")  # most severe first
 
 
 def node_view(node: api.Node, all_tasks: Iterable[api.Task]) -> View:
@@ -75,10 +65,12 @@ def service_view(
     running = [task for task in desired if tasks.is_serving(task, nodes_by_id.get(task.node_id))]
     count = service.spec.replicated.replicas if services.is_replicated(service) else len(desired)
     state, reason = _service_state(service, all_tasks, desired, breaker, now)
+    restarts = [tasks.restart_count(task, task.status) for task in desired]
     newest, container = service.spec_version.index, service.spec.task.container
     return {
         "id": service.id,
         "name": service.spec.annotations.name,
+        "stack": service.spec.annotations.labels.get(labels.STACK, ""),
         "image": container.image,
         "command": shlex.join([*container.command, *container.args])[:_MAX_COMMAND_CHARS],
         "ports": _describe_ports(service),
@@ -92,6 +84,8 @@ def service_view(
         "why": reason,
         "new": sum(task.spec_version.index == newest for task in running),
         "version": newest,
+        "restarts": sum(restarts) if restarts else None,
+        **activity_view(service, all_tasks, desired, now),
     }
 
 
@@ -135,7 +129,7 @@ def _service_state(
     failures = [
         task
         for task in all_tasks
-        if task.status.state in _FAILED
+        if task.status.state in FAILED_STATES
         and now - times.seconds(task.status.timestamp) < _FAILURE_WINDOW
     ]
     if len(failures) >= _FAILURE_THRESHOLD and not runs.has_schedule(service):
@@ -155,10 +149,12 @@ def cluster_view(
     condition: GetConditionResponse,
     node_views: Mapping[str, View],
     service_views: Mapping[str, View],
+    domain_views: Iterable[View] = (),
 ) -> View:
     """Return the cluster-wide summary: problems, last backup and root CA expiry."""
     problems = [
         *find_problems(node_views, service_views),
+        *_domain_problems(domain_views),
         *((warning.sentence, warning.command) for warning in condition.warnings),
     ]
     return {
@@ -180,11 +176,14 @@ def find_problems(
             "swarmd status",
         )
     yield from _node_problems(node for node in node_views.values() if node["degraded"])
-    for state in STATES_BY_SEVERITY[:4]:
+    for state in _PROBLEM_STATES:
         for service in service_views.values():
             if service["state"] == state:
                 message = f"{service['name']} is {state}: {service['why']}"
                 yield message, f"swarmctl explain {service['name']}"
+    for service in service_views.values():
+        if service["state"] == "ok" and service["activity"] == "failed":
+            yield f"{service['name']}: {service['error']}", f"swarmctl explain {service['name']}"
     if workers := [node["name"] for node in down if not node["manager"]]:
         yield f"{_format_subject(workers, 'node')} down", "swarmctl node ls"
     yield from _node_problems(node for node in node_views.values() if not node["degraded"])
@@ -197,6 +196,17 @@ def _node_problems(node_views: Iterable[View]) -> Iterator[tuple[str, str]]:
             # The ID, because the node chooses its name and the command is meant to be copied.
             command = f"swarmctl explain {node['id']}"
             yield f"node {node['name']} {state}: {'; '.join(node['problems'])}", command
+
+
+def _domain_problems(domain_views: Iterable[View]) -> Iterator[tuple[str, str]]:
+    """Report each error once, because a fault of the proxy affects all domains."""
+    names: dict[str, list[str]] = {}
+    for domain in domain_views:
+        if domain["errors"]:
+            names.setdefault(domain["errors"][0], []).append(domain["name"])
+    for error, (first, *others) in names.items():
+        subject = f"domains {first} and {len(others)} more" if others else f"domain {first}"
+        yield f"{subject}: {error}", "swarmctl domain ls"
 
 
 def _format_subject(names: Sequence[str], noun: str) -> str:

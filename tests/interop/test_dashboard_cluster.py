@@ -1,0 +1,43 @@
+"""The dashboard of a cluster whose leader runs an older version, in a real Chromium."""
+
+import shutil
+
+import pytest
+
+from tests.integration.deployments.stacks import ctl, write_release
+from tests.support.browser import browser, skip_reason
+from tests.support.cluster import RealNode
+from tests.support.dashboard import card, enable_dashboard, open_dashboard, row, wait_text
+from tests.support.quorum import host_pids, join_environment, suspend
+from tests.support.releases import UpgradableNode, check_out, install_release
+
+pytestmark = [
+    pytest.mark.interop,
+    pytest.mark.skipif(bool(skip_reason()), reason=skip_reason()),
+    pytest.mark.skipif(not shutil.which("etcd"), reason="not installed: etcd"),
+    pytest.mark.timeout(300),
+]
+ENGINE = "--engine-addr=supervisor://"
+
+
+def test_leader_without_domains_and_lost_quorum(tmp_path):
+    with UpgradableNode(ENGINE, "--hostname=old") as old, RealNode(ENGINE) as new:
+        old.use(install_release(check_out("0b20e5c0", old.root / "source"), old.root / "old"))
+        old.start()
+        ctl(old, f"{write_release(tmp_path, 1)} shop")
+        enable_dashboard(new)
+        new.environment |= join_environment(old)
+        new.run()
+        assert "upgrade all managers" in ctl(new, "domain ls", 1).stderr
+        with browser() as page:
+            open_dashboard(page, new)
+            wait_text(page, card("shop"), ".latest", "succeeded$")
+            wait_text(page, row("shop_web"), ".memory", "MiB$")
+            wait_text(page, "document", "#totals", "^2 nodes · 2 services · 1 task running$")
+            wait_text(page, "document", "#managers", "old leader")
+
+            with suspend(host_pids(old)):
+                wait_text(page, "document", "#problems", "^This node cannot reach a manager")
+                assert page.run(f"Boolean({row('shop_web')}.closest('.stale'))")
+            page.wait("!document.querySelector('.stale')", 90)
+            wait_text(page, card("shop"), ".latest", "succeeded$")

@@ -1,0 +1,110 @@
+"""Read the deployments and domains that the dashboard shows with each stack.
+
+Neither can be watched, so the feed polls them. The manager filters both by the caller's roles.
+"""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Mapping
+from typing import Any, Final
+
+from grpc import StatusCode, aio
+
+from swarmd.api import services, times
+from swarmd.api.display.domains import awaits_retry, display_issuer
+from swarmd.api.protos import deployments_pb2 as messages
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.deployments_pb2_grpc import DeploymentsStub
+from swarmd.api.protos.proxy_pb2 import DomainStatus, ListDomainsRequest
+from swarmd.api.protos.proxy_pb2_grpc import ProxyStub
+from swarmd.api.releases import deployments
+from swarmd.api.releases.reports import summarize
+from swarmd.rpc.limits import NO_RECEIVE_LIMIT
+from workers.web.dashboard.views import View
+
+_MAX_FOLLOWED: Final = 10  # each is a concurrent call, which counts against the user's budget
+_CALL_OPTIONS: Final = {"timeout": 30.0, "metadata": (NO_RECEIVE_LIMIT,)}
+
+
+async def read_deployments(channel: aio.Channel, previous: Mapping[str, View]) -> dict[str, View]:
+    """Return the retained deployments by ID, with the progress of those that are active."""
+    stub: Any = DeploymentsStub(channel)
+    call = stub.ListDeployments(messages.ListDeploymentsRequest(), **_CALL_OPTIONS)
+    listed = reply.deployments if (reply := await if_supported(call)) else ()
+    views = {deployment.id: _deployment_view(deployment) for deployment in listed}
+
+    async def add_progress(deployment: Deployment) -> None:
+        version = deployment.meta.version.index
+        request = messages.GetDeploymentRequest(id=deployment.id, known_version=version)
+        response = await stub.GetDeployment(request, **_CALL_OPTIONS)
+        if response.deployment.meta.version.index == version:
+            views[deployment.id]["progress"] = [*map(_progress_view, response.progress)]
+        elif deployment.id in previous:  # the response to a change has no progress
+            views[deployment.id]["progress"] = previous[deployment.id]["progress"]
+
+    active = [deployment for deployment in listed if deployments.is_active(deployment)]
+    await asyncio.gather(*map(add_progress, active[:_MAX_FOLLOWED]))
+    return views
+
+
+def _deployment_view(deployment: Deployment) -> View:
+    is_active = deployments.is_active(deployment)
+    return {
+        "id": deployment.id,
+        "sequence": deployment.sequence,
+        "stacks": deployments.stacks(deployment) or [""],
+        "action": deployments.command(deployment),
+        "name": deployment.subject,
+        "author": deployment.origin.author,
+        "state": deployments.state_name(deployment),
+        "active": is_active,
+        "cause": deployment.cause,
+        "started": times.seconds(deployment.meta.created_at),
+        "finished": None if is_active else times.seconds(deployment.since),
+        "revision": deployment.revision,
+        "restored": deployment.restored,
+        "progress": [],
+    }
+
+
+def _progress_view(entry: messages.GetDeploymentResponse.Progress) -> View:
+    summary = summarize(entry.service, deployments.to_progress(entry))
+    return {
+        "service": entry.service.spec.annotations.name,
+        "summary": summary + (", checking that they stay up" if entry.is_converged else ""),
+        "reasons": list(entry.reasons),
+        "done": entry.updated if services.update_in_progress(entry.service) else entry.converged,
+        "desired": entry.desired,
+    }
+
+
+async def read_domains(channel: aio.Channel) -> dict[str, View]:
+    """Return the domains by service ID and name, because two services can claim one name."""
+    stub: Any = ProxyStub(channel)
+    reply = await if_supported(stub.ListDomains(ListDomainsRequest(), **_CALL_OPTIONS))
+    return {
+        f"{status.service_id}/{status.name}": _domain_view(status, list(reply.problems))
+        for status in (reply.domains if reply else ())
+    }
+
+
+def _domain_view(status: DomainStatus, problems: list[str]) -> View:
+    return {
+        "name": status.name,
+        "service": status.service_id,
+        "redirect": status.redirect,
+        "issuer": display_issuer(status),
+        "expires": status.expires_at,
+        "retry": status.next_attempt_at if awaits_retry(status, time.time()) else None,
+        "errors": [*problems, *status.errors],
+    }
+
+
+async def if_supported(call: Awaitable[Any]) -> Any:
+    """Return the response, or None if the leader runs a version that lacks the method."""
+    try:
+        return await call
+    except aio.AioRpcError as error:
+        if error.code() is not StatusCode.UNIMPLEMENTED:
+            raise
+    return None
