@@ -71,7 +71,7 @@ def test_one_server_lists_programs_without_cluster_terms(node, page, tmp_path):
     }
     for selector, pattern in expected.items():
         wait_text(page, row("web"), selector, pattern)
-    wait_text(page, "document", "#totals", r"^server · 1 program · CPU \d+% · memory \d+%$")
+    wait_text(page, "document", "#totals", "^server · 1 program$")
     text = page.text().replace(str(tmp_path), "")
     assert not re.findall("cluster|node|manager|leader|task|replica|service", text, re.IGNORECASE)
 
@@ -88,6 +88,7 @@ def test_running_deployment_shows_progress_and_then_joins_the_history(node, page
     ctl(node, f"{write_release(tmp_path, 2, migration)} --detach shop")
     progress = "^running stack deploy started .* by .*shop_migrate 0 of 1 complete"
     wait_text(page, card("shop"), ".active", progress)
+    wait_text(page, card("shop"), ".active", "shop_web 1 of 1 running, waiting to be updated")
     page.run(f"{card('shop')}.querySelector('summary').click()")
     (tmp_path / "go").touch()
     wait_text(page, card("shop"), ".latest", "failed$")
@@ -103,7 +104,12 @@ def test_running_deployment_shows_progress_and_then_joins_the_history(node, page
 
 def test_scheduled_job_shows_its_last_and_next_run(node, page, tmp_path):
     flags = ("--mode=replicated-job", "--restart-condition=none", "--schedule=0 0 29 2 *")
-    create(node, "report", f"test -e {tmp_path}/ok", *flags)
+    create(
+        node,
+        "report",
+        f"cd {tmp_path} && test -e ok && until [ -e go ]; do sleep 0.1; done",
+        *flags,
+    )
     wait_text(page, row("report"), ".note", "^Last run: none yet · Next run: ")
     wait_text(page, row("report"), ".state", "^scheduled$")
     listed = ctl(node, "service ls --format={{.NextRun}}").stdout.strip()
@@ -115,7 +121,9 @@ def test_scheduled_job_shows_its_last_and_next_run(node, page, tmp_path):
     wait_text(page, "document", "#problems", r"^report: run \d failed .* swarmctl explain report")
 
     (tmp_path / "ok").touch()
-    ctl(node, "service run report")
+    ctl(node, "service run --detach report")
+    wait_text(page, row("report"), ".state", "^running$")
+    (tmp_path / "go").touch()
     wait_text(page, row("report"), ".note", r"\(run \d completed after ")
     wait_text(page, "document", "#problems", "^No problems detected")
     ctl(node, "service stop report")

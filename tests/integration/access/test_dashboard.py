@@ -128,6 +128,17 @@ def test_viewer_sees_only_the_deployments_and_usage_of_its_stack(node, users, tm
     ctl(node, "stack rm ours theirs")
 
 
+def test_viewer_sees_no_variable_in_the_error_of_a_deployment(node, users, tmp_path):
+    service = {"image": "host", "command": "/no/swordfish", "environment": {"KEY": "swordfish"}}
+    service["deploy"] = {"restart_policy": {"condition": "none"}}
+    (tmp_path / "stack.json").write_text(json.dumps({"services": {"web": service}}))
+    assert "swordfish" in ctl(node, f"stack deploy -c {tmp_path}/stack.json faulty", 1).stderr
+    with log_in(users[0].grant("viewer", "--stack=faulty")).open("/live") as live:
+        line = next(line.decode() for line in live if json.loads(line)["deployment"])
+    assert (True, False) == ("cannot be run" in line, "swordfish" in line)
+    ctl(node, "stack rm faulty")
+
+
 def test_revocation_ends_streams_and_later_requests(users, services):
     user = users[0].grant("viewer")
     session = log_in(user)

@@ -53,7 +53,7 @@ def test_service_shows_most_severe_state():
     assert ("ok", "") == state(web, running(web))
     assert ("ok", "") == state(web, running(web), *[failed(web, 400)] * 3), "old failures expire"
     recent = [failed(web, 10) for _ in range(3)]
-    assert ("failing", "3 tasks failed recently; last error: exit 3") == state(web, *recent)
+    assert ("failing", "3 recent failures; last error: exit 3") == state(web, *recent)
     breaker = Breaker(reason="exit code 3")
     assert "held" == state(web, *recent, breaker=breaker)[0]
 

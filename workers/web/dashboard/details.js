@@ -105,7 +105,7 @@ function summaryRows(kind, item, cluster) {
       ["Reason", item.why || (!item.schedule && item.error)],
       ["Last run", item.schedule && describeLastRun(item.schedule)],
       ["Next run", item.schedule && describeNextRun(item.schedule)],
-      ["Running", `${item.running} of ${item.wanted}${update}`],
+      ["Running", item.wanted > 0 && `${item.running} of ${item.wanted}${update}`],
       ["Stack", item.stack],
       ["Image", item.image],
       ["Command", item.command, "command"],

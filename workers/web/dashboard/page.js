@@ -41,7 +41,7 @@ function handleUpdate(update) {
   const managers = [...cluster.node.values()].filter((node) => node.manager);
   document.body.classList.remove("stale");
   drawMode();
-  setText($("totals"), describeTotals().filter(Boolean).join(" · "));
+  setText($("totals"), describeTotals().join(" · "));
   drawProblems(update.wrong, update.more);
   drawLists();
   drawManagers(managers, update);
@@ -72,13 +72,7 @@ function drawMode() {
 function describeTotals() {
   if (cluster.isOneServer) {
     const [node] = cluster.node.values();
-    const { cpu, memory } = cluster.vitals.get(node.id) ?? {};
-    return [
-      node.name,
-      pluralize(cluster.service.size, "program"),
-      cpu != null && `CPU ${cpu}%`,
-      memory != null && `memory ${memory}%`,
-    ];
+    return [node.name, pluralize(cluster.service.size, "program")];
   }
   const running = [...cluster.service.values()].reduce((sum, service) => sum + service.running, 0);
   return [

@@ -25,12 +25,12 @@ const TONES = {
   stopped: "quiet",
 };
 
-export const displayState = (service) =>
-  service.state === "ok" ? service.activity : service.state;
+// The manager stores a scheduled run as an update.
+export const displayState = ({ state, activity, schedule }) =>
+  state === "ok" || (schedule && state === "updating") ? activity : state;
 export const statusClass = (service) => TONES[displayState(service)] ?? "bad";
 export const hasProblem = (service) => PROBLEMS.includes(displayState(service));
-export const isUpdating = (service) =>
-  !service.schedule && (service.state === "updating" || service.state === "rolling back");
+export const isUpdating = (service) => ["updating", "rolling back"].includes(displayState(service));
 
 const severity = (service) =>
   hasProblem(service) ? PROBLEMS.indexOf(displayState(service)) : PROBLEMS.length;

@@ -105,7 +105,7 @@ function createActive(deployment) {
   const lines = deployment.progress.map(({ service, summary, reasons, done, desired }) => {
     const bar = createElement("span", "", "bar busy", createElement("i", "", "current"));
     setWidth(bar.firstChild, desired ? done / desired : 0);
-    const text = createElement("span", [summary, ...reasons].join("; "));
+    const text = createElement("span", [summary, ...reasons].join("; "), "dim");
     return createElement("li", "", "", createElement("span", service), bar, text);
   });
   return createElement(
@@ -134,6 +134,7 @@ function createHistoryItem(deployment) {
     createElement("span", describeCommand(deployment)),
     createElement("span", facts.filter(Boolean).join(" · "), "dim"),
     createElement("p", deployment.cause, state === "cancelled" ? "dim" : "bad"),
+    createElement("pre", deployment.output.join("\n")),
   );
 }
 
@@ -159,15 +160,14 @@ function createDomainRow({ name, target, issuer, expires, hasExpired, errors, re
     : "no certificate";
   const tone = hasExpired ? "bad" : expires ? "good" : errors.length ? "bad" : "busy";
   const attempt = retry ? [`next attempt: ${formatTime(retry)}`] : [];
-  const issuerCell = createElement("td", issuer);
-  issuerCell.dataset.title = "Issuer";
+  const cells = [createElement("td", target), createElement("td", issuer)];
+  [cells[0].dataset.title, cells[1].dataset.title] = ["Target", "Issuer"];
   return createElement(
     "tr",
     "",
     "",
     createElement("th", name),
-    createElement("td", target),
-    issuerCell,
+    ...cells,
     createElement("td", "", "", createElement("span", certificate, `status ${tone}`)),
     createElement("td", [...errors, ...attempt].join("; "), "note bad"),
   );

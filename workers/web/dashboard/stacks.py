@@ -23,6 +23,7 @@ from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from workers.web.dashboard.views import View
 
 _MAX_FOLLOWED: Final = 10  # each is a concurrent call, which counts against the user's budget
+_LOG_LINES: Final = 5
 _CALL_OPTIONS: Final = {"timeout": 30.0, "metadata": (NO_RECEIVE_LIMIT,)}
 
 
@@ -31,7 +32,18 @@ async def read_deployments(channel: aio.Channel, previous: Mapping[str, View]) -
     stub: Any = DeploymentsStub(channel)
     call = stub.ListDeployments(messages.ListDeploymentsRequest(), **_CALL_OPTIONS)
     listed = reply.deployments if (reply := await if_supported(call)) else ()
-    views = {deployment.id: _deployment_view(deployment) for deployment in listed}
+    views = {}
+    for deployment in listed:
+        known = previous.get(deployment.id)
+        if known and not known["active"]:
+            views[deployment.id] = known
+        elif deployment.cause:
+            # The list omits the services, so the manager cannot mask their variables in its errors.
+            request = messages.GetDeploymentRequest(id=deployment.id)
+            response = await stub.GetDeployment(request, **_CALL_OPTIONS)
+            views[deployment.id] = _deployment_view(response.deployment)
+        else:
+            views[deployment.id] = _deployment_view(deployment)
 
     async def add_progress(deployment: Deployment) -> None:
         version = deployment.meta.version.index
@@ -59,6 +71,7 @@ def _deployment_view(deployment: Deployment) -> View:
         "state": deployments.state_name(deployment),
         "active": is_active,
         "cause": deployment.cause,
+        "output": [line for item in deployment.failures[:1] for line in item.output[-_LOG_LINES:]],
         "started": times.seconds(deployment.meta.created_at),
         "finished": None if is_active else times.seconds(deployment.since),
         "revision": deployment.revision,
@@ -69,11 +82,18 @@ def _deployment_view(deployment: Deployment) -> View:
 
 def _progress_view(entry: messages.GetDeploymentResponse.Progress) -> View:
     summary = summarize(entry.service, deployments.to_progress(entry))
+    done = entry.converged
+    if entry.is_converged:
+        summary += ", checking that they stay up"
+    elif services.update_in_progress(entry.service):
+        done = entry.updated
+    elif entry.updated < entry.converged == entry.desired:  # for example, until a migration ends
+        summary, done = f"{summary}, waiting to be updated", entry.updated
     return {
         "service": entry.service.spec.annotations.name,
-        "summary": summary + (", checking that they stay up" if entry.is_converged else ""),
+        "summary": summary,
         "reasons": list(entry.reasons),
-        "done": entry.updated if services.update_in_progress(entry.service) else entry.converged,
+        "done": done,
         "desired": entry.desired,
     }
 

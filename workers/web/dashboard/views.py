@@ -125,7 +125,7 @@ def _service_state(
     if stopping.is_stopped(service.spec):
         return "stopped", ""
     if breaker is not None:
-        return "held", f"its tasks keep failing with the same error ({breaker.reason})"
+        return "held", f"it keeps failing with the same error ({breaker.reason})"
     failures = [
         task
         for task in all_tasks
@@ -134,7 +134,7 @@ def _service_state(
     ]
     if len(failures) >= _FAILURE_THRESHOLD and not runs.has_schedule(service):
         last = max(failures, key=lambda task: times.seconds(task.status.timestamp))
-        return "failing", f"{len(failures)} tasks failed recently; last error: {last.status.err}"
+        return "failing", f"{len(failures)} recent failures; last error: {last.status.err}"
     update = service.update_status
     if update.state in _PAUSED and not runs.has_schedule(service):
         return "updating" if canaries.is_healthy(service) else "paused", update.message
