@@ -47,6 +47,8 @@ class Browser:
         flags += [f"--window-size={size[0]},{size[1]}", "--hide-scrollbars"]
         flags += ["--force-dark-mode", "--blink-settings=preferredColorScheme=0"] if dark else []
         options: dict[str, Any] = {"args": flags}
+        # The default start page is slow, and loads the search engine's site.
+        options["prefs"] = {"session": {"restore_on_startup": 4, "startup_urls": ["about:blank"]}}
         if size[0] < _MIN_WINDOW_WIDTH:
             metrics = {"width": size[0], "height": size[1], "pixelRatio": 1, "touch": True}
             options["mobileEmulation"] = {"deviceMetrics": metrics}
@@ -77,8 +79,13 @@ class Browser:
     def text(self, selector: str = "body") -> str:
         return str(self.run(f"document.querySelector({selector!r}).innerText"))
 
-    def save_screenshot(self, path: Path) -> None:
-        path.write_bytes(base64.b64decode(self._request("/screenshot")))
+    def save_screenshot(self, path: Path, selector: str = "") -> None:
+        """Save the window, or only the visible part of one element, as a PNG file."""
+        prefix = ""
+        if selector:
+            (element,) = self.run(f"document.querySelector({selector!r})").values()
+            prefix = f"/element/{element}"
+        path.write_bytes(base64.b64decode(self._request(f"{prefix}/screenshot")))
 
     def close(self) -> None:
         self._request("", method="DELETE")

@@ -37,11 +37,11 @@ def _find(selector: str, title: str, name: str) -> str:
     return f"[...document.querySelectorAll('{selector}')].find(element => {condition})"
 
 
-def wait_text(page: Browser, parent: str, selector: str, pattern: str) -> str:
+def wait_text(page: Browser, parent: str, selector: str, pattern: str, seconds: float = 60) -> str:
     """Wait until the text of an element below `parent` matches a regular expression."""
     text = f"({parent}?.querySelector('{selector}')?.innerText ?? '').replace(/\\s+/g, ' ')"
     try:
-        page.wait(f"new RegExp({json.dumps(pattern)}).test({text})", 60)
+        page.wait(f"new RegExp({json.dumps(pattern)}).test({text})", seconds)
     except AssertionError as error:
         raise AssertionError(f"{selector} does not match {pattern!r}:\n{page.text()}") from error
     return str(page.run(text))
