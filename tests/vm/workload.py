@@ -2,8 +2,8 @@
 
 import json
 
-PREVIOUS_COMMIT = "824e1bbc"
-PREVIOUS_VERSION = "0.3.0"
+PREVIOUS_COMMIT = "0b20e5c0"
+PREVIOUS_VERSION = "0.4.0"
 WEB_REQUEST = "busybox wget -qO- http://127.0.0.1:8000/"
 
 
