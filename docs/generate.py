@@ -1,4 +1,4 @@
-"""Regenerate the reference pages from the code: python -m docs.generate
+"""Regenerate the reference pages and the stack file schema: python -m docs.generate
 
 Each page starts with an introduction that you can edit. The text after the marker is replaced.
 """
@@ -12,6 +12,7 @@ from typing import Final
 import click
 from prometheus_client.core import Metric
 
+from docs import stack_schema
 from swarmd.api import labels
 from swarmd.api.settings import kinds
 from swarmd.api.settings.options import OPTIONS, Option, Scope
@@ -154,3 +155,4 @@ GENERATORS: Final[dict[str, Callable[[], Iterator[str]]]] = {
 if __name__ == "__main__":
     for page_name in GENERATORS:
         (REFERENCE_DIR / page_name).write_text(render(page_name), encoding="utf-8")
+    stack_schema.PATH.write_text(stack_schema.render(), encoding="utf-8")

@@ -12,7 +12,7 @@ _NANOS: Final = 1_000_000_000
 _MAX_SECONDS: Final = ((1 << 63) - 1) // _NANOS  # the limit of Go's time.Duration
 LATEST: Final = 253_370_764_800
 """The start of the year 9999, the last one that a date can be formatted in."""
-_GO_DURATION: Final = re.compile(r"[-+]?(?:0|(?:(?:\d+\.?\d*|\.\d+)(?:[nuµμm]?s|m|h))+)", re.ASCII)
+GO_DURATION: Final = re.compile(r"[-+]?(?:0|(?:(?:\d+\.?\d*|\.\d+)(?:[nuµμm]?s|m|h))+)", re.ASCII)
 
 
 def timestamp(seconds: float) -> Timestamp:
@@ -39,7 +39,7 @@ def read_duration(text: str) -> Duration:
     The syntax is checked first because durationpy accepts more units, and would read the typo 1mm
     as one month.
     """
-    if _GO_DURATION.fullmatch(text) is None:
+    if GO_DURATION.fullmatch(text) is None:
         hint = "; the longest unit is h" if re.fullmatch(r"[-+.\w]*\d(?:d|w|y)", text) else ""
         raise ValueError(f"not a duration such as 300ms, 5s or 1h30m{hint}")
     delta = durationpy.from_str(text)

@@ -1,16 +1,28 @@
 """Load Compose files from strings as `swarmctl stack deploy` does, using in-memory files."""
 
+import json
 from collections.abc import Mapping
 from pathlib import Path, PurePath
 from textwrap import dedent
 from typing import Any
 
+import jsonschema
 import pytest
 
+from docs import stack_schema
 from swarmd import api
+from swarmd.ctl.compose import yaml_reader
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.project import LoadContext, Project, load
 from swarmd.ctl.compose.stack import Stack, build_stack
+
+SCHEMA = json.loads(stack_schema.PATH.read_text())
+
+
+def schema_errors(text: str) -> list[str]:
+    """Return the paths of the values in a stack file that the JSON Schema rejects."""
+    value = yaml_reader.read("compose.yml", dedent(text).encode()).value
+    return [error.json_path for error in jsonschema.Draft7Validator(SCHEMA).iter_errors(value)]
 
 
 def make_context(files: Mapping[str, bytes] | None = None, **environment: str) -> LoadContext:
@@ -31,9 +43,11 @@ def project(*texts: str, files: Mapping[str, bytes] | None = None, **environment
 
 
 def stack(*texts: str, files: Mapping[str, bytes] | None = None, **environment: str) -> Stack:
-    """Load the files as a stack named `st`."""
+    """Load the files as a stack named `st`, and check that valid files pass the JSON Schema."""
     loaded = project(*texts, files=files, **environment)
-    return build_stack("st", loaded, make_context(files, **environment))
+    result = build_stack("st", loaded, make_context(files, **environment))
+    assert not any(map(schema_errors, texts)), "the JSON Schema rejects a valid file"
+    return result
 
 
 def service(text: str, top_level: str = "", **kwargs: Any) -> api.ServiceSpec:

@@ -14,7 +14,7 @@ from swarmd.api.runtime import host_tasks
 from swarmd.api.settings import options
 from swarmd.ctl.main import main
 from tests.support import builders
-from tests.support.compose import stack
+from tests.support.compose import schema_errors, stack
 
 
 @dataclass
@@ -83,6 +83,7 @@ class Workspace:
         if result.exit_code:
             raise ValueError("\n".join(lines))
         warnings = [line.partition(": ")[2] for line in lines if line.startswith("warning: ")]
+        assert schema_errors(result.stdout) == []
         return Conversion(result.stdout, warnings)
 
 

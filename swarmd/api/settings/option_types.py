@@ -14,8 +14,8 @@ from swarmd.api.runtime import env_files, signals
 
 _T_co = TypeVar("_T_co", covariant=True)
 _Choice = TypeVar("_Choice", bound=StrEnum)
-_TRUE: Final = ("true", "t", "yes", "on", "1")
-_FALSE: Final = ("false", "f", "no", "off", "0")
+TRUE: Final = ("true", "t", "yes", "on", "1")
+FALSE: Final = ("false", "f", "no", "off", "0")
 _DAY_SECONDS: Final = 24 * 3600
 _SECRET_NAME: Final = r"[A-Za-z0-9_.-]{1,255}"  # noqa: S105 - a pattern
 
@@ -79,6 +79,9 @@ class OptionType(Generic[_T_co]):
     is_octal: bool = False
     is_mapping: bool = False
     """Whether the items are `KEY=VALUE`, so that a Compose file can have them as a mapping."""
+    choices: tuple[str, ...] = ()
+    bounds: tuple[int, int] | None = None
+    """For an integer, its inclusive range."""
 
 
 def integer(minimum: int, maximum: int) -> OptionType[int]:
@@ -89,7 +92,7 @@ def integer(minimum: int, maximum: int) -> OptionType[int]:
             raise ValueError(f"must be an integer from {minimum} to {maximum}")
         return int(text)
 
-    return OptionType(f"{minimum}..{maximum}", parse)
+    return OptionType(f"{minimum}..{maximum}", parse, bounds=(minimum, maximum))
 
 
 def interval(min_seconds: int) -> OptionType[float]:
@@ -123,13 +126,13 @@ def choice(choices: type[_Choice]) -> OptionType[_Choice]:
             raise ValueError(f"must be one of {', '.join(choices)}")
         return choices(text)
 
-    return OptionType("|".join(choices), parse)
+    return OptionType("|".join(choices), parse, choices=tuple(choices))
 
 
 def _boolean(text: str) -> bool:
-    if text.lower() not in _TRUE + _FALSE:
+    if text.lower() not in TRUE + FALSE:
         raise ValueError("must be true or false")
-    return text.lower() in _TRUE
+    return text.lower() in TRUE
 
 
 def _auto(text: str) -> bool:

@@ -157,7 +157,7 @@ _DEPENDS_ON: Final = OneOf(
         list: Converted(ListOf(Text()), lambda names: {name: {} for name in names}),
         dict: MapOf(
             Fields({"condition": Text(CONDITIONS), "restart": Boolean(), "required": Boolean()}),
-            "(?s).*",  # accept any name, as the list syntax does
+            ".*",  # accept any name, as the list syntax does
         ),
     }
 )

@@ -1,0 +1,1 @@
+"""Find the commands that messages recommend, in the source and in a program's output."""
