@@ -50,7 +50,7 @@ def logs(
     if not path.is_file():
         path = _external_log_path(directory) or path
     if not path.is_file() and not read_log(directory):
-        message = f"{path} does not exist: in the foreground, swarmd logs to its terminal"
+        message = f"{path} does not exist: a node in the foreground logs to its terminal"
         raise click.ClickException(message)
     matches = _process_filter(worker)
     selected = list(filter(matches, read_log(directory, path)))

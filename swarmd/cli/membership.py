@@ -81,7 +81,13 @@ def join(ctx: click.Context, /, force: bool, timeout: float, **values: Any) -> N
     _refuse_foreground(state_dir)
     member = membership(state_dir)
     if member and not force:
-        role = "the manager" if member.role == MANAGER else "a worker"
+        if member.role == MANAGER and not _has_other_managers(state_dir):
+            raise click.ClickException(
+                f"this node is the manager of cluster {member.cluster_id}: to delete that cluster,"
+                " with all its services and secrets, use `swarmd join --force` with the same"
+                " options"
+            )
+        role = "a manager" if member.role == MANAGER else "a worker"
         raise click.ClickException(
             f"this node is {role} of cluster {member.cluster_id}: run `swarmd leave` first, or"
             " use --force"

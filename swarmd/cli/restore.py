@@ -86,8 +86,8 @@ def _check_unused(state_dir: StateDir, *, force: bool) -> None:
     if existing and not force:
         names = ", ".join(path.name for path in existing)
         raise click.ClickException(
-            f"{state_dir.root} already contains a node ({names}): use another --state-dir, run"
-            " `swarmd leave` first, or use --force to move it aside"
+            f"{state_dir.root} already contains a node ({names}): use another --state-dir, or"
+            " --force to move it aside"
         )
     if running := count_tasks(state_dir):
         raise click.ClickException(

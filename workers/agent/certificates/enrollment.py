@@ -233,7 +233,7 @@ def _parse_token(text: str) -> JoinToken:
     except InvalidArgumentError as error:
         raise CannotBootError(
             "the join token is malformed: expected SWMTKN-1-<50 characters>-<25 characters>;"
-            " run `swarmctl cluster inspect default` on a manager to see it"
+            " run `swarmctl cluster join-token worker` on a manager to see it"
         ) from error
     if token.fips:
         raise CannotBootError("the join token is for a cluster in FIPS mode, which is unsupported")
@@ -282,7 +282,7 @@ def _join_error(error: SwarmError, address: str) -> SwarmError:
     if isinstance(error, InvalidArgumentError) and "token" in str(error):
         return CannotBootError(
             f"the manager at {address} rejected the join token: it was rotated or is incomplete."
-            " Run `swarmctl cluster inspect default` to see the current token"
+            " Run `swarmctl cluster join-token worker` on a manager to see the current token"
         )
     if isinstance(error, BadCertificateError):
         return CannotBootError(f"the manager at {address} issued an invalid certificate: {error}")

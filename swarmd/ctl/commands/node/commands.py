@@ -300,7 +300,8 @@ async def _check_uploads(control: Control, manager: api.Node) -> None:
         await check_demotion(control.channel, manager.id)
     except FailedPreconditionError as error:
         raise FailedPreconditionError(
-            f"cannot demote node {manager.id}: {error}, or run `swarmctl node demote --force`"
+            f"cannot demote node {manager.id}: {error}, or run"
+            f" `swarmctl node demote --force {manager.id}`"
         ) from error
 
 
