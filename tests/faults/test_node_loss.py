@@ -11,6 +11,7 @@ import pytest
 from swarmd import api
 from swarmd.api import tasks
 from tests.integration.deployments.stacks import spawn
+from tests.support.advice import follow
 from tests.support.cluster import wait
 from tests.support.networks import Lan, NetNode, lan
 from tests.support.quorum import suspend
@@ -163,8 +164,9 @@ def test_operator_ends_the_pause_after_a_mass_failure(cluster):
     cluster.ctl("node", "update", "--availability=active", manager.id)
     with cluster.net.partition(manager.host):
         wait(lambda: cluster.kept(web), "the pause")
-        assert "rescheduling is paused" in manager.swarmd("status").stdout
-        assert "Rescheduling resumed\n" == cluster.ctl("cluster", "resume")
+        status = manager.swarmd("status").stdout
+        assert "rescheduling is paused" in status
+        assert "Rescheduling resumed\n" == follow(manager, status, "swarmctl cluster resume")
         wait(lambda: [manager.id] == list(manager.tasks_by_node(web)), "the replacement")
         wait(lambda: not cluster.kept(web), "no kept task")
     assert "Rescheduling is not paused\n" == cluster.ctl("cluster", "resume")

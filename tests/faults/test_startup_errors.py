@@ -10,6 +10,7 @@ import pytest
 
 from swarmd.errors import ExitStatus
 from tests.interop.docker_hosts import docker_host
+from tests.support.advice import follow
 from tests.support.cluster import RealNode
 from tests.support.networks import lan
 
@@ -106,8 +107,9 @@ def test_docker_manager_directory_is_rejected_and_unchanged(
     status, line = node.run_until_exit()
     assert ExitStatus.CANNOT_BOOT == status
     assert f"{node.state_dir / 'raft'} is the store of a SwarmKit manager" in line
-    assert "swarmd import" in line
     assert before == contents(node.state_dir)
+    output = follow(node, line, "swarmd import --state-dir --into", DIR=node.root / "imported")
+    assert "imported cluster" in output
 
 
 def contents(directory: Path) -> dict[Path, bytes]:

@@ -182,15 +182,20 @@ class RealNode:
         """Run swarmctl in this process, which saves minutes over a full test run."""
         return invoke_cli(swarmctl, "swarmctl", args, "", self.environment)
 
-    def ctl_process(self, *args: str) -> "subprocess.CompletedProcess[str]":
+    def ctl_process(
+        self, *args: str, stdin: str | None = None
+    ) -> "subprocess.CompletedProcess[str]":
         """Run swarmctl as a separate process."""
-        return self._run_command([sys.executable, "-m", "swarmd.ctl", *args])
+        return self._run_command([sys.executable, "-m", "swarmd.ctl", *args], stdin)
 
-    def _run_command(self, argv: list[str]) -> "subprocess.CompletedProcess[str]":
+    def _run_command(
+        self, argv: list[str], stdin: str | None = None
+    ) -> "subprocess.CompletedProcess[str]":
         return subprocess.run(
             cgroups.wrap(self._cgroup, argv),
             env=self.environment,
             cwd=ROOT,
+            input=stdin,
             capture_output=True,
             text=True,
             timeout=90,

@@ -11,6 +11,7 @@ import pytest
 from swarmd import api
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
+from tests.support.advice import follow
 from tests.support.cluster import RealNode, wait
 from tests.support.disks import tmpfs_mounts
 from tests.support.quorum import (
@@ -116,3 +117,14 @@ def test_manager_of_release_0_3_receives_copies_but_sends_none(tmp_path):
         deploy(old, tmp_path, "old")
         wait_copies(new, "old", "1/2")
         assert "old: this manager must be upgraded" in listed(new, "old")["Status"]
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="requires root to mount a small disk")
+def test_demotion_of_the_only_holder_can_be_forced(tmp_path):
+    with tmpfs_mounts() as mount, manager_cluster(2, named) as managers:
+        holder, full = managers.nodes
+        uploads_of(full).parent.symlink_to(mount("size=100m"))
+        deploy(holder, tmp_path, "app")
+        wait(lambda: "m1: no space left" in listed(full, "app").get("Status", ""), "the cause")
+        follow(full, full.ctl("node", "demote", "m0").stderr, "swarmctl node demote --force")
+        wait(lambda: holder.report.get("role") == "worker", "the demotion")

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from tests.integration.https.sites import Cluster
 from tests.support.acme import Client, pebble
+from tests.support.advice import follow
 from tests.support.cluster import wait
 from tests.support.networks import Lan
 from tests.support.system_python import PYTHON
@@ -26,10 +27,10 @@ def test_each_failure_names_its_fix(net: Lan, cluster: Cluster):
             cluster.ctl(
                 "proxy", "enable", *(flag for flag in ca.options if flag != "--accept-terms")
             )
-            cluster.wait_error("good.test", "swarmctl proxy enable --accept-terms")
+            error = cluster.wait_error("good.test", "--accept-terms")
             assert "POST /sign-me-up" not in ca.log
 
-            cluster.ctl("proxy", "enable", "--accept-terms")
+            follow(cluster.manager, error, "swarmctl proxy enable --accept-terms")
 
             Client(cluster.outside, ca.root).wait(address, "https://good.test")
             cluster.wait_error("closed.test", "that the firewall allows the port")

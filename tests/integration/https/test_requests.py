@@ -9,6 +9,7 @@ import pytest
 
 from tests.integration.https.sites import Cluster, nginx_master, self_signed, single_node
 from tests.support.acme import Client
+from tests.support.advice import follow
 from tests.support.cluster import wait
 from tests.support.networks import lan
 
@@ -19,9 +20,9 @@ NAMES = "shop.internal,other.internal,www.shop.internal=shop.internal,*.wild.int
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
     with lan() as net, single_node(net) as cluster:
-        assert "run `swarmctl proxy enable`" in cluster.create("shop", NAMES)
+        warning = cluster.create("shop", NAMES)
         assert nginx_master(cluster.manager) is None
-        cluster.ctl("proxy", "enable")
+        follow(cluster.manager, warning, "swarmctl proxy enable")
         for name in ("shop", "other", "a.wild"):
             cluster.get(f"https://{name}.internal")
         yield cluster
@@ -202,3 +203,20 @@ def test_invalid_setting_is_refused(cluster: Cluster, option: str, message: str)
 def test_mesh_cannot_publish_the_proxys_ports(cluster: Cluster):
     command = ("service", "create", "--name=edge", "--publish=443:8443", "host", "sleep", "inf")
     assert "in use by the HTTPS proxy" in cluster.fails(*command)
+
+
+def test_port_of_the_proxy_is_free_once_it_is_disabled(net):
+    with single_node(net) as cluster:
+        cluster.ctl("proxy", "enable")
+        create = (
+            "service",
+            "create",
+            "--detach",
+            "--name=own",
+            "-p443:443",
+            "host",
+            "sleep",
+            "99",
+        )
+        follow(cluster.manager, cluster.fails(*create), "swarmctl proxy disable")
+        cluster.ctl(*create)
