@@ -136,6 +136,8 @@ def test_viewer_sees_no_variable_in_the_error_of_a_deployment(node, users, tmp_p
     with log_in(users[0].grant("viewer", "--stack=faulty")).open("/live") as live:
         line = next(line.decode() for line in live if json.loads(line)["deployment"])
     assert (True, False) == ("cannot be run" in line, "swordfish" in line)
+    listing = users[0].output("deployment", "ls", "--format={{json .}}", "faulty")
+    assert (True, False) == ("cannot be run" in listing, "swordfish" in listing)
     ctl(node, "stack rm faulty")
 
 

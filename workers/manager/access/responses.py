@@ -152,7 +152,8 @@ class Filter:
         return self._about_service(report, report.service_id)
 
     def deployment(self, deployment: Deployment) -> bool:
-        members = (*deployment.members, *deployment.rollback_members)
+        stored = self._tx.deployments.get(deployment.id) or deployment  # A list omits the members.
+        members = (*stored.members, *stored.rollback_members)
         stacks = targets.deployment_stacks(self._tx, deployment)
         return self._redact(deployment, stacks, {member.service_id for member in members})
 

@@ -38,7 +38,7 @@ async def read_deployments(channel: aio.Channel, previous: Mapping[str, View]) -
         if known and not known["active"]:
             views[deployment.id] = known
         elif deployment.cause:
-            # The list omits the services, so the manager cannot mask their variables in its errors.
+            # In a list, a 0.4.0 manager does not mask the services' variables in the errors.
             request = messages.GetDeploymentRequest(id=deployment.id)
             response = await stub.GetDeployment(request, **_CALL_OPTIONS)
             views[deployment.id] = _deployment_view(response.deployment)
