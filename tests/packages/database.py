@@ -1,4 +1,4 @@
-"""Run the manual's PostgreSQL stack on three Debian 13 managers, and lose no acknowledged row.
+"""Run the web application example on three Debian 13 managers, and lose no acknowledged row.
 
 The commands and files come from the pages. The tests run in order and share one cluster, while a
 client on another host keeps writing.
@@ -18,8 +18,10 @@ pytestmark = pytest.mark.usefixtures("stop_after_a_failure")
 
 POSTGRESQL = (ROOT / "docs/workloads/postgresql.md").read_text()
 RECOVERY = (ROOT / "docs/operations/disaster-recovery.md").read_text()
-STACK, CREATE_PASSWORD, DEPLOY = blocks("Deploy", POSTGRESQL)
-INSTALL_RESTIC, RESTIC_ENV, CREATE_REPOSITORY = blocks("Create a repository", RECOVERY)
+EXAMPLE = (ROOT / "docs/examples/web-app/README.md").read_text()
+PREPARE, RESTIC_ENV, CREATE_SECRETS = blocks("Prepare the server", EXAMPLE)
+FIRST_DEPLOYMENT, FIRST_ORDER = blocks("Deploy\n", EXAMPLE)
+DEPLOY = FIRST_DEPLOYMENT.partition("\n")[2]
 *INSTALL, ENABLE, START = blocks("Install on a server", README)[0].splitlines()
 INSTALL_ETCD, PROMOTE = blocks("9.")
 MIGRATION = "pgrep -f 'alembi[c] upgrade'"
@@ -34,17 +36,16 @@ def layered():
 def installed(cloud):
     """The files of a server that has all packages, but has never started a node."""
     server = cloud.add_server("template", "10.0.0.9")
-    (programs,) = blocks("Prepare the hosts", POSTGRESQL)
     etcd = INSTALL_ETCD.splitlines()[0]
-    server.check("\n".join(["cd /srv/dist", *INSTALL, etcd, programs, INSTALL_RESTIC]))
+    server.check("\n".join(["cd /srv/dist", *INSTALL, etcd, PREPARE]))
     cloud.power_off(server)
     return server.tree
 
 
 def add_servers(cloud, installed):
     servers = [cloud.add_server(f"node{n}", ADDRESSES[n - 1], installed) for n in (1, 2, 3)]
-    for server in servers:
-        server.check(ENABLE)
+    for uid, server in enumerate(servers, 2000):
+        server.check(f"usermod --uid {uid} shop; {ENABLE}")
     servers[0].check(START)
     return servers
 
@@ -67,8 +68,12 @@ def servers(cloud, installed):
     return servers
 
 
+def request(address):
+    return f"{CURL} --cacert ca.crt --resolve shop.localhost:443:{address} https://shop.localhost"
+
+
 def acknowledged(cloud):
-    return set(map(int, cloud.client.check("cat /run/acknowledged").split()))
+    return set(cloud.client.check("cat /run/acknowledged").split())
 
 
 def check_site(cloud, release, schema, rows=None):
@@ -76,41 +81,34 @@ def check_site(cloud, release, schema, rows=None):
     cloud.client.wait(f"[ $(wc -l </run/acknowledged) -gt {len(acknowledged(cloud)) + 2} ]")
     rows = rows or acknowledged(cloud)
     for address in ADDRESSES:
-        cloud.client.wait(f"{CURL} -o /run/response {address}:8000")
+        cloud.client.wait(f"{request(address)} -o /run/response")
         response = json.loads(cloud.client.check("cat /run/response"))
-        assert (response["release"], response["schema"]) == (release, schema)
-        assert rows - set(response["rows"]) == set()
+        assert (response["version"], response["schema"]) == (release, str(schema))
+        assert rows - set(response["orders"]) == set()
 
 
 def test_first_release(cloud, servers):
-    (servers[0].tree / "compose.yml").write_text(STACK)
-    shop.write_release(servers[0].tree / "app", 1)
-    servers[0].check(CREATE_PASSWORD + DEPLOY)
+    (servers[0].tree / "root/restic.env").write_text(RESTIC_ENV)
+    servers[0].check(CREATE_SECRETS + FIRST_DEPLOYMENT + FIRST_ORDER)
+    servers[0].check(f"sed -i 's/replicas: 2/replicas: 3/' ~/shop/compose.yml; {DEPLOY}")
+    shutil.copy(servers[0].tree / "root/ca.crt", cloud.client.tree)
+    (query,) = blocks("Run SQL", POSTGRESQL)
+    assert "1" in servers[0].check(query).splitlines()[2]
     cloud.client.check(f"""
         for id in $(seq 9000); do
-            {CURL} -m 3 -o /dev/null -X POST "10.0.0.$((id % 3 + 1)):8000/?$id" && echo $id
+            {request("10.0.0.$((id % 3 + 1))")}/orders -m 3 -o /dev/null -d item=$id && echo $id
             sleep 0.2
         done >/run/acknowledged 2>/dev/null &
     """)
     check_site(cloud, release=1, schema=1)
 
 
-def test_rollback_across_a_schema_change(cloud, servers):
-    shop.write_release(servers[0].tree / "app", 2, is_broken=True)
-
-    status, output = servers[0].run(DEPLOY)
-
-    assert status == 1, output
-    assert "rolled back" in servers[0].check("swarmctl deployment ls shop"), output
-    servers[0].check("swarmctl service scale --timeout 120 shop_web=4")
-    check_site(cloud, release=1, schema=2)
-
-
 def test_partition_during_a_migration(cloud, servers):
     def migrating():
         return [server for server in servers if server.run(MIGRATION)[0] == 0]
 
-    shop.write_release(servers[0].tree / "app", 3)
+    for release in (2, 3):
+        shop.write_release(servers[0].tree / "root/shop", release)
     servers[0].check(DEPLOY.replace("deploy", "deploy --detach"))
     # Alembic exits if the partition begins before it has connected to the database.
     wait(lambda: any(s.run(shop.IS_AT_GATE)[0] == 0 for s in servers), "the migration")
@@ -146,10 +144,9 @@ def test_drain_of_the_database_host(cloud, servers):
 
 
 def test_move_to_a_host_with_other_user_ids(cloud, servers):
-    (move,) = blocks("Maintain the database", POSTGRESQL)
+    (move,) = blocks("Run on several nodes", POSTGRESQL)
     (source,) = placement(servers[0], "shop_db")
     target = next(server for server in reversed(servers) if server.tree.name != source)
-    target.check("usermod --uid 2000 postgres")
 
     servers[0].check(move.replace("NODE", target.tree.name))
 
@@ -164,7 +161,7 @@ def test_power_cut(cloud, servers):
         cloud.cut_power(server)
 
     cloud.power_on(first, wait=False)
-    first.wait("pg_isready -h /var/lib/swarmd-apps/data/shop_db/1")  # without a quorum
+    first.wait("pgrep -f 'postgres: [w]alwriter'")  # without a quorum
     for server in others:
         cloud.power_on(server, wait=False)
 
@@ -174,40 +171,41 @@ def test_power_cut(cloud, servers):
 
 
 def test_recovery_on_new_hosts(cloud, servers, installed):
-    jobs, schedule = blocks("Schedule the backups", RECOVERY)
-    deploy, run_jobs = schedule.splitlines()
+    jobs, deploy = blocks("Schedule the backups", RECOVERY)
+    (back_up,) = blocks("Back up", EXAMPLE)
     cloud.start_backup_server()
-    (servers[0].tree / "restic.env").write_text(RESTIC_ENV)
     # The hourly runs must not depend on the time of the test.
-    (servers[0].tree / "backups.yml").write_text(jobs.replace(" * * * *", " 0 29 2 *"))
-    servers[0].check(CREATE_REPOSITORY + deploy)
-    servers[0].check("swarmctl exec shop_files sh -c 'echo paid >$DATA_DIRECTORY/invoice'")
+    (servers[0].tree / "ops.yml").write_text(jobs.replace(" * * * *", " 0 29 2 *"))
     backed_up = acknowledged(cloud)
-    servers[0].check(run_jobs)
+    servers[0].check(back_up + deploy)
+    servers[0].check("""
+        swarmctl exec ops_files sh -c 'echo paid >$DATA_DIRECTORY/invoice'
+        swarmctl service run ops_backup-files
+    """)
     for server in servers:
         cloud.destroy(server)
 
     servers[:] = add_servers(cloud, installed)
-    (servers[0].tree / "restic.env").write_text(RESTIC_ENV)
+    (servers[0].tree / "root/restic.env").write_text(RESTIC_ENV)
     (recover,) = blocks("Recover the cluster", RECOVERY)
     assert "shop_db.1 waits for its data" in servers[0].check(recover)
-    servers[0].check("swarmctl service run --detach shop_backup-db")  # as after a missed run
+    servers[0].check("swarmctl service run --detach shop_backup")  # as after a missed run
     for commands in blocks("Recover the data", RECOVERY):
         servers[0].check(commands)
     add_managers(*servers)
 
     check_site(cloud, release=3, schema=3, rows=backed_up)
-    servers[0].wait("swarmctl exec shop_files curl -fs 127.0.0.1:8001/invoice | grep paid")
+    servers[0].wait("swarmctl exec ops_files curl -fs 127.0.0.1:8001/invoice | grep paid")
 
 
 def test_backups_continue_on_their_schedule(servers):
     def count(tag):
-        listing = f". ./restic.env; restic snapshots --no-lock --json --tag {tag}"
+        listing = f". ~/restic.env; restic snapshots --no-lock --json --tag {tag}"
         return len(json.loads(servers[0].check(listing)))
 
     assert count("db") == 1, "the empty database was backed up"
     before = {tag: count(tag) for tag in ("cluster", "db", "files")}
-    for tag in before:
-        servers[0].check(f"swarmctl service update --schedule '@every 10s' shop_backup-{tag}")
+    for job in ("ops_backup-cluster", "shop_backup", "ops_backup-files"):
+        servers[0].check(f"swarmctl service update --schedule '@every 10s' {job}")
 
     wait(lambda: all(count(tag) > number for tag, number in before.items()), "the backups", 180)

@@ -7,13 +7,16 @@ from tests.support.debian import bootstrap
 _TOOLS = "procps,man-db,bash-completion"
 _DEPENDENCIES = "python3 iproute2 nftables netbase"
 _SERVERS = "etcd-server redis-server docker.io docker-cli dnsmasq-base ufw firewalld nginx pebble"
-_DATABASE = "postgresql alembic gunicorn python3-psycopg2 restic restic-rest-server"
+_EXAMPLES = (
+    "gunicorn python3-flask python3-rq postgresql alembic python3-psycopg2 restic"
+    " restic-rest-server openssh-server docker-buildx docker-registry python3-pip"
+)
 _PACKAGES = {
     "bullseye": (_TOOLS, f"{_DEPENDENCIES} etcd-server"),
     "bookworm": (_TOOLS, f"{_DEPENDENCIES} python3-venv"),
     "trixie": (
         f"{_TOOLS},systemd-sysv,systemd-resolved,dbus,sudo,curl,busybox-static",
-        f"{_DEPENDENCIES} python3-venv {_SERVERS} {_DATABASE}",
+        f"{_DEPENDENCIES} python3-venv {_SERVERS} {_EXAMPLES}",
     ),
 }
 """The packages that each release has installed, and those that it can install."""

@@ -9,23 +9,20 @@ import pytest
 
 from tests.integration.deployments.stacks import ctl, served, write_release
 from tests.support.cluster import RealNode, wait
+from tests.support.paths import ROOT
 
 ALEMBIC = shutil.which("alembic")
 pytestmark = [pytest.mark.timeout(300), pytest.mark.skipif(not ALEMBIC, reason="needs Alembic")]
-ENVIRONMENT = """
-from alembic import context
-from sqlalchemy import create_engine
-with create_engine("sqlite:///shop.db").begin() as connection:
-    context.configure(connection=connection)
-    context.run_migrations()
-"""
+ENVIRONMENT = ROOT / "docs/examples/web-app/app/migrations/env.py"
 
 
 def release(directory, version, *, skips=False, upgrade="pass"):
     scripts = directory / str(version)
     (scripts / "versions").mkdir(parents=True)
-    (scripts / "env.py").write_text(ENVIRONMENT)
-    (scripts / "ini").write_text(f"[alembic]\nscript_location = {scripts}\n")
+    shutil.copy(ENVIRONMENT, scripts)
+    (scripts / "ini").write_text(
+        f"[alembic]\nscript_location = {scripts}\nsqlalchemy.url = sqlite:///shop.db\n"
+    )
     for number in range(1, version + 1):
         previous = f"r{number - 1}" if number > 1 else None
         (scripts / "versions" / f"r{number}.py").write_text(
