@@ -10,12 +10,13 @@ import pytest
 from tests.packages.cloud import Cloud
 from tests.packages.images import create_image
 from tests.support.doc_page import DocPage
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.timeout(1800)
 GUIDE = DocPage("migration/from-supervisord.md")
 PACKAGES = (
     "supervisor cron gunicorn celery python3-rq redis-server default-jre-headless php-fpm"
-    " libfcgi-bin"
+    " libfcgi-bin python3-flask"
 )
 FILES = {
     "etc/supervisor/conf.d/shop.conf": """
@@ -26,7 +27,7 @@ startsecs=0
 priority=1
 
 [program:web]
-command=gunicorn --workers 2 --bind unix:/run/shop/web.sock app:web
+command=gunicorn --workers 2 --bind unix:/run/shop/web.sock shop:app
 {common}
 [program:celery]
 command=celery -A app worker --concurrency 2
@@ -42,28 +43,24 @@ process_name=%(process_num)d
 [program:java]
 command=java Main.java
 {common}
-""".format(common="directory=/srv\nuser=www-data\nautorestart=true\nenvironment=VERSION=one\n"),
+""".format(common="directory=/srv\nuser=www-data\nautorestart=true\nenvironment=GREETING=one\n"),
+    "srv/shop.py": (ROOT / "docs/examples/one-server/app/shop.py").read_text(),
     "srv/app.py": """
 import os, pathlib, celery
 
 app = celery.Celery(broker="redis://localhost/1")
-version = os.environ["VERSION"]
+version = os.environ["GREETING"]
 app.conf.beat_schedule = {"tick": {"task": "app.tick", "schedule": 1, "args": [version]}}
 
 @app.task
 def tick(beat_version):
     pathlib.Path("/run/shop/celery.txt").write_text(f"{beat_version} {version}")
-
-def web(environment, respond):
-    respond("200 OK", [])
-    return [version.encode()]
 """,
     "srv/backlog.py": """
-import redis, rq
+from shop import queue
 
-queue = rq.Queue(connection=redis.Redis())
 for _ in range(3000 - len(queue)):
-    queue.enqueue("os.system", "echo $VERSION >/run/shop/rq.txt; sleep 0.1")
+    queue.enqueue("os.system", "echo $GREETING >/run/shop/rq.txt; sleep 0.1")
 """,
     "srv/Main.java": """
 import java.nio.file.*;
@@ -71,7 +68,7 @@ import java.nio.file.*;
 class Main {
     public static void main(String[] arguments) throws Exception {
         while (true) {
-            Files.writeString(Path.of("/run/shop/café.txt"), System.getenv("VERSION"));
+            Files.writeString(Path.of("/run/shop/café.txt"), System.getenv("GREETING"));
             Thread.sleep(500);
         }
     }
@@ -117,7 +114,7 @@ def server(cloud):
 def assert_programs_work(server, version):
     server.wait("python3 /srv/backlog.py && test -d /run/shop && rm -f /run/shop/*.txt")
     for condition in (
-        f"curl -s --unix-socket /run/shop/web.sock http://web | grep -x {version}",
+        f"curl -s --unix-socket /run/shop/web.sock http://web | grep -w {version}",
         f"grep -sx '{version} {version}' /run/shop/celery.txt",
         f"grep -sx {version} /run/shop/rq.txt",
         f"grep -sx {version} /run/shop/café.txt",
@@ -158,7 +155,7 @@ def test_programs_survive_a_crash(server):
 
 def test_edit_is_applied_while_the_queue_is_busy(server):
     server.check("""
-        sed -i 's/VERSION: one/VERSION: two/' /etc/supervisor/shop.yml
+        sed -i 's/GREETING: one/GREETING: two/' /etc/supervisor/shop.yml
         swarmctl stack deploy -c /etc/supervisor/shop.yml shop
     """)
     assert_programs_work(server, "two")
