@@ -34,7 +34,7 @@ def test_reference_page_is_up_to_date(name: str):
 
 def test_links_resolve():
     broken = []
-    for page in [*ROOT.glob("*.md"), INDEX, *PAGES]:
+    for page in [*ROOT.glob("*.md"), INDEX, *PAGES, *ROOT.glob("docs/examples/*/*.md")]:
         for link in re.findall(r"\]\((?!https?:)([^) ]+)[^)]*\)", prose(page)):
             path, _, anchor = link.partition("#")
             target = page.parent / path if path else page

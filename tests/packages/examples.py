@@ -1,0 +1,371 @@
+"""Follow each example's README, and the guide for one server, on a new Debian 13 server.
+
+The commands come from the pages, and the files from the package. The tests of a class run in order
+and share a server, on which only the project README's installation has been done.
+"""
+
+import contextlib
+import json
+import re
+import shlex
+import shutil
+
+import pytest
+import yaml
+
+from tests.packages import docker_hub, shop
+from tests.packages.manual import CURL, README, blocks
+from tests.support.cluster import wait
+from tests.support.paths import ROOT
+
+ADDRESS = "10.0.0.1"
+SITE = f"{CURL} {ADDRESS}:8000"
+(INSTALLATION,) = blocks("Install on a server", README)
+*INSTALL, ENABLE, START = INSTALLATION.splitlines()
+
+
+class Page:
+    """A page that records which of its sections the tests have read."""
+
+    def __init__(self, name):
+        self._text = (ROOT / "docs" / name).read_text()
+        sections = self._text.split("\n## ")[1:]
+        self.unread = {text.partition("\n")[0] for text in sections if "```" in text}
+
+    def __getitem__(self, heading):
+        self.unread.discard(heading)
+        return blocks(f"{heading}\n", self._text)
+
+    def table_command(self, row):
+        return re.search(rf"^\| `{row}` \| `(.*)` \|", self._text, re.MULTILINE)[1]
+
+
+ONE_SERVER = Page("examples/one-server/README.md")
+GUIDE = Page("getting-started/one-server.md")
+WEB_APP = Page("examples/web-app/README.md")
+CONTAINERS = Page("examples/containers/README.md")
+
+
+@pytest.fixture(scope="module")
+def layered():
+    return True
+
+
+@pytest.fixture(scope="module")
+def installed(cloud):
+    """The files of a server with the package. It is installed only once, because that is slow."""
+    server = cloud.add_server("template", "10.0.0.9")
+    server.check("\n".join(["cd /srv/dist", *INSTALL]))
+    cloud.power_off(server)
+    return server.tree
+
+
+def add_server(cloud, installed, name):
+    server = cloud.add_server(name, ADDRESS, installed)
+    server.check(f"{ENABLE}\n{START}")
+    return server
+
+
+@pytest.fixture(scope="class")
+def servers(request, cloud, installed):
+    servers = [add_server(cloud, installed, request.cls.__name__.removeprefix("Test").lower())]
+    yield servers
+    cloud.destroy(servers[0])
+
+
+@pytest.fixture(scope="class")
+def earlier_failures(request):
+    return request.session.testsfailed
+
+
+@pytest.fixture
+def server(servers, stop_after_a_failure):
+    return servers[0]
+
+
+def fetch(cloud, request=SITE):
+    return json.loads(cloud.client.check(request))
+
+
+@contextlib.contextmanager
+def no_failed_requests(cloud, request=SITE):
+    cloud.client.check(f"""
+        touch /run/sending
+        (while [ -e /run/sending ]; do {request} || true; sleep 0.1; done; echo end) &>/run/log &
+    """)
+    try:
+        yield
+    finally:
+        cloud.client.check("rm /run/sending")
+    cloud.client.wait("grep -x end /run/log")
+    *responses, _ = cloud.client.check("cat /run/log").splitlines()
+    assert responses
+    assert [line for line in responses if '"version"' not in line] == []
+
+
+def reboot(cloud, server):
+    cloud.power_off(server)
+    cloud.power_on(server)
+
+
+def contains(whole, part):
+    if isinstance(part, dict):
+        return all(key in whole and contains(whole[key], value) for key, value in part.items())
+    return whole == part
+
+
+class TestShop:
+    """The README of the example for one server, and then the guide that is based on it."""
+
+    def test_start(self, cloud, server):
+        install, deploy = ONE_SERVER["Start the shop"]
+        server.check(install + deploy)
+        assert fetch(cloud) == {"greeting": "Welcome", "shipped": 0, "version": 1}
+        users = server.check("ps -o user= -C gunicorn,rq,redis-server").split()
+        assert set(users) == {"www-data", "redis"}
+        assert cloud.client.run(f"busybox nc -w 2 {ADDRESS} 6379 -e true")[0] == 1
+
+    def test_order_is_shipped_and_reported(self, cloud, server):
+        order, inspect, _ = ONE_SERVER["Try it"]
+        assert server.check(order) == '{"order":1}'
+        cloud.client.wait(f"""{SITE} | grep '"shipped":1'""", 60)
+        output = server.check(inspect)
+        assert "shipped order 1" in output
+        assert "orders: 1 shipped, 0 waiting" in output
+
+    def test_crash(self, cloud, server):
+        *_, kill = ONE_SERVER["Try it"]
+        server.check(kill)
+        server.wait("swarmctl service ps shop_web | grep Failed", 60)
+        server.wait("swarmctl stack services shop | grep 'shop_web .*2/2'", 60)
+        cloud.client.wait(SITE, 60)
+
+    def test_update_loses_no_request_or_job(self, cloud, server):
+        (deploy,) = ONE_SERVER["Deploy a change"]
+        with no_failed_requests(cloud, f"{SITE}/orders -X POST -o /dev/null; sleep 0.8; {SITE}"):
+            assert '"version":2' in server.check(f"cd ~/shop; {deploy}")
+        last = fetch(cloud, f"{SITE}/orders -X POST")["order"]
+        cloud.client.wait(f"""{SITE} | grep '"shipped":{last},'""", 120)
+
+    def test_remove(self, server):
+        (remove,) = ONE_SERVER["Remove the shop"]
+        server.check(remove)
+        assert server.run("pgrep 'gunicorn|rq|redis'") == (1, "")
+        assert server.check("find /var/lib/swarmd-apps/data -type f; rm -r ~/shop") == ""
+
+    def test_guide_start(self, cloud, server):
+        install, copy = GUIDE["Install swarmd"]
+        assert install == re.sub("sudo | +#.*", "", INSTALLATION)
+        (deploy,) = GUIDE["Start the programs"]
+        assert '"version":1' in server.check(f"cd /srv/dist; {install}{copy}{deploy}")
+        assert fetch(cloud, f"{SITE}/orders -X POST") == {"order": 1}
+
+    def test_guide_excerpts_match_the_example(self, server):
+        (minimal,) = GUIDE["Describe your programs"]
+        (job, _), (secret, variable, _) = GUIDE["Schedule a job"], GUIDE["Use secrets"]
+        stack = yaml.safe_load((server.tree / "root/shop/compose.yml").read_text())
+        assert contains(stack, yaml.safe_load(minimal + secret))
+        assert contains(stack["services"]["report"], yaml.safe_load(job))
+        assert contains(stack["services"]["web"], yaml.safe_load(variable))
+        server.check(
+            f"cd ~/shop; swarmctl stack deploy --dry-run -c - new <<<{shlex.quote(minimal)}"
+        )
+
+    def test_guide_status_and_logs(self, server):
+        (status,), (logs,) = GUIDE["Check the status"], GUIDE["Read the logs"]
+        assert re.search("shop_worker .*2/2", server.check(status))
+        assert "POST /orders" in server.check(logs)
+
+    def test_guide_restart_deploy_and_roll_back(self, cloud, server):
+        (restart,), (deploy,) = GUIDE["Restart and stop"], GUIDE["Deploy a change"]
+        (roll_back,) = GUIDE["Roll back"]
+        with no_failed_requests(cloud):
+            server.check(f"cd ~/shop; {restart}{deploy}")
+            assert fetch(cloud)["version"] == 2
+            server.check(roll_back)
+            assert fetch(cloud)["version"] == 1
+
+    def test_guide_job_runs_on_its_schedule(self, server):
+        _, run = GUIDE["Schedule a job"]
+        server.wait("swarmctl service ps shop_report | grep Complete", 120)
+        assert "orders: 1 shipped" in server.check(run)
+
+    def test_guide_password_change(self, cloud, server):
+        *_, change = GUIDE["Use secrets"]
+        server.check(f"cd ~/shop; {change}")
+        assert server.check("REDISCLI_AUTH=$(cat ~/shop/redis-password) redis-cli ping") == "PONG"
+        assert fetch(cloud)["shipped"] == 1
+
+    def test_guide_reboot(self, cloud, server):
+        (doctor,) = GUIDE["Reboot the server"]
+        reboot(cloud, server)
+        cloud.client.wait(f"{SITE}/orders -X POST", 120)
+        cloud.client.wait(f"""{SITE} | grep '"shipped":2'""", 120)
+        findings = json.loads(server.run(f"{doctor.strip()} --json")[1])
+        shared_with_test_host = {"cgroups", "clock", "disk"}
+        (fix,) = (
+            f["fix"] for f in findings if f["fix"] and f["check"] not in shared_with_test_host
+        )
+        assert "etcd" in fix
+
+    def test_guide_upgrade(self, cloud, server):
+        (upgrade,) = GUIDE["Upgrade swarmd"]
+        release, processes = "readlink /opt/swarmd/current", "pgrep 'gunicorn|redis'"
+        server.wait("[ $(pgrep -c gunicorn) = 4 ]")
+        old, running = server.check(release), server.check(processes)
+        with no_failed_requests(cloud):
+            server.check(f"cd /srv/dist; {upgrade.replace('install', 'install --reinstall')}")
+        assert server.check(release) != old
+        assert server.check(processes) == running
+
+    def test_every_section_was_run(self, server):
+        assert ONE_SERVER.unread | GUIDE.unread == set()
+
+
+class TestWebApp:
+    HTTPS = f"{CURL} --cacert ca.crt --resolve shop.localhost:443:{ADDRESS} https://shop.localhost"
+
+    def deploy_by_hand(self, cloud, server):
+        install, settings, create_secrets = WEB_APP["Prepare the server"]
+        (server.tree / "root/restic.env").write_text(settings)
+        deploy, order = WEB_APP["Deploy"]
+        output = server.check(install + create_secrets + deploy + order)
+        assert '{"orders":["book"],"schema":"1","version":1}' in output
+        shutil.copy(server.tree / "root/ca.crt", cloud.client.tree)
+
+    def run_workflow(self, cloud, server):
+        """Run the workflow's commands on the client, in a new account with a copy of ~/shop."""
+        secrets = {
+            name: server.check(WEB_APP.table_command(name)) for name in ("HOST_KEY", "DEPLOY_KEY")
+        } | {"SERVER": ADDRESS}
+        cloud.client.check("userdel -rf runner || true; useradd --create-home runner")
+        checkout = cloud.client.tree / "home/runner/shop"
+        shutil.copytree(server.tree / "root/shop", checkout)
+        workflow = yaml.safe_load((checkout / ".github/workflows/deploy.yml").read_text())
+        script = ["cd ~/shop", "export PIP_NO_INDEX=1 PIP_FIND_LINKS=/srv/wheels"]
+        for step in workflow["jobs"]["deploy"]["steps"]:
+            for name, value in step.get("env", {}).items():
+                secret = secrets[re.fullmatch(r"\$\{\{ secrets\.(\w+) }}", value)[1]]
+                script.append(f"export {name}={shlex.quote(secret)}")
+            script.append(step.get("run", ""))
+        commands = shlex.quote("\n".join(script))
+        return cloud.client.run(f"runuser -u runner -- bash -ec {commands}")
+
+    def test_deploy_by_hand(self, cloud, server):
+        self.deploy_by_hand(cloud, server)
+        assert fetch(cloud, self.HTTPS)["orders"] == ["book"]
+        assert set(server.check("ps -o user= -C gunicorn,postgres").split()) == {"shop"}
+        assert cloud.client.run(f"busybox nc -w 2 {ADDRESS} 5432 -e true")[0] == 1
+
+    def test_ci_deploys_a_migration(self, cloud, server):
+        (create_account,) = WEB_APP["Deploy from CI"]
+        server.check(f"cd ~/shop; {create_account}")
+        cloud.client.check("apt-get install -y openssh-client python3-venv")
+        # The package's libraries stand in for PyPI.
+        wheels = (server.tree / "usr/lib/swarmd/wheels", cloud.client.tree / "srv/wheels")
+        shutil.copytree(*wheels, ignore=shutil.ignore_patterns("swarmd-*"))
+        shop.write_release(server.tree / "root/shop", 2)
+        database = server.check("pgrep -o postgres")
+
+        with no_failed_requests(cloud, self.HTTPS):
+            status, output = self.run_workflow(cloud, server)
+
+        assert status == 0, output
+        assert fetch(cloud, self.HTTPS) == {"orders": ["book"], "schema": "2", "version": 2}
+        assert server.check("pgrep -o postgres") == database
+        assert re.search(r"\bci\b", server.check("swarmctl stack history shop"))
+
+    def test_ci_rolls_back_a_broken_release(self, cloud, server):
+        shop.write_release(server.tree / "root/shop", 2, is_broken=True)
+        with no_failed_requests(cloud, self.HTTPS):
+            status, output = self.run_workflow(cloud, server)
+        assert (status, "NameError" in output) == (1, True), output
+        assert "rolled back" in server.check("swarmctl deployment ls shop")
+
+    def test_crash_and_reboot(self, cloud, server):
+        database = server.check("pgrep -o postgres")
+        server.check("swarmctl service signal KILL shop_db")
+        server.wait(f"pgrep -o postgres | grep -vx {database}", 60)
+        cloud.client.wait(f"{self.HTTPS}/orders -d item=pen", 60)
+        reboot(cloud, server)
+        cloud.client.wait(f"""{self.HTTPS} | grep -F '["book","pen"]'""", 120)
+
+    def test_backup(self, cloud, server):
+        def count():
+            return len(json.loads(server.check(". ~/restic.env; restic snapshots --json")))
+
+        (back_up,) = WEB_APP["Back up"]
+        cloud.start_backup_server()
+        server.check(back_up)
+        before = count()
+        assert before
+        cloud.client.check(f"{self.HTTPS}/orders -d item=ink")
+        server.check("swarmctl service update --schedule '@every 5s' shop_backup")
+        wait(lambda: count() > before, "a scheduled backup", 120)
+        server.check("swarmctl service stop shop_backup")
+
+    def test_failed_restore_changes_nothing(self, cloud, server):
+        status, output = server.run("swarmctl exec --one-off shop_backup bash restore.sh 0badc0de")
+        assert (status, "0badc0de" in output) == (1, True), output
+        assert fetch(cloud, self.HTTPS)["orders"] == ["book", "pen", "ink"]
+
+    def test_restore_on_a_new_server(self, cloud, installed, servers, server):
+        (restore,) = WEB_APP["Restore"]
+        cloud.destroy(server)
+        servers[0] = server = add_server(cloud, installed, "replacement")
+        self.deploy_by_hand(cloud, server)
+        # The code is a release ahead of the backup.
+        for release in (2, 3):
+            shop.write_release(server.tree / "root/shop", release)
+        server.check(f"touch {shop.GATE}; cd ~/shop; swarmctl stack deploy -c compose.yml shop")
+
+        server.check(restore)
+
+        expected = {"orders": ["book", "pen", "ink"], "schema": "3", "version": 3}
+        assert fetch(cloud, self.HTTPS) == expected
+        assert fetch(cloud, f"{self.HTTPS}/orders -d item=map") == {"order": 4}
+
+    def test_every_section_was_run(self, server):
+        assert WEB_APP.unread == set()
+
+
+class TestContainers:
+    def test_start(self, cloud, server):
+        docker_hub.start(cloud, server)
+        cloud.publish_wheels(ROOT / "docs/examples/containers/app/requirements.txt", "3.13")
+        install, deploy = CONTAINERS["Start the stack"]
+        assert "localhost/visits:1 is not pinned" in server.check(install + deploy)
+        assert fetch(cloud) == {"version": 1, "visits": 1}
+        assert "root" not in server.check("ps -o user= -C gunicorn,redis-server")
+        assert "redis:8@sha256:" in server.check("swarmctl service inspect visits_redis")
+
+    def test_crash(self, cloud, server):
+        visit, kill = CONTAINERS["Try it"]
+        assert '"visits":2' in server.check(visit)
+        server.check(kill)
+        server.wait("swarmctl service ps visits_redis | grep Failed", 60)
+        cloud.client.wait(f"{SITE} -o /run/response", 120)
+        assert fetch(cloud, "cat /run/response")["visits"] > 2
+
+    def test_update_and_rollback_fail_no_request(self, cloud, server):
+        deploy, roll_back = CONTAINERS["Deploy a change"]
+        with no_failed_requests(cloud):
+            assert '"version":2' in server.check(f"cd ~/visits; {deploy}")
+            server.check(roll_back)
+        assert fetch(cloud)["version"] == 1
+
+    def test_reboot(self, cloud, server):
+        visits = fetch(cloud)["visits"]
+        reboot(cloud, server)
+        cloud.client.wait(f"{SITE} -o /run/response", 120)
+        assert fetch(cloud, "cat /run/response")["visits"] > visits
+
+    def test_remove(self, server):
+        remove, delete_data = CONTAINERS["Remove the stack"]
+        server.check(remove)
+        server.wait('[ -z "$(docker ps -aq)" ]', 60)
+        server.check(delete_data)
+        assert server.check("docker volume ls -q") == ""
+
+    def test_every_section_was_run(self, server):
+        assert CONTAINERS.unread == set()
