@@ -1,17 +1,20 @@
 """Check that the reference pages match the code and that links in the manual resolve."""
 
 import re
+import shlex
 import subprocess
 import sys
 from pathlib import Path
 
+import click
 import pytest
 
 from docs import generate
+from tests.support.advice import resolve
 from tests.support.paths import ROOT
 
 INDEX = ROOT / "docs/README.md"
-PAGES = sorted(ROOT.glob("docs/*/*.md"))
+PAGES = sorted(ROOT.glob("docs/*/**/*.md"))
 
 
 def prose(page: Path) -> str:
@@ -41,6 +44,37 @@ def test_links_resolve():
             if not target.exists() or (anchor and anchor not in anchors(target)):
                 broken.append(f"{page.relative_to(ROOT)}: {link}")
     assert broken == []
+
+
+def shell_commands(page: Path) -> list[str]:
+    """Return the swarmd and swarmctl commands in a page's shell blocks."""
+    blocks = "".join(re.findall(r"```sh\n(.*?)```", page.read_text(), re.DOTALL))
+    pattern = r"(?:^|sudo |\| |&& )(swarm(?:d|ctl) (?:'[^']*'|\"[^\"]*\"|[^\n|&;#<>])+)"
+    return re.findall(pattern, blocks.replace("\\\n", " "), re.MULTILINE)
+
+
+def test_commands_and_flags_exist():
+    invalid = []
+    for page in PAGES:
+        for line in shell_commands(page):
+            command, path, _ = resolve(line)
+            arguments = shlex.split(line.replace("--detach=false", ""))[len(path) :]
+            context = click.Context(command, **command.context_settings)
+            try:
+                _, rest, _ = command.make_parser(context).parse_args(arguments.copy())
+            except click.UsageError as error:
+                invalid.append(f"{page.name}: {line}: {error}")
+            else:
+                if isinstance(command, click.Group) and rest and rest == arguments:
+                    invalid.append(f"{page.name}: {line}: no such command")
+    assert invalid == []
+
+
+def test_guides_leave_versions_to_the_upgrade_page():
+    guides = ("getting-started", "workloads", "operations", "migration")
+    pages = [page for page in PAGES if page.parent.name in guides]
+    version = re.compile(r"(?<![\d.])0\.\d+\.0(?![\d./])")
+    assert [page.name for page in pages if version.search(prose(page))] == ["upgrading.md"]
 
 
 def test_each_security_promise_names_existing_tests():
