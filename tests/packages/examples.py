@@ -203,10 +203,7 @@ class TestShop:
         cloud.client.wait(f"""{SITE} | grep '"shipped":2'""", 120)
         findings = json.loads(server.run(f"{doctor.strip()} --json")[1])
         shared_with_test_host = {"cgroups", "clock", "disk"}
-        (fix,) = (
-            f["fix"] for f in findings if f["fix"] and f["check"] not in shared_with_test_host
-        )
-        assert "etcd" in fix
+        assert [f for f in findings if f["fix"] and f["check"] not in shared_with_test_host] == []
 
     def test_guide_upgrade(self, cloud, server):
         (upgrade,) = GUIDE["Upgrade swarmd"]

@@ -14,7 +14,7 @@ services:
     user: nobody
     environment: {HOME: /tmp}
     tmpfs: [/tmp]                 # gunicorn needs a writable directory
-    ports: ["8000:8000"]          # port 8000 leads to the containers that are healthy
+    ports: ["8000:8000"]          # port 8000 is forwarded to the healthy containers
     depends_on: {redis: {condition: service_healthy}}
     healthcheck: {interval: 10s, timeout: 5s}
     stop_grace_period: 35s        # gunicorn gives open requests 30 seconds

@@ -35,7 +35,7 @@ services:
   web:
     <<: *app
     command: gunicorn --threads 4 --access-logfile - shop:app
-    ports: ["8000:80"]            # port 8000 leads to the copies that are healthy
+    ports: ["8000:80"]            # port 8000 is forwarded to the healthy copies
     healthcheck: {interval: 10s, timeout: 5s}
     stop_grace_period: 35s        # gunicorn gives open requests 30 seconds
     x-swarmd:

@@ -56,8 +56,12 @@ def check_programs(config: NodeConfig) -> Iterator[Finding]:
     try:
         yield ok(f"etcd {find_etcd().version} is installed")
     except NoUsableEtcdError as cause:
-        required = config.store == "etcd" or StateDir(config.state_dir).quorum.exists()
-        yield (error if required else warning)(cause.problem, cause.fix)
+        if config.store == "etcd" or StateDir(config.state_dir).quorum.exists():
+            yield error(cause.problem, cause.fix)
+        elif shutil.which("etcd"):
+            yield warning(cause.problem, cause.fix)
+        else:
+            yield skipped(f"only a cluster with several managers needs etcd: {cause.fix}")
 
 
 def _network_programs() -> Finding:

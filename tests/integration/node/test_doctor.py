@@ -98,6 +98,13 @@ def test_missing_programs_are_reported_with_their_packages(
     assert etcd.fix.startswith(etcd_fix)
 
 
+def test_one_server_needs_no_etcd(tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    (etcd,) = host.check_programs(NodeConfig(state_dir=tmp_path, networks="off"))
+    assert (etcd.severity, etcd.fix) == ("skipped", "")
+    assert "etcd" in etcd.message.partition(": ")[2]  # A refused promotion refers to this.
+
+
 def test_old_etcd_is_not_fixed_by_installing_its_package(tmp_path, monkeypatch):
     (tmp_path / "etcd").write_text("#!/bin/sh\necho 'etcd Version: 3.3.25'\n")
     (tmp_path / "etcd").chmod(0o755)
