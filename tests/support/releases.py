@@ -4,6 +4,7 @@ import shutil
 import subprocess
 import sysconfig
 import venv
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -14,13 +15,13 @@ from tests.support.paths import ROOT
 
 RELEASED: Final = "c9c789f"
 """The commit of release 0.1.0."""
+_SOURCE: Final = ("swarmd", "workers", "supervisord.conf")
 
 
-def check_out(commit: str, directory: Path) -> Path:
+def check_out(commit: str, directory: Path, parts: Sequence[str] = _SOURCE) -> Path:
     """Extract a commit's source. Skip the test if git or the commit is unavailable."""
     if shutil.which("git") is None:
         pytest.skip(f"not installed: git (required to check out release {commit})")
-    parts = ["swarmd", "workers", "supervisord.conf"]
     archive = subprocess.run(
         ["git", "archive", commit, *parts], cwd=ROOT, capture_output=True, check=False
     )

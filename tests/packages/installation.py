@@ -1,0 +1,87 @@
+"""Follow each method of the installation guide on a new Debian 13 server."""
+
+import shlex
+import subprocess
+
+import pytest
+
+from tests.support.doc_page import DocPage
+from tests.support.paths import ROOT
+
+pytestmark = pytest.mark.timeout(1800)
+GUIDE = DocPage("getting-started/installation.md")
+INSTALL_PACKAGE, START = GUIDE.blocks("Install on a server")
+INSTALL_BUNDLE, INSTALL_CLONE = GUIDE.blocks("Install without the package")
+REMOVE_PACKAGE, REMOVE = GUIDE.blocks("Uninstall")
+CLONE = "home/anna/clone"
+
+
+@pytest.fixture(scope="module")
+def layered():
+    return True
+
+
+@pytest.fixture(scope="module", autouse=True)
+def package_index(cloud):
+    cloud.publish_wheels(ROOT / "deploy/locked.txt", "3.13")
+
+
+@pytest.fixture
+def server(cloud):
+    """A server with the installation files in /root, and a clone that belongs to a regular user."""
+    server = cloud.add_server("node1", "10.0.0.1")
+    server.check(f"useradd --create-home anna; mkdir {CLONE}; cp /srv/dist/* /root")
+    copy = f"git ls-files -z | xargs -0 cp -a --parents -t {server.tree / CLONE}"
+    subprocess.run(["sh", "-ec", copy], cwd=ROOT, check=True)
+    server.check(f"chown -R anna: {CLONE}")
+    yield server
+    cloud.destroy(server)
+
+
+def run_as_user(server, script):
+    script = f"cd /{CLONE}; {script}"
+    return server.check(f"runuser -u anna -- bash -ec {shlex.quote(script)}")
+
+
+def check_start_and_removal(cloud, server, remove):
+    server.check(START)
+    server.start_service()
+    cloud.power_off(server)
+    cloud.power_on(server)
+    assert server.task_pid().isdecimal()
+    server.check(remove)
+    assert server.run("command -v swarmd || pgrep -fx 'sleep 1d'") == (1, "")
+    server.check("ls /var/lib/swarmd/certificates; grep -r precious /var/lib/swarmd-apps")
+
+
+def test_package(cloud, server):
+    server.check(f"cd /root; {INSTALL_PACKAGE}")
+    check_start_and_removal(cloud, server, REMOVE_PACKAGE)
+
+
+def test_bundle(cloud, server):
+    server.check(f"cd /root; {INSTALL_BUNDLE}")
+    check_start_and_removal(cloud, server, f"cd /root/swarmd-*/; {REMOVE}")
+
+
+def test_clone(cloud, server):
+    (enable_completion,) = GUIDE.blocks("Enable shell completion")
+    server.check(f"cd {CLONE}; {INSTALL_CLONE}")
+    assert "_swarmctl_completion" in server.check(f"{enable_completion} complete -p swarmctl")
+    check_start_and_removal(cloud, server, f"cd {CLONE}; {REMOVE}")
+
+
+def test_quickstart(server):
+    start, remove = GUIDE.blocks("Try swarmd")
+    server.check("apt update; apt install python3-venv")
+    run_as_user(server, start)
+    assert "Running" in run_as_user(server, ". ~/.local/state/*/env; swarmctl node ps")
+    run_as_user(server, remove)
+    assert server.run("pgrep -u anna; ls /home/anna/.local/state")[1] == ""
+
+
+def test_without_root(server):
+    (start,) = GUIDE.blocks("Run without root")
+    server.check("apt update; apt install python3-venv")
+    run_as_user(server, f"{start} swarmctl service create --name app host sleep 1d")
+    server.check("pgrep -u anna -fx 'sleep 1d'")
