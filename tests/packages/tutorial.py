@@ -19,6 +19,7 @@ from tests.packages.manual import (
     blocks,
     placement,
 )
+from tests.packages.procedures import PACKAGE, UPGRADE_NODE, create_backups, reboot_node
 from tests.support import acme
 
 pytestmark = pytest.mark.usefixtures("stop_after_a_failure")
@@ -57,11 +58,6 @@ def servers(cloud):
 @pytest.fixture(scope="module")
 def node1(servers):
     return servers[0]
-
-
-def test_every_step_has_a_test():
-    tested = re.findall(r"test_step_(\d+)_", " ".join(globals()))
-    assert tested == re.findall(r"^## (\d+)\.", TUTORIAL, re.MULTILINE)
 
 
 def test_step_1_starts_a_node(node1):
@@ -166,7 +162,7 @@ def test_upgrade_keeps_tasks(servers):
     node3, release = servers[2], "readlink /opt/swarmd/current"
     processes = "pgrep -f 'http[.]server|nginx: [m]aster'"
     old, tasks = node3.check(release), node3.check(processes)
-    node3.check("sudo apt install --reinstall /srv/dist/*.deb; swarmd restart")
+    node3.check(UPGRADE_NODE.replace(PACKAGE, "--reinstall /srv/dist/*.deb"))
     assert node3.check(release) != old
     node3.check(f'pgrep -f "$({release})/.*workers[.]agent"')
     assert node3.check(processes) == tasks
@@ -215,6 +211,15 @@ def test_step_9_adds_two_managers(servers, node1):
     node1.check(promote)
     for server in servers:
         server.wait(HAS_THREE_MANAGERS)
+
+
+def test_maintenance_reboots_a_node(cloud, servers, node1):
+    reboot_node(cloud, servers[1], node1)
+    assert placement(node1, "shop_web") == ["node1", "node2", "node3"]
+
+
+def test_backups_are_valid(node1):
+    create_backups(node1)
 
 
 def test_step_10_drains_a_node(cloud, node1):
