@@ -84,24 +84,38 @@ def test_upload_survives_the_leader_that_received_it(tmp_path):
         assert not partial.exists()
 
 
-@pytest.mark.skipif(os.getuid() != 0, reason="requires root to mount a small disk")
-def test_full_disk_is_reported_and_prevents_demotion_of_the_only_holder(tmp_path):
+@pytest.fixture
+def holder_and_full(tmp_path):
+    """Two managers, of which the second has no room for a copy of the upload `app`."""
+    if os.getuid() != 0:
+        pytest.skip("requires root to mount a small disk")
     with tmpfs_mounts() as mount, manager_cluster(2, named) as managers:
         holder, full = managers.nodes
         uploads_of(full).parent.symlink_to(mount("size=100m"))
         deploy(holder, tmp_path, "app")
         wait(lambda: "m1: no space left" in listed(full, "app").get("Status", ""), "the cause")
-        wait(lambda: "is on 1 of 2 managers" in full.ctl("cluster", "inspect").stdout, "a warning")
-        for result in (full.ctl("node", "demote", "m0"), holder.swarmd("leave")):
-            assert 0 != result.returncode
-            assert "it has the only copy of upload app" in result.stderr
-        result = full.ctl("backup", "--include-uploads", str(tmp_path / "backup"))
-        assert (0, True) == (result.returncode, " 1 upload," in result.stderr), result.stderr
+        yield holder, full
 
-        uploads_of(full).parent.unlink()
-        wait_copies(full, "app", "2/2")
-        wait(lambda: "upload" not in full.ctl("cluster", "inspect").stdout, "no warning")
-        assert 0 == full.ctl("node", "demote", "m0").returncode
+
+def test_full_disk_is_reported_and_prevents_demotion_of_the_only_holder(holder_and_full, tmp_path):
+    holder, full = holder_and_full
+    wait(lambda: "is on 1 of 2 managers" in full.ctl("cluster", "inspect").stdout, "a warning")
+    for result in (full.ctl("node", "demote", "m0"), holder.swarmd("leave")):
+        assert 0 != result.returncode
+        assert "it has the only copy of upload app" in result.stderr
+    result = full.ctl("backup", "--include-uploads", str(tmp_path / "backup"))
+    assert (0, True) == (result.returncode, " 1 upload," in result.stderr), result.stderr
+
+    uploads_of(full).parent.unlink()
+    wait_copies(full, "app", "2/2")
+    wait(lambda: "upload" not in full.ctl("cluster", "inspect").stdout, "no warning")
+    assert 0 == full.ctl("node", "demote", "m0").returncode
+
+
+def test_demotion_of_the_only_holder_can_be_forced(holder_and_full):
+    holder, full = holder_and_full
+    follow(full, full.ctl("node", "demote", "m0").stderr, "swarmctl node demote --force")
+    wait(lambda: holder.report.get("role") == "worker", "the demotion")
 
 
 def test_manager_of_release_0_3_receives_copies_but_sends_none(tmp_path):
@@ -117,14 +131,3 @@ def test_manager_of_release_0_3_receives_copies_but_sends_none(tmp_path):
         deploy(old, tmp_path, "old")
         wait_copies(new, "old", "1/2")
         assert "old: this manager must be upgraded" in listed(new, "old")["Status"]
-
-
-@pytest.mark.skipif(os.getuid() != 0, reason="requires root to mount a small disk")
-def test_demotion_of_the_only_holder_can_be_forced(tmp_path):
-    with tmpfs_mounts() as mount, manager_cluster(2, named) as managers:
-        holder, full = managers.nodes
-        uploads_of(full).parent.symlink_to(mount("size=100m"))
-        deploy(holder, tmp_path, "app")
-        wait(lambda: "m1: no space left" in listed(full, "app").get("Status", ""), "the cause")
-        follow(full, full.ctl("node", "demote", "m0").stderr, "swarmctl node demote --force")
-        wait(lambda: holder.report.get("role") == "worker", "the demotion")
