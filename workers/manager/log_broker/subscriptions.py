@@ -9,7 +9,6 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from swarmd import api
 from swarmd.api import tasks, times
 from swarmd.api.runtime import task_logs
-from swarmd.api.scheduling import pairs
 from swarmd.api.settings import kinds
 from swarmd.errors import SwarmError
 from swarmd.store import ReadTx, by
@@ -107,10 +106,9 @@ class Subscription:
         are also requested from all `connected` nodes that retain logs.
         """
         new = self._add_nodes(self.selector.node_ids)
-        # The logs of a converted host's former node are gone, which is not an error.
-        former = {key for node in tx.nodes.find() for key in pairs.aliases(node)}
         for task in self._tasks(tx):
-            if task.node_id not in former or tx.nodes.get(task.node_id):
+            # The logs of a removed node are gone for good, so they cannot fail its services' logs.
+            if not task.node_id or tx.nodes.get(task.node_id) or task.id in self._task_ids:
                 new += self.add_task(task)
         if self._service_ids or any(tx.tasks.get(key) is None for key in self._task_ids):
             others = self._add_nodes(key for key in connected if _retains_logs(tx.nodes.get(key)))

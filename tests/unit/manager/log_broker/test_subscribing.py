@@ -47,6 +47,13 @@ async def test_unknown_node_is_reported(harness: BrokerHarness):
         await harness.subscribe(node_ids=["nobody"]).read_all()
 
 
+async def test_removed_node_is_reported_only_for_its_own_task(harness: BrokerHarness):
+    task = await harness.task("removed", api.TaskState.ORPHANED)
+    assert [] == await harness.subscribe(service_ids=["web"]).read_all()
+    with pytest.raises(IncompleteError, match="node removed is not available"):
+        await harness.subscribe(task_ids=[task.id]).read_all()
+
+
 async def test_unavailable_node_is_reported_after_other_output(harness: BrokerHarness):
     agent = await harness.agent("n1")
     offline = await harness.agent("n2")
