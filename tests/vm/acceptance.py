@@ -138,6 +138,7 @@ def test_virtual_ip_and_isolation_work_in_the_cgroup_of_the_unit(guest):
     guest.wait("grep hello /run/peer && test -s /run/outsider", seconds=60)
     assert guest.check("cat /run/outsider") != "0"
     guest.check("swarmctl service rm api peer outsider")
+    guest.wait("! pgrep -f 'httpd -f -p 8[1]'")  # The next test counts the web servers.
 
 
 def test_systemctl_starts_a_node_that_swarmd_stopped(guest, workload):
