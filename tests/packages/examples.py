@@ -320,7 +320,8 @@ class TestWebApp:
 
         expected = {"orders": ["book", "pen", "ink"], "schema": "3", "version": 3}
         assert fetch(cloud, self.HTTPS) == expected
-        assert fetch(cloud, f"{self.HTTPS}/orders -d item=map") == {"order": 4}
+        # The sequence was restored too. PostgreSQL may have skipped numbers after its crash.
+        assert fetch(cloud, f"{self.HTTPS}/orders -d item=map")["order"] > 3
 
     def test_every_section_was_run(self, server):
         assert WEB_APP.unread == set()
