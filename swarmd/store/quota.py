@@ -69,15 +69,7 @@ class QuotaUsage:
     @property
     def message(self) -> str:
         """A description of the problem and its fix; empty if the level is OK."""
-        if self.level is QuotaLevel.OK:
-            return ""
-        used, quota = (humanize.naturalsize(size, binary=True) for size in (self.used, self.quota))
-        rejected = "changes" if self.level is QuotaLevel.NEARLY_FULL else "new tasks and changes"
-        return (
-            f"the store is nearly full: {used} of its {quota} are in use, so {rejected} that need "
-            "more space are rejected: remove unused services, configs or secrets, or "
-            "start the managers with a larger --quota-backend-bytes"
-        )
+        return _format_problem(self, "are rejected") if self.level else ""
 
     def check(self, changes: Iterable[AnyChange]) -> None:
         """Raise ResourceExhaustedError if the current level forbids any of the changes."""
@@ -101,6 +93,25 @@ UNLIMITED: Final = QuotaUsage()
 def backend_quota_bytes(quota: int) -> int:
     """Return the backend's quota, with headroom for old revisions that await compaction."""
     return quota + _HEADROOM_BYTES
+
+
+def format_alarm(used: int, quota: int) -> str:
+    """Return a warning if a store of this size can reject changes, or else "".
+
+    Only the manager knows the level, which depends on earlier usage. This assumes the worst.
+    """
+    usage = QuotaUsage(used, quota, QuotaLevel.FULL).with_used(used)
+    return _format_problem(usage, "can be rejected") if usage.level else ""
+
+
+def _format_problem(usage: QuotaUsage, outcome: str) -> str:
+    used, quota = (humanize.naturalsize(size, binary=True) for size in (usage.used, usage.quota))
+    changes = "changes" if usage.level is QuotaLevel.NEARLY_FULL else "new tasks and changes"
+    return (
+        f"the store is nearly full: {used} of its {quota} are in use, so {changes} that need "
+        f"more space {outcome}: remove unused services, configs or secrets, or "
+        "start the managers with a larger --quota-backend-bytes"
+    )
 
 
 def _grows(old: Any, new: Any) -> bool:

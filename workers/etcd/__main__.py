@@ -19,7 +19,6 @@ from swarmd.state.quorum_file import MOVING, QuorumFile, change
 from swarmd.state.state_dir import StateDir
 from swarmd.store.etcd import EtcdClient
 from swarmd.store.etcd.lease import GUARD_SOCKET
-from swarmd.store.quota import QuotaUsage
 from swarmd.system.etcd_program import find_etcd
 from workers.common.program import run_worker
 from workers.etcd.command import command_line
@@ -156,10 +155,9 @@ async def _report_status(
     clock: Clock,
 ) -> None:
     client = EtcdClient(socket)
-    usage = QuotaUsage(quota=link.config.quota_backend_bytes)
     try:
         while True:
-            facts, usage = await describe(member, client, usage)
+            facts = await describe(member, client, link.config.quota_backend_bytes)
             link.report(Status({**facts, **extra_facts()}))
             await clock.sleep(_STATUS_SECONDS)
     finally:

@@ -21,7 +21,7 @@ from swarmd.errors import NeedsRepairError, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.store.etcd import EtcdClient
-from swarmd.store.quota import QuotaUsage
+from swarmd.store.quota import format_alarm
 from workers.etcd.latency import LatencyMonitor
 
 log = get_logger(__name__)
@@ -189,28 +189,29 @@ def format_corruption_error(directory: Path, message: str) -> str:
     )
 
 
-async def describe(
-    member: Member, client: EtcdClient, usage: QuotaUsage
-) -> tuple[dict[str, str], QuotaUsage]:
-    """Return the available facts for `swarmd status` and the updated quota usage."""
+async def describe(member: Member, client: EtcdClient, quota: int) -> dict[str, str]:
+    """Return the available facts for `swarmd status`."""
     facts = {"etcd memory": _format_memory(member.pid)} if member.pid else {}
     try:
         status = await client.status()
     except SwarmError:
-        return {**facts, "quorum": "none: waits for the other managers"}, usage
-    usage = usage.with_used(status.dbSizeInUse)
+        return {**facts, "quorum": "none: waits for the other managers"}
     is_leader = status.leader == status.header.member_id
     role = "learns" if status.isLearner else "leads" if is_leader else "follows"
     facts["quorum"] = role if status.leader else "none: waits for the other managers"
     facts["lag"] = str(status.raftIndex - status.raftAppliedIndex)
     facts["etcd disk"] = humanize.naturalsize(status.dbSize, binary=True)
     # Report an empty value too, because the parent keeps the old one until it is replaced.
-    alarms = (*map(_format_alarm, status.errors), usage.message, member.latency.warning)
+    alarms = (
+        *map(_format_error, status.errors),
+        format_alarm(status.dbSizeInUse, quota),
+        member.latency.warning,
+    )
     facts["etcd alarms"] = "; ".join(filter(None, alarms))
-    return facts, usage
+    return facts
 
 
-def _format_alarm(error: str) -> str:
+def _format_error(error: str) -> str:
     """Format an etcd status error. Returns "" if the other facts already cover it."""
     if "no leader" in error:
         return ""

@@ -6,7 +6,7 @@ from swarmd import api
 from swarmd.errors import ResourceExhaustedError
 from swarmd.store import Store
 from swarmd.store.memory import MemoryBackend
-from swarmd.store.quota import UNLIMITED, QuotaLevel, QuotaUsage
+from swarmd.store.quota import UNLIMITED, QuotaLevel, QuotaUsage, format_alarm
 from tests.fakes.clock import FakeClock
 from tests.support import builders
 
@@ -52,6 +52,16 @@ def test_message_includes_usage_and_advice():
     assert "remove unused services, configs or secrets" in message
     assert "--quota-backend-bytes" in message
     assert "" == QuotaUsage(quota=1_000).with_used(10).message
+
+
+def test_alarm_covers_every_usage_at_which_changes_are_rejected():
+    """The manager's estimate can pass a threshold that etcd's measurement never reaches."""
+    for used in range(1_100):
+        usage = QuotaUsage(quota=1_000).with_added(1_000).with_used(used)
+        expected = usage.message.replace("are rejected", "can be rejected")
+        assert expected == format_alarm(used, 1_000)
+    assert "" == format_alarm(869, 1_000)
+    assert "changes that need more space can be rejected" in format_alarm(870, 1_000)
 
 
 @pytest.fixture
