@@ -268,8 +268,8 @@ def test_every_command_of_a_task_runs_in_its_network(cluster, tmp_path):
         f"--stop-command={client} localhost 70 >{tmp_path}/stopped",
         command=("sh", "-c", f"systemd-notify --ready; exec {PYTHON} server.py $PORT"),
     )
-    task = cluster.task("app")
-    assert ask(cluster.outsider, cluster.nodes[0].host.address, 8091)[0] == task.id
+    task, address = cluster.task("app"), cluster.nodes[0].host.address
+    wait(lambda: ask(cluster.outsider, address, 8091)[:1] == [task.id], "the port")
     assert cluster.exec("--one-off", "app", PYTHON, "client.py", "app", "70").split()[0] == task.id
     cluster.ctl("service", "stop", "app")
     assert (tmp_path / "stopped").read_text().split()[0] == task.id
