@@ -46,6 +46,17 @@ async def test_stalled_learner_is_replaced(single_member: Member) -> None:
     await client.close()
 
 
+async def test_consecutive_changes_are_not_dropped(single_member: Member) -> None:
+    """On a busy host, etcd drops about one in several hundred changes that follow another."""
+    client = EtcdClient(single_member.socket)
+    await client.get(b"any", 30)
+    membership = Membership(client, AlwaysHeld(), FakeClock())
+    for number in range(300):
+        members = await membership.add(f"x{number}", unreachable={f"x{number - 1}"})
+        assert {single_member.name, f"x{number}"} == set(members)
+    await client.close()
+
+
 async def test_wait_for_handover_ends_if_the_member_remains_leader(quorum: Quorum) -> None:
     """A manager that runs an older version never hands over."""
     leader = await find_leader(quorum)

@@ -114,7 +114,7 @@ class Membership:
             await self.remove(learner)
         if node_id in members:  # a member that has lost its log must get a new member ID
             await self.remove(members[node_id])
-        self._check_leader()
+        await self._prepare_change()
         request = etcd.MemberAddRequest(peerURLs=[peer_url(node_id)], isLearner=True)
         response = await self._client.call(self._client.cluster.MemberAdd, request)
         log.info("a manager is joining the quorum", extra=fields(node=node_id))
@@ -143,10 +143,19 @@ class Membership:
         return True
 
     async def remove(self, member: Member) -> None:
-        self._check_leader()
+        await self._prepare_change()
         request = etcd.MemberRemoveRequest(ID=member.member_id)
         await self._client.call(self._client.cluster.MemberRemove, request)
         log.info("a manager left the quorum", extra=fields(node=member.node_id))
+
+    async def _prepare_change(self) -> None:
+        """Wait until Raft has finished the previous change, and check the lease.
+
+        etcd can acknowledge a change before Raft counts it as applied, and silently drops the next
+        one until then. A linearizable read of any key completes only afterwards.
+        """
+        await self._client.get(b"members")
+        self._check_leader()
 
     def _check_leader(self) -> None:
         if not self._lease.held:
