@@ -20,6 +20,7 @@ from tests.support.paths import ROOT
 
 ADDRESS = "10.0.0.1"
 SITE = f"{CURL} {ADDRESS}:8000"
+REPORTS = "swarmctl service ps shop_report --format '{{.CurrentState}}'"
 (INSTALLATION,) = blocks("Install on a server", README)
 *INSTALL, ENABLE, START = INSTALLATION.splitlines()
 
@@ -108,6 +109,12 @@ def reboot(cloud, server):
     cloud.power_on(server)
 
 
+def wait_between_reports(server):
+    """Wait until the job that runs every minute is idle, because it refuses a second run."""
+    is_active = f"{REPORTS} | grep -vE 'Complete|Shutdown'"
+    server.wait(f"[ $(date +%-S) -ge 5 -a $(date +%-S) -lt 45 ] && ! {is_active}")
+
+
 def contains(whole, part):
     if isinstance(part, dict):
         return all(key in whole and contains(whole[key], value) for key, value in part.items())
@@ -129,6 +136,7 @@ class TestShop:
         order, inspect, _ = ONE_SERVER["Try it"]
         assert server.check(order) == '{"order":1}'
         cloud.client.wait(f"""{SITE} | grep '"shipped":1'""", 60)
+        wait_between_reports(server)
         output = server.check(inspect)
         assert "shipped order 1" in output
         assert "orders: 1 shipped, 0 waiting" in output
@@ -187,7 +195,8 @@ class TestShop:
 
     def test_guide_job_runs_on_its_schedule(self, server):
         _, run = GUIDE["Schedule a job"]
-        server.wait("swarmctl service ps shop_report | grep Complete", 120)
+        server.wait(f"{REPORTS} | grep Complete", 120)
+        wait_between_reports(server)
         assert "orders: 1 shipped" in server.check(run)
 
     def test_guide_password_change(self, cloud, server):
