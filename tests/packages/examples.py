@@ -228,6 +228,72 @@ class TestShop:
         assert ONE_SERVER.unread | GUIDE.unread == set()
 
 
+class TestShopUnderFaults:
+    """The example for one server, with swarmd's state and the shop's data on a small disk."""
+
+    def ship_an_order(self, cloud):
+        order = fetch(cloud, f"{SITE}/orders -X POST")["order"]
+        cloud.client.wait(f"""{SITE} | grep '"shipped":{order},'""", 120)
+
+    def crash_web_servers_and_workers(self, cloud, server):
+        old = server.check("pgrep -u www-data 'gunicorn|rq'").split()
+        server.check(f"kill -KILL {' '.join(old)}")
+        server.wait(f"[ $(pgrep gunicorn | grep -cvxE '{'|'.join(old)}') = 4 ]", 60)
+        cloud.client.wait(SITE, 60)
+
+    def test_start(self, cloud, server):
+        server.check(f"""
+            systemctl stop swarmd
+            mkdir -p /srv/disk /var/lib/swarmd-apps
+            mount -t tmpfs -o size=400m tmpfs /srv/disk
+            for name in swarmd swarmd-apps; do
+              cp -a /var/lib/$name /srv/disk
+              mount --bind /srv/disk/$name /var/lib/$name
+            done
+            {START}
+        """)
+        server.check("".join(ONE_SERVER["Start the shop"]))
+        self.ship_an_order(cloud)
+
+    def test_deployment_continues_without_its_client(self, cloud, server):
+        edit, deploy, _ = ONE_SERVER["Deploy a change"][0].splitlines()
+        with no_failed_requests(cloud):
+            server.check(f"""
+                cd ~/shop; {edit}
+                {deploy} &>/run/deploy.log &
+                until swarmctl deployment ls shop | grep running; do kill -0 $!; done
+                kill -KILL $!
+            """)
+            server.wait("[ $(swarmctl deployment ls shop | grep -c succeeded) = 2 ]", 120)
+        assert fetch(cloud)["version"] == 2
+
+    def test_programs_restart_without_a_manager(self, cloud, server):
+        status = json.loads(server.check("swarmd status --json"))
+        pids = {process["name"]: process["pid"] for process in status["processes"]}
+        suspended = f"{pids['swarmd']} {pids['manager']}"  # the parent would replace the manager
+        server.check(f"kill -STOP {suspended}")
+        self.crash_web_servers_and_workers(cloud, server)
+        self.ship_an_order(cloud)
+        server.check(f"kill -CONT {suspended}")
+        server.wait("swarmctl stack services shop | grep 'shop_web .*2/2'", 60)
+
+    def test_full_disk(self, cloud, server):
+        _, deploy, _ = ONE_SERVER["Deploy a change"][0].splitlines()
+        deploy = f"cd ~/shop; sed -i 's/^VERSION = 2/VERSION = 3/' app/shop.py; {deploy}"
+        server.check("! cat /dev/zero >/srv/disk/ballast")
+        self.crash_web_servers_and_workers(cloud, server)
+        status, output = server.run(deploy)
+        assert (status, "disk" in output) == (1, True), output
+        assert fetch(cloud) == {"greeting": "Welcome", "shipped": 2, "version": 2}
+
+        server.check("rm /srv/disk/ballast")
+
+        server.wait("swarmd status", 60)
+        server.check(deploy)
+        assert fetch(cloud)["version"] == 3
+        self.ship_an_order(cloud)
+
+
 class TestWebApp:
     HTTPS = f"{CURL} --cacert ca.crt --resolve shop.localhost:443:{ADDRESS} https://shop.localhost"
 
