@@ -6,6 +6,7 @@ Unless a result's name states otherwise, the proxy and the server are on differe
 
 import contextlib
 import os
+import shutil
 import statistics
 import subprocess
 import sys
@@ -99,6 +100,8 @@ listen web
 )
 def main(as_json: bool, runs: int, seconds: float, proxy: tuple[str, ...]) -> None:
     """Benchmark each path to a server, and the routing mesh with 500 published services."""
+    if shutil.which("haproxy") is None:
+        raise click.ClickException("haproxy is not installed: run `apt install haproxy`")
     show(measure(runs, seconds, proxy), as_json=as_json)
 
 
