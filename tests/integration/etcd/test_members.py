@@ -47,7 +47,7 @@ async def test_stalled_learner_is_replaced(single_member: Member) -> None:
 
 
 async def test_consecutive_changes_are_not_dropped(single_member: Member) -> None:
-    """On a busy host, etcd drops about one in several hundred changes that follow another."""
+    """On a busy host, etcd occasionally drops a change that directly follows another."""
     client = EtcdClient(single_member.socket)
     await client.get(b"any", 30)
     membership = Membership(client, AlwaysHeld(), FakeClock())
