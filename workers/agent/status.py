@@ -5,6 +5,7 @@ import json
 from collections import Counter
 from collections.abc import AsyncIterator
 from dataclasses import asdict
+from itertools import islice
 from typing import Final
 
 from swarmd import api
@@ -131,7 +132,8 @@ def _replica_status(tasks: TaskSet) -> dict[str, str]:
     counts: Counter[str] = Counter()
     for task in current:
         counts[task.service_annotations.name] += restarts.attempts_used(task)
-    missing = sorted(absences.of_agent(current))[:_MAX_ABSENCES]
+    current.sort(key=lambda task: (task.service_annotations.name, task.slot))
+    missing = islice(absences.of_agent(current), _MAX_ABSENCES)
     return {
         "restarts": json.dumps(+counts, sort_keys=True),
         "impaired": " ".join(

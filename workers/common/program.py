@@ -7,6 +7,7 @@
 """
 
 import asyncio
+import gc
 import logging
 import os
 import select
@@ -56,6 +57,8 @@ from workers.common.memory_trim import MemoryTrimmer
 Main = Callable[[ParentLink], Awaitable[None]]
 log = logs.get_logger(__name__)
 SHARED_THREADS: Final = 16  # A stalled disk blocks about one for each component that writes.
+# The default of Python 3.13. With 700, as in 3.11, a large deployment spends 8% on collections.
+_GC_THRESHOLD: Final = 2_000
 
 
 def run_worker(name: str, main: Main) -> NoReturn:
@@ -70,6 +73,7 @@ def run_worker(name: str, main: Main) -> NoReturn:
         log.error("this program must be started by swarmd")
         sys.exit(ExitStatus.USAGE)
     configure_process()
+    gc.set_threshold(_GC_THRESHOLD)
     status = asyncio.run(_run(name, main))
     logging.shutdown()
     # Skip interpreter shutdown, which gRPC and executor threads can delay for seconds.

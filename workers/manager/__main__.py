@@ -1,12 +1,10 @@
 """Entry point of the manager subprocess."""
 
 import asyncio
-import gc
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 from random import Random, SystemRandom
-from typing import Final
 
 from swarmd.clock import Clock, SystemClock
 from swarmd.ipc.messages import MANAGER, CertificateRenewed, NodeChanged, Ready, StoreProblem
@@ -33,15 +31,12 @@ from workers.manager.startup.ports import Ports
 
 log = get_logger(__name__)
 
-# The default of Python 3.13. With 700, as in 3.11, a large deployment spends 8% on collections.
-_GC_THRESHOLD: Final = 2_000
 _Resources = tuple[ManagerMode, Identity, Ports]
 """The manager's mode, its identity and its ports."""
 
 
 async def main(link: ParentLink) -> None:
     """Open the store and run the manager until cancelled."""
-    gc.set_threshold(_GC_THRESHOLD)
     clock, rng = SystemClock(), SystemRandom()
     await wait_unlocked(link, clock, rng)
     book = AddressBook(StateDir(link.config.state_dir))

@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
+from itertools import filterfalse
 from typing import Final
 
 from swarmd import api
@@ -62,9 +63,9 @@ def current_tasks(candidates: Iterable[api.Task]) -> list[api.Task]:
     return list(by_replica.values())
 
 
-def of_agent(local_tasks: Iterable[api.Task]) -> Iterator[Absence]:
-    """Yield what a node can tell from its own tasks."""
-    for task in current_tasks(local_tasks):
+def of_agent(current: Iterable[api.Task]) -> Iterator[Absence]:
+    """Yield the absences among a node's `current_tasks`, in the same order."""
+    for task in filterfalse(tasks.is_serving, current):
         is_final = task.status.state in (_State.COMPLETE, _State.FAILED, _State.REJECTED) and (
             not restarts.should_restart(task, restarts.attempts_used(task))
         )
