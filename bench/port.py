@@ -28,6 +28,7 @@ from swarmd.api.protos.dispatcher_pb2_grpc import (
 )
 from swarmd.clock import SystemClock
 from swarmd.rpc.authorize import Authorizer
+from swarmd.rpc.budgets import BUDGETS
 from swarmd.rpc.channel import dial_manager
 from swarmd.rpc.server import make_server
 from swarmd.security.certificates import NodeCertificates, new_request
@@ -38,7 +39,8 @@ from swarmd.security.tls import client_context
 _CLUSTER = "c" * 25
 _ROUNDS = 5
 _HANDSHAKES = 300
-_CONCURRENT_HANDSHAKES = 50
+# Closed connections count against the client's limit until the server has noticed.
+_CONCURRENT_HANDSHAKES = BUDGETS[WORKER].connections // 4
 _CALLS = 1_000
 _CONCURRENT_CALLS = 64
 _MESSAGES = 32
