@@ -1,6 +1,8 @@
 """Deployments through swarmctl on a real node: the lock, exit statuses, advice and JSON output."""
 
 import json
+import re
+import signal
 
 import pytest
 
@@ -81,6 +83,54 @@ def test_stack_is_rolled_back_after_the_client_is_killed(node, tmp_path):
     assert ["1"] == served(tmp_path)
     ctl(node, f"{write_release(tmp_path, 3)} --lock-timeout 0 killed")
     assert "The deployment of killed succeeded" in ctl(node, "deployment attach killed").stdout
+
+
+def deploy_second_release_without_client(node, directory, stack, signum=signal.SIGKILL):
+    ctl(node, f"{write_release(directory, 1)} {stack}")
+    with spawn(node, f"{write_release(directory, 2, until_released('true'))} {stack}") as client:
+        try:
+            wait((directory / "started").exists, "the migration")
+        finally:
+            client.send_signal(signum)
+    (directory / "released").touch()
+    ctl(node, f"deployment attach {stack}")
+
+
+def deployed_version(node, stack):
+    return re.findall(r"V=\d", ctl(node, f"service inspect {stack}_web").stdout)
+
+
+@pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGTERM])
+def test_rollback_undoes_a_release_whose_client_was_killed(node, tmp_path, signum):
+    stack = signum.name.lower()
+    deploy_second_release_without_client(node, tmp_path, stack, signum)
+    ctl(node, f"stack rollback {stack}")
+    assert ["V=1"] == deployed_version(node, stack)
+    ctl(node, f"stack rollback {stack}")
+    assert ["V=2"] == deployed_version(node, stack)
+
+
+def test_rollback_after_an_invalid_command_keeps_the_release_of_a_killed_client(node, tmp_path):
+    deploy_second_release_without_client(node, tmp_path, "typo")
+    ctl(node, f"{write_release(tmp_path, 3)} --no-such-flag typo", 2)
+    assert "stays at revision 2" in ctl(node, "stack rollback typo").stderr
+    assert ["V=2"] == deployed_version(node, "typo")
+
+
+def test_rollback_undoes_nothing_if_the_client_was_killed_before_its_changes(node, tmp_path):
+    deploy_second_release_without_client(node, tmp_path, "early")
+    for name in ("started", "released"):
+        (tmp_path / name).unlink()
+    ctl(node, "service run --detach early_migrate")
+    wait((tmp_path / "started").exists, "the migration")
+    with spawn(node, f"{write_release(tmp_path, 3)} early") as client:
+        try:
+            assert any(line.startswith("Waiting: early_migrate") for line in client.stderr)
+        finally:
+            client.kill()
+    (tmp_path / "released").touch()
+    assert "stays at revision 2" in ctl(node, "stack rollback early").stderr
+    assert ["V=2"] == deployed_version(node, "early")
 
 
 def test_detached_deployment_has_a_timeout_and_json_output_can_be_quiet(node, tmp_path):

@@ -1,7 +1,8 @@
 """Remember that `stack deploy` failed before it started, so that a rollback undoes nothing.
 
 The manager records it if it can be reached. A local file covers the other cases: an invalid command
-line, a lost connection, an older manager and a client that is killed.
+line, a lost connection, an older manager and a client that is killed. The file contains the
+deployment's ID once it has one, because a deployment can succeed without its client.
 """
 
 import contextlib
@@ -16,8 +17,10 @@ import click
 from grpc import aio
 
 from swarmd.api.protos.deployments_pb2 import RejectDeploymentRequest
+from swarmd.api.protos.revisions_pb2 import ListStackRevisionsRequest
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control
+from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.remote.ssh import runtime_directory
 from swarmd.ctl.settings import Settings
 from swarmd.errors import SwarmError
@@ -36,12 +39,12 @@ class DeployCommand(SwarmCommand):
         except click.UsageError:
             # Any word may be the stack's name, as in `-c $UNSET shop`.
             for word in () if "--dry-run" in args else args:
-                _remember(ctx, word)
+                remember(ctx.find_object(Settings), word)
             raise
 
     def invoke(self, ctx: click.Context) -> Any:
         if not ctx.params["dry_run"]:
-            _remember(ctx, ctx.params["name"])
+            remember(ctx.find_object(Settings), ctx.params["name"])
         return super().invoke(ctx)
 
 
@@ -66,12 +69,20 @@ def reported(command: Command) -> Command:
     return run
 
 
-def is_unreported(settings: Settings, stack: str) -> bool:
-    """Return whether a recent deployment by this user has ended without a known outcome."""
+async def is_unreported(control: Control, stack: str) -> bool:
+    """Return whether a recent attempt by this user has neither a known outcome nor a revision."""
     try:
-        return time.time() - _path(settings, stack).stat().st_mtime < _MAX_AGE_SECONDS
+        path = _path(control.settings, stack)
+        if time.time() - path.stat().st_mtime >= _MAX_AGE_SECONDS:
+            return False
+        deployment_id = path.read_text(errors="replace")
     except (OSError, SwarmError):
         return False
+    if not deployment_id:
+        return True
+    request = ListStackRevisionsRequest(name=stack)
+    history = await call_releases(control, "ListStackRevisions", request)
+    return all(revision.note.origin.client != deployment_id for revision in history.revisions)
 
 
 def forget(settings: Settings, stack: str) -> None:
@@ -79,9 +90,9 @@ def forget(settings: Settings, stack: str) -> None:
         _path(settings, stack).unlink()
 
 
-def _remember(ctx: click.Context, stack: str) -> None:
+def remember(settings: Settings | None, stack: str, deployment_id: str = "") -> None:
     with contextlib.suppress(OSError, SwarmError):  # a read-only client can still deploy
-        _path(ctx.find_object(Settings) or Settings(), stack).touch()
+        _path(settings or Settings(), stack).write_text(deployment_id)
 
 
 def _path(settings: Settings, stack: str) -> Path:

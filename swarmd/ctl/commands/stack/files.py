@@ -166,6 +166,7 @@ async def deploy_command(
     )
 
     async def add_specs(request: StartDeploymentRequest) -> None:
+        attempts.remember(control.settings, name, request.id)
         specs = await prepare(control, desired, settings, options.report)
         request.ClearField("specs")
         request.specs.extend(specs.values())

@@ -81,7 +81,7 @@ async def rollback(control: Control, name: str, *, revision: int | None, options
 
 async def _follows_failure(control: Control, name: str) -> bool:
     """Return whether a deployment has failed that will not be the last one that the leader saw."""
-    if attempts.is_unreported(control.settings, name):
+    if await attempts.is_unreported(control, name):
         return True
     try:
         recent = (await list_deployments(control, name))[-2:]
