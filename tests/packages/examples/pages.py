@@ -1,107 +1,31 @@
-"""Follow each example's README, and the guide for one server, on a new Debian 13 server.
+"""Follow each example's README, and the guide for one server."""
 
-The commands come from the pages, and the files from the package. The tests of a class run in order
-and share a server, on which only the project README's installation has been done.
-"""
-
-import contextlib
 import json
 import re
 import shlex
 import shutil
 
-import pytest
 import yaml
 
-from tests.packages import docker_hub, shop
-from tests.packages.manual import CURL, README, blocks
+from tests.packages import shop
+from tests.packages.examples.steps import (
+    ADDRESS,
+    CONTAINERS,
+    GUIDE,
+    HTTPS,
+    INSTALLATION,
+    ONE_SERVER,
+    SITE,
+    WEB_APP,
+    add_server,
+    deploy_containers,
+    deploy_web_app,
+    fetch,
+    no_failed_requests,
+)
 from tests.support.cluster import wait
-from tests.support.paths import ROOT
 
-ADDRESS = "10.0.0.1"
-SITE = f"{CURL} {ADDRESS}:8000"
 REPORTS = "swarmctl service ps shop_report --format '{{.CurrentState}}'"
-(INSTALLATION,) = blocks("Install on a server", README)
-*INSTALL, ENABLE, START = INSTALLATION.splitlines()
-
-
-class Page:
-    """A page that records which of its sections the tests have read."""
-
-    def __init__(self, name):
-        self._text = (ROOT / "docs" / name).read_text()
-        sections = self._text.split("\n## ")[1:]
-        self.unread = {text.partition("\n")[0] for text in sections if "```" in text}
-
-    def __getitem__(self, heading):
-        self.unread.discard(heading)
-        return blocks(f"{heading}\n", self._text)
-
-    def table_command(self, row):
-        return re.search(rf"^\| `{row}` \| `(.*)` \|", self._text, re.MULTILINE)[1]
-
-
-ONE_SERVER = Page("examples/one-server/README.md")
-GUIDE = Page("getting-started/one-server.md")
-WEB_APP = Page("examples/web-app/README.md")
-CONTAINERS = Page("examples/containers/README.md")
-
-
-@pytest.fixture(scope="module")
-def layered():
-    return True
-
-
-@pytest.fixture(scope="module")
-def installed(cloud):
-    """The files of a server with the package. It is installed only once, because that is slow."""
-    server = cloud.add_server("template", "10.0.0.9")
-    server.check("\n".join(["cd /srv/dist", *INSTALL]))
-    cloud.power_off(server)
-    return server.tree
-
-
-def add_server(cloud, installed, name):
-    server = cloud.add_server(name, ADDRESS, installed)
-    server.check(f"{ENABLE}\n{START}")
-    return server
-
-
-@pytest.fixture(scope="class")
-def servers(request, cloud, installed):
-    servers = [add_server(cloud, installed, request.cls.__name__.removeprefix("Test").lower())]
-    yield servers
-    cloud.destroy(servers[0])
-
-
-@pytest.fixture(scope="class")
-def earlier_failures(request):
-    return request.session.testsfailed
-
-
-@pytest.fixture
-def server(servers, stop_after_a_failure):
-    return servers[0]
-
-
-def fetch(cloud, request=SITE):
-    return json.loads(cloud.client.check(request))
-
-
-@contextlib.contextmanager
-def no_failed_requests(cloud, request=SITE):
-    cloud.client.check(f"""
-        touch /run/sending
-        (while [ -e /run/sending ]; do {request} || true; sleep 0.1; done; echo end) &>/run/log &
-    """)
-    try:
-        yield
-    finally:
-        cloud.client.check("rm /run/sending")
-    cloud.client.wait("grep -x end /run/log")
-    *responses, _ = cloud.client.check("cat /run/log").splitlines()
-    assert responses
-    assert [line for line in responses if '"version"' not in line] == []
 
 
 def reboot(cloud, server):
@@ -228,83 +152,7 @@ class TestShop:
         assert ONE_SERVER.unread | GUIDE.unread == set()
 
 
-class TestShopUnderFaults:
-    """The example for one server, with swarmd's state and the shop's data on a small disk."""
-
-    def ship_an_order(self, cloud):
-        order = fetch(cloud, f"{SITE}/orders -X POST")["order"]
-        cloud.client.wait(f"""{SITE} | grep '"shipped":{order},'""", 120)
-
-    def crash_web_servers_and_workers(self, cloud, server):
-        old = server.check("pgrep -u www-data 'gunicorn|rq'").split()
-        server.check(f"kill -KILL {' '.join(old)}")
-        server.wait(f"[ $(pgrep gunicorn | grep -cvxE '{'|'.join(old)}') = 4 ]", 60)
-        cloud.client.wait(SITE, 60)
-
-    def test_start(self, cloud, server):
-        server.check(f"""
-            systemctl stop swarmd
-            mkdir -p /srv/disk /var/lib/swarmd-apps
-            mount -t tmpfs -o size=400m tmpfs /srv/disk
-            for name in swarmd swarmd-apps; do
-              cp -a /var/lib/$name /srv/disk
-              mount --bind /srv/disk/$name /var/lib/$name
-            done
-            {START}
-        """)
-        server.check("".join(ONE_SERVER["Start the shop"]))
-        self.ship_an_order(cloud)
-
-    def test_deployment_continues_without_its_client(self, cloud, server):
-        edit, deploy, _ = ONE_SERVER["Deploy a change"][0].splitlines()
-        with no_failed_requests(cloud):
-            server.check(f"""
-                cd ~/shop; {edit}
-                {deploy} &>/run/deploy.log &
-                until swarmctl deployment ls shop | grep running; do kill -0 $!; done
-                kill -KILL $!
-            """)
-            server.wait("[ $(swarmctl deployment ls shop | grep -c succeeded) = 2 ]", 120)
-        assert fetch(cloud)["version"] == 2
-
-    def test_programs_restart_without_a_manager(self, cloud, server):
-        status = json.loads(server.check("swarmd status --json"))
-        pids = {process["name"]: process["pid"] for process in status["processes"]}
-        suspended = f"{pids['swarmd']} {pids['manager']}"  # the parent would replace the manager
-        server.check(f"kill -STOP {suspended}")
-        self.crash_web_servers_and_workers(cloud, server)
-        self.ship_an_order(cloud)
-        server.check(f"kill -CONT {suspended}")
-        server.wait("swarmctl stack services shop | grep 'shop_web .*2/2'", 60)
-
-    def test_full_disk(self, cloud, server):
-        _, deploy, _ = ONE_SERVER["Deploy a change"][0].splitlines()
-        deploy = f"cd ~/shop; sed -i 's/^VERSION = 2/VERSION = 3/' app/shop.py; {deploy}"
-        server.check("! cat /dev/zero >/srv/disk/ballast")
-        self.crash_web_servers_and_workers(cloud, server)
-        status, output = server.run(deploy)
-        assert (status, "disk" in output) == (1, True), output
-        assert fetch(cloud) == {"greeting": "Welcome", "shipped": 2, "version": 2}
-
-        server.check("rm /srv/disk/ballast")
-
-        server.wait("swarmd status", 60)
-        server.check(deploy)
-        assert fetch(cloud)["version"] == 3
-        self.ship_an_order(cloud)
-
-
 class TestWebApp:
-    HTTPS = f"{CURL} --cacert ca.crt --resolve shop.localhost:443:{ADDRESS} https://shop.localhost"
-
-    def deploy_by_hand(self, cloud, server):
-        install, settings, create_secrets = WEB_APP["Prepare the server"]
-        (server.tree / "root/restic.env").write_text(settings)
-        deploy, order = WEB_APP["Deploy"]
-        output = server.check(install + create_secrets + deploy + order)
-        assert '{"orders":["book"],"schema":"1","version":1}' in output
-        shutil.copy(server.tree / "root/ca.crt", cloud.client.tree)
-
     def run_workflow(self, cloud, server):
         """Run the workflow's commands on the client, in a new account with a copy of ~/shop."""
         secrets = {
@@ -324,8 +172,8 @@ class TestWebApp:
         return cloud.client.run(f"runuser -u runner -- bash -ec {commands}")
 
     def test_deploy_by_hand(self, cloud, server):
-        self.deploy_by_hand(cloud, server)
-        assert fetch(cloud, self.HTTPS)["orders"] == ["book"]
+        deploy_web_app(cloud, server)
+        assert fetch(cloud, HTTPS)["orders"] == ["book"]
         assert set(server.check("ps -o user= -C gunicorn,postgres").split()) == {"shop"}
         assert cloud.client.run(f"busybox nc -w 2 {ADDRESS} 5432 -e true")[0] == 1
 
@@ -339,17 +187,17 @@ class TestWebApp:
         shop.write_release(server.tree / "root/shop", 2)
         database = server.check("pgrep -o postgres")
 
-        with no_failed_requests(cloud, self.HTTPS):
+        with no_failed_requests(cloud, HTTPS):
             status, output = self.run_workflow(cloud, server)
 
         assert status == 0, output
-        assert fetch(cloud, self.HTTPS) == {"orders": ["book"], "schema": "2", "version": 2}
+        assert fetch(cloud, HTTPS) == {"orders": ["book"], "schema": "2", "version": 2}
         assert server.check("pgrep -o postgres") == database
         assert re.search(r"\bci\b", server.check("swarmctl stack history shop"))
 
     def test_ci_rolls_back_a_broken_release(self, cloud, server):
         shop.write_release(server.tree / "root/shop", 2, is_broken=True)
-        with no_failed_requests(cloud, self.HTTPS):
+        with no_failed_requests(cloud, HTTPS):
             status, output = self.run_workflow(cloud, server)
         assert (status, "NameError" in output) == (1, True), output
         assert "rolled back" in server.check("swarmctl deployment ls shop")
@@ -358,9 +206,9 @@ class TestWebApp:
         database = server.check("pgrep -o postgres")
         server.check("swarmctl service signal KILL shop_db")
         server.wait(f"pgrep -o postgres | grep -vx {database}", 60)
-        cloud.client.wait(f"{self.HTTPS}/orders -d item=pen", 60)
+        cloud.client.wait(f"{HTTPS}/orders -d item=pen", 60)
         reboot(cloud, server)
-        cloud.client.wait(f"""{self.HTTPS} | grep -F '["book","pen"]'""", 120)
+        cloud.client.wait(f"""{HTTPS} | grep -F '["book","pen"]'""", 120)
 
     def test_backup(self, cloud, server):
         def count():
@@ -371,7 +219,7 @@ class TestWebApp:
         server.check(back_up)
         before = count()
         assert before
-        cloud.client.check(f"{self.HTTPS}/orders -d item=ink")
+        cloud.client.check(f"{HTTPS}/orders -d item=ink")
         server.check("swarmctl service update --schedule '@every 5s' shop_backup")
         wait(lambda: count() > before, "a scheduled backup", 120)
         server.check("swarmctl service stop shop_backup")
@@ -379,13 +227,13 @@ class TestWebApp:
     def test_failed_restore_changes_nothing(self, cloud, server):
         status, output = server.run("swarmctl exec --one-off shop_backup bash restore.sh 0badc0de")
         assert (status, "0badc0de" in output) == (1, True), output
-        assert fetch(cloud, self.HTTPS)["orders"] == ["book", "pen", "ink"]
+        assert fetch(cloud, HTTPS)["orders"] == ["book", "pen", "ink"]
 
     def test_restore_on_a_new_server(self, cloud, installed, servers, server):
         (restore,) = WEB_APP["Restore"]
         cloud.destroy(server)
         servers[0] = server = add_server(cloud, installed, "replacement")
-        self.deploy_by_hand(cloud, server)
+        deploy_web_app(cloud, server)
         # The code is a release ahead of the backup.
         for release in (2, 3):
             shop.write_release(server.tree / "root/shop", release)
@@ -394,9 +242,9 @@ class TestWebApp:
         server.check(restore)
 
         expected = {"orders": ["book", "pen", "ink"], "schema": "3", "version": 3}
-        assert fetch(cloud, self.HTTPS) == expected
+        assert fetch(cloud, HTTPS) == expected
         # The sequence was restored too. PostgreSQL may have skipped numbers after its crash.
-        assert fetch(cloud, f"{self.HTTPS}/orders -d item=map")["order"] > 3
+        assert fetch(cloud, f"{HTTPS}/orders -d item=map")["order"] > 3
 
     def test_every_section_was_run(self, server):
         assert WEB_APP.unread == set()
@@ -404,10 +252,7 @@ class TestWebApp:
 
 class TestContainers:
     def test_start(self, cloud, server):
-        docker_hub.start(cloud, server)
-        cloud.publish_wheels(ROOT / "docs/examples/containers/app/requirements.txt", "3.13")
-        install, deploy = CONTAINERS["Start the stack"]
-        assert "localhost/visits:1 is not pinned" in server.check(install + deploy)
+        deploy_containers(cloud, server)
         assert fetch(cloud) == {"version": 1, "visits": 1}
         assert "root" not in server.check("ps -o user= -C gunicorn,redis-server")
         assert "redis:8@sha256:" in server.check("swarmctl service inspect visits_redis")
