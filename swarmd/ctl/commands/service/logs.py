@@ -11,12 +11,10 @@ import re
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
-from datetime import UTC, datetime
 from typing import Any, BinaryIO, Final
 from urllib.parse import quote
 
 import click
-from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd import api
 from swarmd.api import times
@@ -28,10 +26,10 @@ from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_ta
 from swarmd.ctl.commands.service.log_order import in_order
 from swarmd.ctl.commands.service.log_resume import LogPositions
 from swarmd.ctl.commands.service.log_sources import find_sources
+from swarmd.ctl.commands.service.log_times import parse_time
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.output.render import use_color
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.values import parse_duration
 from swarmd.errors import ExitStatus
 
 _COLORS: Final = ("cyan", "yellow", "green", "magenta", "blue", "bright_cyan", "bright_yellow")
@@ -51,11 +49,9 @@ _OPTIONS: Final = (
         help="Number of recent lines to show per task",
     ),
     click.option(
-        "--since", help="Show logs after a timestamp (RFC 3339) or for a recent period (e.g. 10m)"
+        "--since", help="Show logs after a time (e.g. 10m, 03:00, yesterday, 2026-01-31T08:00)"
     ),
-    click.option(
-        "--until", help="Show logs before a timestamp (RFC 3339) or a period ago (e.g. 10m)"
-    ),
+    click.option("--until", help="Show logs before a time, in the same formats as --since"),
     click.option("-t", "--timestamps", is_flag=True, help="Prefix each line with its timestamp"),
     click.option("--raw", is_flag=True, help="Omit the task and node prefix"),
     click.option("--no-task-ids", is_flag=True, help="Omit task IDs from the prefix"),
@@ -119,7 +115,8 @@ async def show_logs(
     if services and not flags["follow"] and sys.stderr.isatty():
         await _note_down_nodes(control)
     if not printed and sys.stderr.isatty():
-        click.echo(f"no output from {', '.join(names)}; {_BUFFERING_HINT}", err=True)
+        hint = " in this period" if flags["since"] or flags["until"] else f"; {_BUFFERING_HINT}"
+        click.echo(f"no output from {', '.join(names)}{hint}", err=True)
     return 0
 
 
@@ -186,9 +183,9 @@ def subscription_options(flags: dict[str, Any]) -> api.LogSubscriptionOptions:
     )
     now = time.time()
     if flags["since"]:
-        options.since.CopyFrom(_parse_time(flags["since"], now, "--since"))
+        options.since.CopyFrom(parse_time(flags["since"], now, "--since"))
     if flags["until"]:
-        until = _parse_time(flags["until"], now, "--until")
+        until = parse_time(flags["until"], now, "--until")
         if until.ToNanoseconds() < options.since.ToNanoseconds():
             raise click.BadParameter(
                 f"{flags['until']!r} is earlier than --since {flags['since']!r}",
@@ -206,31 +203,6 @@ def _parse_tail(text: str) -> int:
     if not re.fullmatch(r"\d{1,18}", text):
         raise click.BadParameter(f"{text!r} is neither a number nor all", param_hint="--tail")
     return -int(text) - 1
-
-
-def _parse_time(text: str, now: float, flag: str) -> Timestamp:
-    """Parse a Unix timestamp, an RFC 3339 timestamp, or a duration before `now`."""
-    timestamp = Timestamp()
-    if re.fullmatch(r"\d{1,11}(\.\d{1,9})?", text):
-        timestamp.seconds, timestamp.nanos = int(text.partition(".")[0]), _nanos(text)
-    elif re.match(r"\d{4}-", text):
-        try:
-            moment = datetime.fromisoformat(text)
-            timestamp.FromDatetime(moment if moment.tzinfo else moment.replace(tzinfo=UTC))
-            timestamp.nanos = _nanos(text) or timestamp.nanos  # datetime only has microseconds
-        except (ValueError, OverflowError) as error:
-            raise click.BadParameter(
-                f"{text!r} is not a time such as 2026-01-31T08:00:00Z", param_hint=flag
-            ) from error
-    else:
-        age = parse_duration(text, flag).ToNanoseconds()
-        timestamp.FromNanoseconds(max(0, int(now * 1e9) - age))
-    return timestamp
-
-
-def _nanos(text: str) -> int:
-    fraction = re.search(r"\.(\d{1,9})", text)
-    return int(fraction[1].ljust(9, "0")) if fraction else 0
 
 
 async def _warn_about_down_nodes(

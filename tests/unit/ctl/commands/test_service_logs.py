@@ -1,12 +1,13 @@
 """Tests for log flags and log output."""
 
+import time
+
 import click
 import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd import api
 from swarmd.api.runtime import task_logs
-from swarmd.ctl.commands.service import logs
 from swarmd.ctl.commands.service.logs import TextPrinter, subscription_options
 
 FLAGS = {"follow": False, "tail": "all", "since": None, "until": None, "streams": ()}
@@ -29,27 +30,55 @@ def test_streams_are_selected_by_name():
     assert [api.LogStream.LOG_STREAM_STDERR] == options.streams
 
 
+@pytest.fixture
+def sydney():
+    """A time zone in which NOW is 09:13:20 on November 15, a day later than in UTC."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", "AEST-10AEDT,M10.1.0,M4.1.0/3")
+        time.tzset()
+        yield
+    time.tzset()
+
+
 @pytest.mark.parametrize(
-    ("text", "seconds"),
+    ("text", "utc"),
     [
-        ("1700000000.5", 1_700_000_000.5),
-        ("2023-11-14T22:13:20Z", NOW),
-        ("2023-11-14T23:13:20+01:00", NOW),
-        ("2023-11-14T22:13:20", NOW),
-        ("2023-11-14", 1_699_920_000.0),
-        ("1h30m", NOW - 5400),
-        ("500ms", NOW - 0.5),
+        ("1700000000.5", "11-14T22:13:20.500"),
+        ("2023-11-14T22:13:20Z", "11-14T22:13:20"),
+        ("2023-11-14T23:13:20+01:00", "11-14T22:13:20"),
+        ("2023-11-14T22:13:20", "11-14T11:13:20"),
+        ("2023-07-14 22:13", "07-14T12:13:00"),
+        ("2023-11-14", "11-13T13:00:00"),
+        ("03:00", "11-14T16:00:00"),
+        ("3:00:15", "11-14T16:00:15"),
+        ("today", "11-14T13:00:00"),
+        ("yesterday", "11-13T13:00:00"),
+        ("Yesterday 23:00", "11-14T12:00:00"),
+        ("now", "11-14T22:13:20"),
+        ("1h30m", "11-14T20:43:20"),
+        ("500ms", "11-14T22:13:19.500"),
     ],
 )
-def test_since_accepts_timestamps_and_durations(text: str, seconds: float):
-    timestamp: Timestamp = logs._parse_time(text, NOW, "--since")
-    assert seconds == pytest.approx(timestamp.ToNanoseconds() / 1e9)
+def test_since_accepts_local_times_and_durations(sydney, monkeypatch, text: str, utc: str):
+    monkeypatch.setattr(time, "time", lambda: NOW)
+    assert f"2023-{utc}Z" == subscription_options(FLAGS | {"since": text}).since.ToJsonString()
 
 
-@pytest.mark.parametrize("text", ["2023-14-14", "yesterday", "-"])
+def test_period_includes_both_readings_of_a_repeated_time(sydney):
+    options = subscription_options(FLAGS | dict.fromkeys(("since", "until"), "2023-04-02 02:30"))
+    assert 3600 == task_logs.get_until(options).seconds - options.since.seconds
+
+
+def test_since_later_today_is_rejected(sydney, monkeypatch):
+    monkeypatch.setattr(time, "time", lambda: NOW)
+    with pytest.raises(click.BadParameter, match="use 'yesterday 23:00'"):
+        subscription_options(FLAGS | {"since": "23:00"})
+
+
+@pytest.mark.parametrize("text", ["2023-14-14", "25:00", "3:00 pm", "yesterday noon", "-"])
 def test_invalid_since_is_rejected(text: str):
     with pytest.raises(click.BadParameter, match="is not a"):
-        logs._parse_time(text, NOW, "--since")
+        subscription_options(FLAGS | {"since": text})
 
 
 @pytest.mark.parametrize("text", ["1700000000.123456789", "2023-11-14T22:13:20.123456789Z"])
