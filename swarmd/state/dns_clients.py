@@ -2,7 +2,8 @@
 
 The agent registers each task while preparing it, and the DNS server looks it up. Service discovery
 cannot be used for this: a task may send queries before the node receives an update. The record is
-stored in the task's directory and deleted with it. Each address is a symlink to the record:
+stored in the task's directory and deleted with it. Each address is a symlink to the record, which
+`remove_stale_links` deletes afterward:
 
     worker/names/10.20.0.7      a container, by the source address of its queries
     worker/names/127.83.4.9     a host process, by its dedicated loopback name server address
@@ -26,6 +27,7 @@ DOCKER_RESOLVER: Final = "127.0.0.11"
 """The name server address that Docker gives to containers."""
 _ADDRESS_COUNT: Final = 1 << 16
 _RECORD_FILE: Final = "asks.json"
+_LOCK: Final = threading.Lock()  # An address can pass from one executor's task to another's.
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +51,6 @@ class DnsClients:
         self._dirs = TaskDirs(state_dir)
         roots = dict.fromkeys((self._dirs.volatile, state_dir))
         self._directories = [root.dns_clients for root in roots]
-        self._lock = threading.Lock()
         self._saved: dict[str, str] = {}  # A task of an older release has only a copy on disk.
         for directory in self._directories[1:]:
             with contextlib.suppress(OSError):
@@ -58,13 +59,13 @@ class DnsClients:
 
     def register(self, task_dir: Path, client: DnsClient, addresses: Sequence[str]) -> None:
         """Register a task's addresses, replacing any previous owner. May raise OSError."""
-        with self._lock:
+        with _LOCK:
             self._register(task_dir.name, client, addresses)
 
     def register_process(self, task_dir: Path, client: DnsClient) -> str:
         """Register a host process and return its stable name server address. May raise OSError."""
         first, target = zlib.crc32(task_dir.name.encode()), _target(task_dir.name)
-        with self._lock:
+        with _LOCK:
             for step in range(_ADDRESS_COUNT):
                 high, low = divmod((first + step) % _ADDRESS_COUNT, 256)
                 address = f"127.83.{high}.{low}"
@@ -115,6 +116,21 @@ class DnsClients:
                 temporary.replace(root.dns_clients / address)
 
         self._dirs.write_both(write)
+
+
+def remove_stale_links(dirs: TaskDirs) -> None:
+    """Delete the addresses of tasks that no longer exist. Blocks."""
+
+    def sweep(root: StateDir) -> None:
+        # The copies on disk have their own thread, and a stalled disk must not hold the lock.
+        lock = _LOCK if root == dirs.volatile else contextlib.nullcontext()
+        for link in root.dns_clients.iterdir():
+            with lock:
+                if not link.exists():
+                    link.unlink(missing_ok=True)
+
+    with contextlib.suppress(OSError):  # The next call tries again.
+        dirs.write_both(sweep)
 
 
 def _target(task_id: str) -> str:

@@ -23,6 +23,7 @@ from swarmd.clock import Clock
 from swarmd.concurrency import Changes, wait_event
 from swarmd.csi.driver import Drivers
 from swarmd.logs import fields, get_logger
+from swarmd.state.dns_clients import remove_stale_links
 from swarmd.state.task_dirs import TaskDirs
 from swarmd.state.task_file import Record
 from workers.agent.artifacts.cache import ArtifactCache
@@ -104,6 +105,7 @@ class TaskSet:
         self._reassigned: dict[str, api.Task] = {}  # assigned again during their removal
         self._by_slot: defaultdict[tuple[str, int], list[TaskManager]] = defaultdict(list)
         self._task_added = Changes()
+        self._files_removed = Changes()
         self._group = asyncio.TaskGroup()
         self._config_cache = config_cache
         self._changed = Changes()
@@ -139,6 +141,7 @@ class TaskSet:
                 self._group.create_task(self._config_cache.run())
             self._adopt(self._db.records)
             self._group.create_task(self._remove_orphans())
+            self._group.create_task(self._remove_dns_links())
             self._group.create_task(self.leases.keep_guard_running(self._expire_lease))
             for holder in self._engines.socket_holders:
                 self._group.create_task(self._close_sockets(holder))
@@ -284,6 +287,15 @@ class TaskSet:
         self._engines.adopt(sorted(known))
         for task_id in with_files - known:
             self._dirs.remove(task_id)
+            self._files_removed.notify()
+
+    async def _remove_dns_links(self) -> None:
+        """Delete stale links at startup, and once for each batch of removed tasks."""
+        while True:
+            removed = self._files_removed.next
+            await asyncio.to_thread(remove_stale_links, self._dirs)
+            await removed.wait()
+            await self._clock.sleep(_RECHECK_SECONDS)
 
     async def _close_sockets(self, holder: HoldsSockets) -> None:
         """Close the sockets of services that have left this node, which only a manager knows."""
@@ -362,6 +374,7 @@ class TaskSet:
         await manager.run()
         task_id = manager.task.id
         self._dirs.remove_volatile(task_id)
+        self._files_removed.notify()
         del self._removing[task_id]
         slot = manager.task.service_id, manager.task.slot
         self._by_slot[slot].remove(manager)

@@ -74,6 +74,7 @@ class _Credentials(CredentialStore):
         return self._files[task_id][target]
 
     def discard(self, task_id: str) -> None:
+        self._written.discard(task_id)
         self._files.pop(task_id, None)
 
     def task_ids(self) -> set[str]:

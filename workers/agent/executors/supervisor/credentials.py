@@ -192,6 +192,7 @@ class CredentialStore:
         """Remove a task's files, if there are any."""
         with self._lock:
             self._reserved.discard(task_id)
+            self._written.discard(task_id)
             for base in self._memory.existing():
                 remove_tree(base / task_id)
             if not self._reserved:

@@ -120,6 +120,12 @@ def test_sweep_keeps_rewritten_files(store):
     assert {"earlier"} == later.task_ids()
 
 
+def test_discarded_task_is_forgotten(store):
+    store.write("finished-task", [FILE], ACCOUNT)
+    store.discard("finished-task")
+    assert "finished-task" not in repr(vars(store))
+
+
 def test_fallback_directory_is_used_if_the_name_is_taken(store, tmpfs, tmp_path_factory):
     foreign = tmp_path_factory.mktemp("theirs")
     (store.directory("t").parent).rmdir()
