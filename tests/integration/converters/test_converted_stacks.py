@@ -103,3 +103,22 @@ def test_worker_keeps_restarting_after_an_earlier_program_failed(node):
     runs.touch()
     deploy(node, "supervisor", {"supervisord.conf": config})
     wait(lambda: runs.read_text().split()[:3] == ["8000"] * 3, "three runs")
+
+
+def test_broken_programs_do_not_keep_later_ones_down(node):
+    commands = ("/no/exporter", "/no/mailer", "sleep 1d", "/no/cleaner", "sleep 1d", "sleep 1d")
+    config = "".join(
+        f"[program:p{number}]\ncommand={command}\npriority={number}\nstartsecs=0\n"
+        for number, command in enumerate(commands)
+    )
+    workspace = Workspace(node.root)
+    workspace.write({"order.conf": config})
+    text = workspace.convert("supervisor", "--no-pin", node.root / "order.conf").text
+    workspace.write({"order.yml": text})
+
+    result = node.ctl("stack", "deploy", "-c", str(node.root / "order.yml"), "order")
+
+    assert (result.returncode, "/no/exporter" in result.stderr) == (1, True)
+    assert "had not started" not in result.stdout + result.stderr
+    listing = node.ctl("stack", "services", "--format={{.Name}}={{.Replicas}}", "order").stdout
+    assert {"order_p2=1/1", "order_p4=1/1", "order_p5=1/1"} <= set(listing.split())

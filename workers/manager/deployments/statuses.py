@@ -37,6 +37,13 @@ class Status:
         """Whether a task reports an error that can hold up the service."""
         return not all(map(TaskCondition.LOOPBACK_ONLY.is_text, self.progress.reasons))
 
+    @property
+    def has_failed_task(self) -> bool:
+        """Whether a node has tried to run the service, without success."""
+        task = self.progress.failed_task
+        awaits_restart = not self.progress.states.keys().isdisjoint(("FAILED", "REJECTED"))
+        return awaits_restart or (task is not None and tasks.is_terminal(task))
+
 
 @dataclass(frozen=True)
 class Outage:

@@ -5,7 +5,7 @@ because agents may not have reported their latest failures to it yet.
 """
 
 import math
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -95,7 +95,7 @@ def find_detached_block(tx: ReadTx, deployment: Deployment, now: float) -> Fail 
         if (status := get_status(tx, deployment, member)) is not None
         and status.progress.verdict is Verdict.WAITING
     }
-    if not waiting or not _are_stuck(waiting, ()):
+    if not waiting or not _are_stuck(tx, waiting, {}):
         return None
     delay = "no progress while another deployment waited"
     blocked = (status for status in waiting.values() if status.has_error)
@@ -129,7 +129,7 @@ class Tracker:
         is_late = self.deadline is not None and monotonic >= self.deadline
         if (
             failed
-            and (is_late or deployment.rollback_on_failure or _are_stuck(waiting, failed))
+            and (is_late or deployment.rollback_on_failure or _are_stuck(tx, waiting, failed))
             and (is_late or not _starts_despite(tx, pending, failed))
         ):
             return _failure([_describe_failure(tx, status) for status in failed.values()])
@@ -230,13 +230,22 @@ def _has_steps(deployment: Deployment) -> bool:
     return deployment.action in (Deployment.STOP, Deployment.START)
 
 
-def _are_stuck(waiting: dict[str, Status], failed: Iterable[str]) -> bool:
-    """Return whether each waiting service reports an error or depends on one that cannot finish."""
+def _are_stuck(tx: ReadTx, waiting: dict[str, Status], failed: dict[str, Status]) -> bool:
+    """Return whether each waiting service reports an error or is held back by a dependency.
+
+    A dependency that runs and fails holds back only the services that need it to succeed.
+    """
+    statuses = waiting | failed
     stuck = {*failed, *(name for name, status in waiting.items() if status.has_error)}
-    graph = {name: dependencies.read(status.service.spec) for name, status in waiting.items()}
+    cannot_start = {name for name in stuck if not statuses[name].has_failed_task}
+    graph = {name: dependencies.read(status.service.spec) for name, status in statuses.items()}
     for name in dependencies.in_order(graph):
-        if stuck.intersection(graph[name]):
+        service = statuses[name].service
+        if dependencies.needs_success(service.spec, stuck) or start_order.waits_for(
+            tx, service, cannot_start.intersection(graph[name])
+        ):
             stuck.add(name)
+            cannot_start.add(name)
     return stuck >= waiting.keys()
 
 

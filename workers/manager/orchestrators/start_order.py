@@ -85,6 +85,16 @@ def needs_success(tx: ReadTx, service: api.Service, names: Collection[str]) -> b
     return dependencies.needs_success(service.spec, needed)
 
 
+def waits_for(tx: ReadTx, service: api.Service, names: Collection[str]) -> bool:
+    """Return whether one of the named dependencies delays the service's start or its update."""
+    return any(
+        name in unmet_dependencies(tx, service)
+        or (_is_updating(tx, service) and _is_updating(tx, other))
+        for name in names
+        if (other := _find_service(tx, name)) is not None
+    )
+
+
 def _unmet_for(tx: ReadTx, service: api.Service, task: api.Task) -> list[str]:
     """Return the unmet dependencies of the task's release."""
     if not (unmet := _unmet(tx, service)):
