@@ -9,6 +9,7 @@ import pytest
 
 from tests.packages.cloud import Cloud
 from tests.packages.images import create_image
+from tests.support import ruby
 from tests.support.doc_page import DocPage
 from tests.support.paths import ROOT
 
@@ -16,7 +17,7 @@ pytestmark = pytest.mark.timeout(1800)
 GUIDE = DocPage("migration/from-supervisord.md")
 PACKAGES = (
     "supervisor cron gunicorn celery python3-rq redis-server default-jre-headless php-fpm"
-    " libfcgi-bin python3-flask"
+    " libfcgi-bin python3-flask puma ruby-sidekiq"
 )
 FILES = {
     "etc/supervisor/conf.d/shop.conf": """
@@ -139,6 +140,23 @@ def test_systemd_units_are_converted(server):
     assert_programs_work(server, "one")
 
 
+def assert_ruby_works(server):
+    server.wait("curl -sm10 --unix-socket /srv/ruby/shared/puma.sock http://web | grep served", 120)
+    server.wait("rm /srv/ruby/done", 120)
+
+
+def test_puma_and_sidekiq_are_converted(server):
+    (convert,) = GUIDE.blocks("Convert systemd units")
+    units = "puma.socket puma.service sidekiq.service"
+    server.check("install -d -o www-data /srv/ruby")
+    for name, text in ruby.files("/srv/ruby", "redis://localhost/2").items():
+        (server.tree / "srv/ruby" / name).write_text(text)
+    server.check(f"cd /srv/ruby; mv {units} /etc/systemd/system; systemctl start {units}")
+    assert_ruby_works(server)
+    server.check(convert.replace("units", "ruby").replace("web.service backup.timer", units))
+    assert_ruby_works(server)
+
+
 def test_crontab_is_converted(server):
     (convert,) = GUIDE.blocks("Convert a crontab")
     server.check("echo '@reboot echo ran >>/srv/cron.log' | crontab -")
@@ -180,6 +198,7 @@ def test_programs_survive_a_reboot_with_a_new_name_and_address(cloud, server):
     cloud.power_off(server)
     cloud.power_on(server)
     assert_programs_work(server, "two")
+    assert_ruby_works(server)
     assert server.check("hostname; hostname -I").split() == ["web01", "10.0.0.7"]
     assert server.check("cat /srv/oneshot.log /srv/cron.log").split() == ["0", "0", "ran", "ran"]
     server.check("swarmctl stack deploy -c /etc/supervisor/shop.yml shop; swarmd status")

@@ -48,6 +48,7 @@ from tests.support import builders, cgroups, fork_client, node_registry
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
 from tests.support.settling import find_unsettled
+from workers.agent.executors.supervisor.plugin import notify
 
 READY_SECONDS = 60.0  # startup takes about a second, but much longer under load
 _CALL_SECONDS = 20.0
@@ -130,6 +131,8 @@ class RealNode:
             self._cgroup = None
         for directory in (self.state_dir, self.state_dir / "supervisor"):
             StateDir(directory).remove_volatile()
+        for instance in self._instances:
+            notify.remove_sockets(instance)
         shutil.rmtree(self.root, ignore_errors=True)
 
     # Commands.

@@ -19,7 +19,7 @@ State = api.TaskState
 PROGRAM = "trap 'touch signalled' TERM; touch up; until rm exit; do sleep 0.2; done 2>/dev/null"
 TRIGGER = (
     f'{sys.executable} -S -c "import os, _socket as s; s.socket(s.AF_UNIX, s.SOCK_DGRAM).sendto('
-    "b'WATCHDOG=trigger', chr(0) + os.environ['NOTIFY_SOCKET'][1:])\""
+    "b'WATCHDOG=trigger', os.environ['NOTIFY_SOCKET'])\""
 )
 AFTER_UP = "until test -e go; do sleep 0.2; done"
 OUTCOMES = {

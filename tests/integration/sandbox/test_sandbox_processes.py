@@ -85,12 +85,28 @@ def test_forking_daemon_keeps_its_sandbox(create):
     assert "" == service.output()
 
 
-def test_readiness_notification_works(create):
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "--sandbox",
+        "--sandbox --user=root",
+        "--user=nobody --read-only --private-tmp",
+        "--user=nobody --hidden-path=/run",
+        "--mount=type=tmpfs,target=/run",
+    ],
+)
+def test_readiness_notification_works(create, flags):
     program = (
         "import os, socket, time; socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)"
-        ".sendto(b'READY=1', os.environ['NOTIFY_SOCKET'].replace('@', chr(0))); time.sleep(1000)"
+        ".sendto(b'READY=1', os.environ['NOTIFY_SOCKET']); time.sleep(1000)"
     )
-    assert create("--sandbox", "--notify", command=["/usr/bin/python3", "-c", program]).pid
+    service = create(*flags.split(), "--notify", command=["/usr/bin/python3", "-c", program])
+    process = psutil.Process(service.pid)
+    path = Path(process.environ()["NOTIFY_SOCKET"])
+    assert path.is_socket()
+    process.kill()
+    service.final_status()
+    assert not path.exists()
 
 
 def test_health_check_and_exec_stay_confined_after_adoption(node, create, area):

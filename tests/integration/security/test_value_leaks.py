@@ -16,7 +16,7 @@ VALUE = f"{MARKER}Zq"
 PIN = "@sha256:" + "0" * 64
 NOTIFY = """
 import os, socket
-address = os.environ["NOTIFY_SOCKET"].replace("@", "\\0")
+address = os.environ["NOTIFY_SOCKET"]
 status = f"STATUS=<!channel> private {os.environ['PW']}"
 socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM).sendto(status.encode(), address)
 """

@@ -155,3 +155,5 @@ def test_links_of_a_user_are_not_followed(site):
     assert [] == list(private.iterdir())
     serve(site, f"--socket {home}/run/web.sock")
     assert "1 0" == ask(home / "run/web.sock")
+    with connect(home / "run/web.sock") as client:
+        assert f"{home}/run/web.sock" == client.getpeername()

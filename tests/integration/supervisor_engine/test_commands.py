@@ -32,7 +32,7 @@ echo ready; while :; do sleep 0.02; done
 """
 ANNOUNCE = """python3 -Sc "
 import os, socket
-address = chr(0) + os.environ['NOTIFY_SOCKET'][1:]
+address = os.environ['NOTIFY_SOCKET']
 socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM).sendto(b'MAINPID=$pid\\nREADY=1', address)"
 """
 # After the stop signal, the worker finishes its job as soon as the file exists.

@@ -246,7 +246,7 @@ async def test_other_users_cannot_report_readiness(engine: HostEngine, tmp_path:
     script = "echo $NOTIFY_SOCKET; until [ -e go ]; do sleep 0.1; done"
     controller = await engine.prepare_task("sh", "-c", script, dir=str(tmp_path), labels=NOTIFY)
     starting = asyncio.create_task(controller.start())
-    address = (await first_line(controller)).strip().replace(b"@", b"\0")
+    address = (await first_line(controller)).strip()
     send = (
         f"import os, socket; os.setuid({NOBODY});"
         f"socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM).sendto(b'READY=1', {address!r})"

@@ -9,7 +9,8 @@ from swarmd.system import trusted_paths
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import accessing
 from workers.agent.executors.supervisor import account
-from workers.agent.executors.supervisor.messages import PathRule, ProgramSettings, RuleKind
+from workers.agent.executors.supervisor.messages import ProgramSettings
+from workers.agent.executors.supervisor.plugin.mount_plan import socket_rule
 
 
 def add_sockets(
@@ -23,7 +24,7 @@ def add_sockets(
     )
     if not (paths := [item.path for item in options.socket if isinstance(item, UnixAddress)]):
         return settings
-    rules = [_visible(_resolve(path)) for path in paths]
+    rules = [socket_rule(_resolve(path)) for path in paths]  # for health commands
     is_hidden = options.sandbox or options.private_tmp
     return replace(
         settings,
@@ -39,11 +40,6 @@ def _resolve(path: str) -> str:
             return trusted_paths.resolve(path)
     except OSError as error:
         raise RejectedError(f"socket {path}: {error.strerror}; choose another path") from error
-
-
-def _visible(path: str) -> PathRule:
-    """Return the rule that lets a health command connect."""
-    return PathRule(RuleKind.HOST, path, path, read_only=True, optional=True)
 
 
 @accessing("the user database")

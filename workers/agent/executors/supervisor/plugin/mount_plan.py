@@ -38,6 +38,11 @@ def host_path(rules: Iterable[PathRule], path: str) -> str:
     return _rebase(path, bind.target, bind.source) if bind else path
 
 
+def socket_rule(path: str) -> PathRule:
+    """Return the rule that lets a task's processes connect to a socket of the host."""
+    return PathRule(RuleKind.HOST, path, path, read_only=True, optional=True)
+
+
 def plan(rules: Sequence[PathRule], resolve: Resolve) -> list[PathRule]:
     """Return rules with canonical paths, parents first and links last. Raise MountError."""
     binds = [rule for rule in rules if rule.kind == _BIND]

@@ -4,10 +4,8 @@ supervisord holds it open while the task runs. The kernel then deletes it with i
 rules, so nothing is left behind, even if supervisord is killed.
 """
 
-import contextlib
 import os
 import subprocess
-from collections.abc import Iterator
 from typing import Final
 
 from swarmd.system import namespaces
@@ -23,13 +21,6 @@ class NetworkNamespace:
             namespaces.create(namespaces.NETWORK)
             self._descriptor = os.open(namespaces.OWN_NETWORK, os.O_RDONLY)
         self.path = f"/proc/{os.getpid()}/fd/{self._descriptor}"
-
-    @contextlib.contextmanager
-    def entered(self) -> Iterator[None]:
-        """Move this thread into the namespace for the block."""
-        with namespaces.restoring_network():
-            namespaces.enter_path(self.path, namespaces.NETWORK)
-            yield
 
     def close(self) -> None:
         os.close(self._descriptor)

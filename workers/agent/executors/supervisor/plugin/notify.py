@@ -3,31 +3,57 @@
 Runs inside supervisord, so readiness and the watchdog do not depend on the agent.
 """
 
+import contextlib
 import math
 import re
+import secrets
 import socket
 import struct
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import Final
 
+from swarmd.system.memory_directory import lasting_parents
 from workers.agent.executors.supervisor.messages import ProgramSettings
 
 _CREDENTIALS: Final = struct.Struct("iII")  # struct ucred: PID, UID, GID
 _MAX_MESSAGE_BYTES: Final = 4096
 _MAX_MESSAGES_PER_READ: Final = 64
 _MAX_STATUS_BYTES: Final = 200
+_MODE: Final = 0o666  # A program may change its user after it has started.
+_FALLBACK_DIRECTORY: Final = Path("/tmp")  # noqa: S108 - the name is random, and bind is exclusive
+
+
+def remove_sockets(instance: str) -> None:
+    """Delete the files that a killed supervisord has left."""
+    for directory in (*lasting_parents(), _FALLBACK_DIRECTORY):
+        for path in directory.glob(f"swarmd-notify-{instance}-*"):
+            with contextlib.suppress(OSError):
+                path.unlink()
+
+
+def _bind(receiver: socket.socket, instance: str) -> None:
+    """Bind in the first directory that has room, or raise OSError."""
+    name = f"swarmd-notify-{instance}-{secrets.token_hex(8)}"
+    for directory in lasting_parents():
+        with contextlib.suppress(OSError):
+            receiver.bind(str(directory / name))
+            return
+    receiver.bind(str(_FALLBACK_DIRECTORY / name))
 
 
 class NotifySocket:
-    """A supervisord dispatcher for an abstract datagram socket.
+    """A supervisord dispatcher for a datagram socket.
 
+    It has a path, as under systemd, because Puma and Sidekiq do not support abstract addresses.
     Any local process can send to it, so `accepts` checks each sender's PID and UID.
     """
 
     def __init__(
         self,
         settings: ProgramSettings,
+        instance: str,
         accepts: Callable[[int, int], bool],
         on_main_pid: Callable[[int], None],
     ) -> None:
@@ -36,8 +62,9 @@ class NotifySocket:
         self._deadline = time.monotonic() + (settings.notify_timeout or math.inf)
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
-        self._socket.bind("")  # The kernel picks an unused name.
-        self.address: str = "@" + self._socket.getsockname()[1:].decode()
+        _bind(self._socket, instance)
+        self.path: str = self._socket.getsockname()
+        Path(self.path).chmod(_MODE)
         self.is_ready = not settings.notify
         self.status = ""
         self._has_watchdog = bool(settings.watchdog)
@@ -92,6 +119,8 @@ class NotifySocket:
 
     def close(self) -> None:
         self._socket.close()
+        with contextlib.suppress(OSError):
+            Path(self.path).unlink()
 
     def _apply(self, message: bytes) -> None:
         for line in message.rstrip(b"\0").split(b"\n"):

@@ -7,9 +7,11 @@ second, hidden name, because a socket cannot be bound twice and some programs de
 import contextlib
 import errno
 import os
+import secrets
 import socket
 import stat
 from collections.abc import Iterator
+from pathlib import Path
 
 from swarmd.system import trusted_paths
 
@@ -23,9 +25,7 @@ class SocketFile:
             _remove_stale(directory, name)
             _remove_stale(directory, spare)
             os.fchmod(listener.fileno(), 0)  # The file inherits this mode.
-            # Some programs compare the bound name with their configuration, so prefer the real one.
-            is_safe = os.geteuid() or trusted_paths.is_protected(path.rpartition("/")[0] or "/")
-            listener.bind(path if is_safe else f"/proc/self/fd/{directory}/{name}")
+            _bind(listener, path, directory, name)
             self._file = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=directory)
             info = os.fstat(self._file)
             if (info.st_mode, info.st_uid) != (stat.S_IFSOCK, os.geteuid()):
@@ -70,6 +70,53 @@ class SocketFile:
         except FileNotFoundError:
             return False
         return os.path.samestat(entry, os.fstat(self._file))
+
+
+def _bind(listener: socket.socket, path: str, directory: int, name: str) -> None:
+    """Create the file in `directory`. Programs such as Puma need `getsockname` to return `path`."""
+    if os.geteuid() or trusted_paths.is_protected(str(Path(path).parent)):
+        listener.bind(path)
+        return
+    # bind follows links, and another user could add one to the path at any time.
+    with contextlib.suppress(OSError), _private_directory(directory) as root:
+        if (pid := os.fork()) == 0:
+            try:
+                _bind_in_chroot(listener, path, root, directory, name)
+            finally:
+                os._exit(0)
+        os.waitpid(pid, 0)
+    if not listener.getsockname():  # The disk is full, or chroot is not permitted.
+        listener.bind(f"/proc/self/fd/{directory}/{name}")
+
+
+def _bind_in_chroot(
+    listener: socket.socket, path: str, root: int, directory: int, name: str
+) -> None:
+    """Bind to a copy of the path below `root`, and move the file to its real directory."""
+    os.fchdir(root)
+    os.chroot(".")
+    with contextlib.ExitStack() as undo:
+        for parent in reversed(Path(path).parents[:-1]):
+            parent.mkdir()
+            undo.callback(parent.rmdir)
+        listener.bind(path)
+        undo.callback(os.unlink, path)
+        os.link(path, name, dst_dir_fd=directory)
+
+
+@contextlib.contextmanager
+def _private_directory(parent: int) -> Iterator[int]:
+    """Create a temporary directory that only root can change, and yield its descriptor."""
+    name = f".swarmd-{secrets.token_hex(8)}"
+    with contextlib.ExitStack() as undo:
+        os.mkdir(name, stat.S_IRWXU, dir_fd=parent)
+        undo.callback(os.rmdir, name, dir_fd=parent)
+        directory = os.open(name, os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
+        undo.callback(os.close, directory)
+        info = os.fstat(directory)
+        if info.st_uid or info.st_mode & (stat.S_IRWXG | stat.S_IRWXO):
+            raise OSError(errno.EAGAIN, "the directory was replaced while it was being created")
+        yield directory
 
 
 def _remove_stale(directory: int, name: str) -> None:

@@ -41,6 +41,7 @@ from workers.agent.executors.supervisor.plugin.child import (
 from workers.agent.executors.supervisor.plugin.listeners import Listeners
 from workers.agent.executors.supervisor.plugin.log_forwarder import LogForwarder
 from workers.agent.executors.supervisor.plugin.manual_restarts import PendingRestart
+from workers.agent.executors.supervisor.plugin.mount_plan import socket_rule
 from workers.agent.executors.supervisor.plugin.network_namespace import NetworkNamespace
 from workers.agent.executors.supervisor.plugin.notify import NotifySocket
 from workers.agent.executors.supervisor.plugin.output import TaskOutput
@@ -174,11 +175,9 @@ class TaskConfig(ProcessConfig):  # type: ignore[misc]
                 result: ExecDispatcher(process, result),
             }
             if self.settings.notify or self.settings.watchdog:
-                # An abstract socket is visible only in the network namespace that it belongs to.
-                with process.network.entered() if process.network else contextlib.nullcontext():
-                    process.notify = NotifySocket(
-                        self.settings, process.is_own_sender, process.announce_main
-                    )
+                process.notify = NotifySocket(
+                    self.settings, self.owner.instance, process.is_own_sender, process.announce_main
+                )
                 dispatchers[process.notify.fileno()] = process.notify
             if self.settings.stop_command:
                 process.stop_command = StopCommand(process.on_stop_command_exit)
@@ -375,14 +374,18 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
 
     def _build_child(self) -> Child:
         variables = {TASK_VARIABLE: self.settings.id, INSTANCE_VARIABLE: self.config.owner.instance}
+        settings = self.settings
         if self.notify:
-            variables["NOTIFY_SOCKET"] = self.notify.address
+            variables["NOTIFY_SOCKET"] = self.notify.path
+            if settings.path_rules or settings.mounts:  # They may hide its directory.
+                rules = [*settings.path_rules, socket_rule(self.notify.path)]
+                settings = replace(settings, path_rules=rules)
         if self.settings.watchdog:
             variables["WATCHDOG_USEC"] = str(round(self.settings.watchdog * 1e6))
         cgroup_files = self.cgroup.join_files() if self.cgroup else []
         network = self.network.path if self.network else ""
         return Child(
-            self.settings,
+            settings,
             variables,
             cgroup_files,
             self.parent,

@@ -28,7 +28,7 @@ from workers.agent.executors.supervisor.messages import (
     HostInfo,
     ProgramSettings,
 )
-from workers.agent.executors.supervisor.plugin import manual_restarts
+from workers.agent.executors.supervisor.plugin import manual_restarts, notify
 from workers.agent.executors.supervisor.plugin.descendants import Descendants
 from workers.agent.executors.supervisor.plugin.groups import TaskGroups
 from workers.agent.executors.supervisor.plugin.listeners import Listeners
@@ -338,6 +338,7 @@ class Tasks:
     def _sweep(self) -> None:
         if not sweep(self.instance, self.tree):
             self._log.warn("a process left by an earlier run cannot be killed")
+        notify.remove_sockets(self.instance)
 
     def _close(self) -> None:
         """Release everything. A reload creates a new instance in the same process."""
