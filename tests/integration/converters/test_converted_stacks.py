@@ -2,12 +2,15 @@
 
 import os
 import pwd
+import subprocess
+import sys
 from collections.abc import Iterator
 
 import pytest
 
 from tests.support.cluster import RealNode, wait
 from tests.support.conversion import Workspace
+from tests.support.sandbox import visible_directory
 
 pytestmark = [
     pytest.mark.timeout(180),
@@ -122,3 +125,32 @@ def test_broken_programs_do_not_keep_later_ones_down(node):
     assert "had not started" not in result.stdout + result.stderr
     listing = node.ctl("stack", "services", "--format={{.Name}}={{.Replicas}}", "order").stdout
     assert {"order_p2=1/1", "order_p4=1/1", "order_p5=1/1"} <= set(listing.split())
+
+
+def test_log_of_roots_supervisord_continues_below_a_release_link(node):
+    with visible_directory() as app:
+        layout = "mkdir -p releases/1 shared/log; ln -s releases/1 current"
+        script = f"{layout}; ln -s {app}/shared/log current; chown -hR daemon: ."
+        subprocess.run(["sh", "-ec", script], cwd=app, check=True)
+        log = app / "current/log/queue.log"
+        config = f"""
+            [supervisord]
+            [program:queue]
+            command=sh -c 'id -un; exec sleep 1d'
+            user=daemon
+            stdout_logfile={log}
+            stderr_logfile=NONE
+            """
+        Workspace(app).write({"old.conf": config})
+        supervisord = [sys.executable, "-m", "supervisor.supervisord", "-nc", "old.conf"]
+        with subprocess.Popen(supervisord, cwd=app) as old:
+            try:
+                wait(lambda: log.exists() and log.read_text(), "the old program's output")
+            finally:
+                old.terminate()
+
+        deploy(node, "supervisor", {"supervisord.conf": config})
+
+        wait(lambda: log.read_text() == "daemon\n" * 2, "the converted program's output")
+        assert log.owner() == "root"
+        assert node.ctl("service", "stop", "supervisor_queue").returncode == 0

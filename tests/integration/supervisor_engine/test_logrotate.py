@@ -123,7 +123,7 @@ def test_rotation_between_the_check_and_the_write(
 ):
     log, original = tmp_path / "web.log", os.write
     if writer == "driver":
-        file, arguments = LogFile(str(log), pytest.fail), (0, 0)
+        file, arguments = LogFile(str(log), None, pytest.fail), (0, 0)
     else:
         file, arguments = RotatingLog(str(log), 0, 0, pytest.fail), (0.0,)
 

@@ -1,4 +1,4 @@
-"""Open a log file at a path from a spec, without following a link that another user controls.
+"""Open a log file at a path from a spec. Root follows no link that another user controls.
 
 The module runs inside supervisord, usually as root, and must use only the standard library.
 """
@@ -7,16 +7,63 @@ import contextlib
 import errno
 import os
 import stat
-from typing import Final
+from typing import Final, NamedTuple
 
 from swarmd.system import trusted_paths
+from swarmd.system.file_access import User, as_user
 from workers.agent.executors.supervisor import external_rotation
+from workers.agent.executors.supervisor.messages import ProgramSettings
 
 _FILE_MODE: Final = 0o644
 # O_NONBLOCK keeps a FIFO from blocking the open.
 _APPEND: Final = (
     os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY
 )
+
+
+class Location(NamedTuple):
+    directory: int  # an O_PATH descriptor
+    name: str
+    is_behind_user_link: bool = False
+
+
+def link_user(settings: ProgramSettings) -> User | None:
+    """Return the user who may follow untrusted links for a task, if any.
+
+    A sandboxed task has fewer rights than its user, and could direct its output out of the sandbox.
+    """
+    if settings.uid == 0 or settings.sandbox:
+        return None
+    return User(settings.uid, settings.gid, tuple(settings.groups))
+
+
+def locate(path: str, user: User | None, *, create: bool = True) -> Location:
+    """Open a log file's directory, or raise OSError.
+
+    Behind an untrusted link, such as a release's `current`, the user must reach and own it. That
+    user could replace any file there, and so gains nothing if root writes to one. Without `create`,
+    only directories behind such a link are created.
+    """
+    try:
+        return Location(*trusted_paths.open_parent(path, create=create))
+    except trusted_paths.UnsafePathError as error:
+        fix = "specify the real path, or run the task as the directory's owner, without a sandbox"
+        refusal = OSError(error.errno, f"{error.strerror}; {fix}")
+        if user is None:
+            raise refusal from error
+    parent, name = os.path.split(path)
+    try:
+        with as_user(user):
+            # The kernel would also follow this process's links in /proc, which the user cannot.
+            real_path = f"{os.path.realpath(parent)}/{name}"
+            directory, name = trusted_paths.open_parent(real_path, create=True)
+    except OSError as error:
+        reason = f"{error.strerror} (resolved as user {user.uid}); specify the real path"
+        raise OSError(error.errno, reason) from error
+    if os.fstat(directory).st_uid != user.uid:
+        os.close(directory)
+        raise refusal
+    return Location(directory, name, is_behind_user_link=True)
 
 
 def open_file(directory: int, name: str) -> int:

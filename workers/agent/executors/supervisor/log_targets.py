@@ -4,17 +4,17 @@ import contextlib
 import errno
 import os
 import socket
-from collections.abc import Iterable
+from dataclasses import replace
 from typing import Final
 
 from swarmd import api
 from swarmd.api.runtime import host_tasks, log_drivers
 from swarmd.errors import InvalidArgumentError
-from swarmd.system import trusted_paths
+from swarmd.system.file_access import User
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import HungPathError, TaskCalls, accessing
 from workers.agent.executors.supervisor import log_paths, program
-from workers.agent.executors.supervisor.messages import LogTarget
+from workers.agent.executors.supervisor.messages import LogTarget, ProgramSettings
 
 _DISK_ERRORS: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO})
 _CHECK_SECONDS: Final = 1.0
@@ -44,18 +44,23 @@ def _files(driver: api.Driver, task: api.Task, node: api.Node) -> list[LogTarget
     return targets
 
 
-async def check_files(targets: Iterable[LogTarget], calls: TaskCalls) -> None:
-    """Raise RejectedError if a file cannot be written."""
+async def check_files(settings: ProgramSettings, calls: TaskCalls) -> ProgramSettings:
+    """Return the settings with `log_links`, or raise RejectedError if a file cannot be written."""
+    user, targets = log_paths.link_user(settings), settings.log_targets
     with contextlib.suppress(HungPathError):  # A stalled disk must not stop the task.
         for path in sorted(
             {target.address for target in targets if target.protocol == log_drivers.FILE}
         ):
-            await calls.run(_check_writable, path, seconds=_CHECK_SECONDS)
+            if await calls.run(_check_writable, path, user, seconds=_CHECK_SECONDS):
+                settings = replace(settings, log_links=True)
+    return settings
 
 
-def _check_writable(path: str) -> None:
+def _check_writable(path: str, user: User | None) -> bool:
+    """Return whether the file is behind a user's link, or raise RejectedError."""
+    is_behind_link = False
     try:
-        directory, name = trusted_paths.open_parent(path, create=True)
+        directory, name, is_behind_link = log_paths.locate(path, user)
         try:
             os.close(log_paths.open_file(directory, name))
         finally:
@@ -63,6 +68,7 @@ def _check_writable(path: str) -> None:
     except OSError as error:
         if error.errno not in _DISK_ERRORS:  # Nor must a failing one.
             raise RejectedError(f"log_driver: cannot write to {path}: {error.strerror}") from error
+    return is_behind_link
 
 
 def _sockets(driver: api.Driver, task: api.Task, node: api.Node) -> list[LogTarget]:

@@ -120,6 +120,7 @@ class ProgramSettings:
     limits: Limits = field(default_factory=Limits)
     umask: int = 0o022
     log_targets: list[LogTarget] = field(default_factory=list)
+    log_links: bool = False  # a target is behind a user's link, which older plugins cannot open
     exit_codes: list[int] = field(default_factory=lambda: [0])  # for event listeners
     nice: int | None = None
     capability_add: int = 0  # bit mask of ambient capabilities
@@ -244,7 +245,7 @@ _ADDED_SETTINGS: Final = frozenset(  # Settings introduced after 0.1.0.
         *("stop_as_group", "umask", "nice", "capability_add", "capability_drop", "notify"),
         *("notify_timeout", "runtime_directories", "runtime_directory_mode", "wait_for_children"),
         *("log_targets", "path_rules", "sandbox", "stop_command", "watchdog"),
-        "network_setup",
+        *("network_setup", "log_links"),
     }
 )
 FIRST_PLUGIN: Final = PluginInfo(  # This version has no `getPlugin` method.

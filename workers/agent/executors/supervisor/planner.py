@@ -128,8 +128,7 @@ class Planner:
     async def plan(self) -> Plan:
         """Plan a new program and create its directories, or raise RejectedError."""
         plan = await self._calls.run(self._prepare_files, await self._host())
-        await check_files(plan.settings.log_targets, self._calls)
-        return plan
+        return replace(plan, settings=await check_files(plan.settings, self._calls))
 
     def starting(self) -> AbstractAsyncContextManager[None]:
         """If the program is slow to start, report any of its paths that does not respond."""

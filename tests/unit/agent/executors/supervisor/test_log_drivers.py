@@ -4,6 +4,7 @@ import asyncio
 import os
 import re
 import socket
+import tempfile
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -20,7 +21,12 @@ from tests.support import builders
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import PathCalls, TaskCalls
 from workers.agent.executors.supervisor import external_rotation, log_targets
-from workers.agent.executors.supervisor.messages import FIRST_PLUGIN, LogTarget, ProgramSettings
+from workers.agent.executors.supervisor.messages import (
+    FIRST_PLUGIN,
+    LogTarget,
+    PluginInfo,
+    ProgramSettings,
+)
 from workers.agent.executors.supervisor.plugin import log_file, log_socket
 from workers.agent.executors.supervisor.plugin.log_forwarder import LogForwarder
 from workers.agent.executors.supervisor.plugin.log_socket import split_line
@@ -48,9 +54,12 @@ def resolve(name: str, options: dict[str, object]) -> list[LogTarget]:
     task.service_annotations.name = "web"
     task.spec.log_driver.name = name
     task.spec.log_driver.options.update({key: str(value) for key, value in options.items()})
-    targets = log_targets.resolve(task, NODE)
-    asyncio.run(log_targets.check_files(targets, TaskCalls(PathCalls(SystemClock()), task, print)))
-    return targets
+    return check(replace(SETTINGS, log_targets=log_targets.resolve(task, NODE))).log_targets
+
+
+def check(settings: ProgramSettings) -> ProgramSettings:
+    calls = TaskCalls(PathCalls(SystemClock()), builders.task(), print)
+    return asyncio.run(log_targets.check_files(settings, calls))
 
 
 class Plugin:
@@ -61,8 +70,8 @@ class Plugin:
         self.warnings: list[str] = []
         self.forwarder = LogForwarder(lambda: INLINE_QUEUE, lambda _: None, self.warnings.append)
 
-    def open(self, target: LogTarget, task_id: str = "task1"):
-        write, _ = self.forwarder.open(replace(SETTINGS, id=task_id), target)
+    def open(self, target: LogTarget, task_id: str = "task1", **changes):
+        write, _ = self.forwarder.open(replace(SETTINGS, id=task_id, **changes), target)
         return lambda data: write(data, 77)
 
     def tick(self) -> None:
@@ -79,6 +88,14 @@ def plugin(monkeypatch) -> Iterator[Plugin]:
     yield plugin
     plugin.forwarder.release("task1")
     plugin.forwarder.release("task2")
+
+
+@pytest.fixture
+def public() -> Iterator[Path]:
+    """A directory that every user can enter, unlike tmp_path."""
+    with tempfile.TemporaryDirectory() as name:
+        Path(name).chmod(0o755)
+        yield Path(name)
 
 
 @pytest.fixture
@@ -228,9 +245,9 @@ def test_unwritable_file_drops_output_until_it_recovers(plugin: Plugin, tmp_path
 @pytest.mark.parametrize("path", ["link/a", "file"])
 @pytest.mark.parametrize("owned", ["link", "directory"])
 def test_link_under_another_users_control_is_refused(
-    plugin: Plugin, tmp_path: Path, path: str, owned: str
+    plugin: Plugin, public: Path, path: str, owned: str
 ):
-    logs, other = tmp_path / "logs", tmp_path / "other"
+    logs, other = public / "logs", public / "other"
     logs.mkdir()
     other.mkdir()
     (logs / "link").symlink_to(other)
@@ -243,6 +260,56 @@ def test_link_under_another_users_control_is_refused(
         resolve("file", {"path": logs / path})
     plugin.open(target)(b"text\n")
     assert [] == list(other.iterdir())
+
+
+@pytest.fixture
+def linked(public: Path) -> ProgramSettings:
+    """A task whose user owns two releases, and the link `current` in the path of its log."""
+    for name in ("1", "2"):
+        (public / "releases" / name).mkdir(parents=True)
+    (public / "current").symlink_to("releases/1")
+    for path in (public, *public.rglob("*")):
+        os.lchown(path, SETTINGS.uid, SETTINGS.gid)
+    return replace(SETTINGS, log_targets=[LogTarget("stdout", "file", f"{public}/current/log/a")])
+
+
+@requires_root
+def test_output_follows_the_users_release_link(plugin: Plugin, public: Path, linked):
+    write = plugin.open(*check(linked).log_targets)
+    write(b"1")
+    (public / "current").unlink()
+    plugin.tick()
+    write(b"2")
+    (public / "current").symlink_to("releases/2")
+    plugin.tick()
+    write(b"3")
+    assert ["12", "3"] == [(public / f"releases/{name}/log/a").read_text() for name in "12"]
+
+
+@requires_root
+@pytest.mark.parametrize("other", [{"uid": 0}, {"uid": NOBODY}, {"sandbox": True}])
+def test_release_link_serves_no_other_task(plugin: Plugin, public: Path, linked, other):
+    plugin.open(*linked.log_targets)(b"own")
+    with pytest.raises(RejectedError, match="another user controls; specify the real path"):
+        check(replace(linked, **other))
+    plugin.open(*linked.log_targets, "task2", **other)(b"other")
+    assert "own" == (public / "current/log/a").read_text()
+
+
+@requires_root
+def test_release_link_is_resolved_with_the_users_groups(public: Path, linked):
+    os.chown(public / "releases", 0, 77)
+    (public / "releases").chmod(0o750)
+    with pytest.raises(RejectedError, match="Permission denied"):
+        check(linked)
+    assert check(replace(linked, groups=[77])).log_links
+
+
+@requires_root
+def test_release_link_is_rejected_with_an_older_plugin(linked):
+    older = PluginInfo("0.5.0", PluginInfo.current("").settings - {"log_links"})
+    with pytest.raises(RejectedError, match="swarmd stop --tasks"):
+        adapt_settings(check(linked), older)
 
 
 def test_hard_link_and_link_loop_are_refused(tmp_path: Path):

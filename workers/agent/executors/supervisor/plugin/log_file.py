@@ -1,4 +1,4 @@
-"""The `file` log driver: a rotated file at a fixed path, shared by all tasks that name it."""
+"""The `file` log driver: a rotated file at a fixed path, which several tasks can share."""
 
 import contextlib
 import os
@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from swarmd.system import trusted_paths
+from swarmd.system.file_access import User
 from workers.agent.executors.supervisor import external_rotation, log_paths
 
 _RECHECK_SECONDS: Final = 1.0
@@ -15,7 +15,9 @@ _RECHECK_SECONDS: Final = 1.0
 class LogFile:
     """A file that is reopened by path if another program moves it. Errors drop output."""
 
-    def __init__(self, path: str, warn: Callable[[str], None]) -> None:
+    def __init__(self, path: str, user: User | None, warn: Callable[[str], None]) -> None:
+        self._user = user
+        self._is_behind_link = False
         self._path = path
         self._warn = warn
         self._file = self._directory = -1
@@ -66,8 +68,16 @@ class LogFile:
         self._file = self._directory = -1
 
     def _open(self, rotate: int | None = None) -> None:
+        try:
+            # A release may delete its link and create it again. No directory must take its place.
+            location = log_paths.locate(self._path, self._user, create=not self._is_behind_link)
+        except OSError as error:
+            if isinstance(error, FileNotFoundError) and self._file >= 0:
+                return
+            self._close_file()
+            raise
         self._close_file()
-        self._directory, self._name = trusted_paths.open_parent(self._path, create=True)
+        self._directory, self._name, self._is_behind_link = location
         if rotate is not None:
             _rotate(self._directory, self._name, rotate)
         self._file = log_paths.open_file(self._directory, self._name)

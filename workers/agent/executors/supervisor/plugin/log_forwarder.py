@@ -6,6 +6,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from swarmd.system.file_access import User
+from workers.agent.executors.supervisor import log_paths
 from workers.agent.executors.supervisor.messages import LogTarget, ProgramSettings
 from workers.agent.executors.supervisor.plugin.log_file import LogFile
 from workers.agent.executors.supervisor.plugin.log_queue import QueuedLog
@@ -18,7 +20,7 @@ _EXIT_SECONDS: Final = 1.0
 Forward = Callable[[bytes, int], None]
 """Copies a chunk of output from the process with the given PID. Never blocks on a receiver."""
 
-_Key = tuple[str, str, int]
+_Key = tuple[str, str, int, User | None]  # A task must not get a file that another user resolved.
 
 
 class LogForwarder:
@@ -48,11 +50,12 @@ class LogForwarder:
         self, settings: ProgramSettings, target: LogTarget
     ) -> tuple[Forward, QueuedLog | None]:
         """Return the function that writes one stream of a task, and the backlog of its file."""
-        key = target.protocol, target.address, target.port
+        user = log_paths.link_user(settings) if target.protocol == "file" else None
+        key = target.protocol, target.address, target.port, user
         self._users[key] += 1
         uses = self._by_task.setdefault(settings.id, [])
         if target.protocol == "file":
-            file = self._files.setdefault(key, LogFile(target.address, self._warn))
+            file = self._files.setdefault(key, LogFile(target.address, user, self._warn))
             uses.append((key, None))
             backlog = QueuedLog(
                 self._queue(target.address),
