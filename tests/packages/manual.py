@@ -6,6 +6,7 @@ from tests.support.paths import ROOT
 ADDRESSES = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 README = (ROOT / "README.md").read_text()
 TUTORIAL = (ROOT / "docs/getting-started/tutorial.md").read_text()
+NEVER = "0 0 29 2 *"  # a schedule for jobs that a test runs itself
 CURL = "curl -fsS --max-time 20"
 HAS_THREE_MANAGERS = "[ $(swarmctl node ls | grep -cE 'Ready.*(Leader|Reachable)') = 3 ]"
 

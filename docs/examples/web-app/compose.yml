@@ -7,7 +7,7 @@ x-options: &options
 x-client: &client
   image: host                     # run directly on the server, without a container
   user: shop
-  environment: {PGHOST: db, PGUSER: shop, PGDATABASE: shop, PGCONNECT_TIMEOUT: "3"}
+  environment: &database {PGHOST: db, PGUSER: shop, PGDATABASE: shop, PGCONNECT_TIMEOUT: "3"}
 
 x-job: &job
   mode: replicated-job
@@ -56,6 +56,10 @@ services:
   backup:
     <<: *client
     command: bash backup.sh
+    environment:
+      <<: *database
+      # Keeps apart the backups of stacks that share a repository.
+      STACK: '{{index .Service.Labels "com.docker.stack.namespace"}}'
     depends_on: {db: {condition: service_healthy}}
     deploy: *job
     x-swarmd:

@@ -23,7 +23,7 @@ from tests.packages.examples.steps import (
     fetch,
     no_failed_requests,
 )
-from tests.support.cluster import wait
+from tests.packages.manual import NEVER
 
 REPORTS = "swarmctl service ps shop_report --format '{{.CurrentState}}'"
 
@@ -211,18 +211,28 @@ class TestWebApp:
         cloud.client.wait(f"""{HTTPS} | grep -F '["book","pen"]'""", 120)
 
     def test_backup(self, cloud, server):
-        def count():
-            return len(json.loads(server.check(". ~/restic.env; restic snapshots --json")))
-
         (back_up,) = WEB_APP["Back up"]
         cloud.start_backup_server()
         server.check(back_up)
-        before = count()
-        assert before
         cloud.client.check(f"{HTTPS}/orders -d item=ink")
-        server.check("swarmctl service update --schedule '@every 5s' shop_backup")
-        wait(lambda: count() > before, "a scheduled backup", 120)
-        server.check("swarmctl service stop shop_backup")
+        server.check("swarmctl service run shop_backup")
+        snapshots = json.loads(server.check(". ~/restic.env; restic snapshots --json"))
+        assert [snapshot["hostname"] for snapshot in snapshots][:2] == ["shop", "shop"]
+
+    def test_second_stack_has_its_own_backups(self, server):
+        """Its empty database is also the newest backup when shop is restored below."""
+        server.check(f"""
+            cp -r /usr/share/doc/swarmd/docs/examples/web-app ~/store
+            sed -i -e s/shop.localhost/store.localhost/ -e 's/0 3 \\* \\* \\*/{NEVER}/' ~/store/*.yml
+            swarmctl stack deploy -c ~/store/compose.yml store
+        """)
+        restore = "swarmctl exec --one-off store_backup bash restore.sh"
+        status, output = server.run(restore)
+        assert (status, 'no backup "latest" for stack store' in output) == (1, True), output
+        server.check("swarmctl service run store_backup")
+        assert re.search(r"\d\d:\d\d +store +db", server.check(restore))
+        first = json.loads(server.check(". ~/restic.env; restic snapshots --json"))[0]["short_id"]
+        assert re.search(f"{first} .* shop +db", server.check(f"{restore} {first}"))
 
     def test_failed_restore_changes_nothing(self, cloud, server):
         status, output = server.run("swarmctl exec --one-off shop_backup bash restore.sh 0badc0de")
@@ -239,7 +249,7 @@ class TestWebApp:
             shop.write_release(server.tree / "root/shop", release)
         server.check(f"touch {shop.GATE}; cd ~/shop; swarmctl stack deploy -c compose.yml shop")
 
-        server.check(restore)
+        assert re.search(r"\d\d:\d\d +shop +db", server.check(restore))
 
         expected = {"orders": ["book", "pen", "ink"], "schema": "3", "version": 3}
         assert fetch(cloud, HTTPS) == expected
