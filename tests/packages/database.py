@@ -5,12 +5,22 @@ client on another host keeps writing.
 """
 
 import json
+import re
 import shutil
 
 import pytest
 
 from tests.packages import shop
-from tests.packages.manual import ADDRESSES, CURL, HAS_THREE_MANAGERS, README, blocks, placement
+from tests.packages.manual import (
+    ADDRESSES,
+    CURL,
+    HAS_THREE_MANAGERS,
+    NEVER,
+    POSTPONE_JOBS,
+    README,
+    blocks,
+    placement,
+)
 from tests.support.cluster import wait
 from tests.support.paths import ROOT
 
@@ -37,7 +47,7 @@ def installed(cloud):
     """The files of a server that has all packages, but has never started a node."""
     server = cloud.add_server("template", "10.0.0.9")
     etcd = INSTALL_ETCD.splitlines()[0]
-    server.check("\n".join(["cd /srv/dist", *INSTALL, etcd, PREPARE]))
+    server.check("\n".join(["cd /srv/dist", *INSTALL, POSTPONE_JOBS, etcd, PREPARE]))
     cloud.power_off(server)
     return server.tree
 
@@ -175,7 +185,7 @@ def test_recovery_on_new_hosts(cloud, servers, installed):
     (back_up,) = blocks("Back up", EXAMPLE)
     cloud.start_backup_server()
     # The hourly runs must not depend on the time of the test.
-    (servers[0].tree / "ops.yml").write_text(jobs.replace(" * * * *", " 0 29 2 *"))
+    (servers[0].tree / "ops.yml").write_text(re.sub(r"\d+( \*){4}", NEVER, jobs))
     backed_up = acknowledged(cloud)
     servers[0].check(back_up + deploy)
     servers[0].check("""

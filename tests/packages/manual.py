@@ -6,7 +6,11 @@ from tests.support.paths import ROOT
 ADDRESSES = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 README = (ROOT / "README.md").read_text()
 TUTORIAL = (ROOT / "docs/getting-started/tutorial.md").read_text()
-NEVER = "0 0 29 2 *"  # a schedule for jobs that a test runs itself
+NEVER = "0 0 29 2 *"
+# Tests trigger the jobs themselves, and a job refuses a second run during a scheduled one.
+POSTPONE_JOBS = (
+    f"sed -i 's/ schedule: .*/ schedule: {NEVER}/' /usr/share/doc/swarmd/docs/examples/*/*.yml"
+)
 CURL = "curl -fsS --max-time 20"
 HAS_THREE_MANAGERS = "[ $(swarmctl node ls | grep -cE 'Ready.*(Leader|Reachable)') = 3 ]"
 

@@ -1,6 +1,7 @@
 import pytest
 
 from tests.packages.examples.steps import INSTALL, add_server
+from tests.packages.manual import POSTPONE_JOBS
 
 
 @pytest.fixture(scope="module")
@@ -12,7 +13,7 @@ def layered():
 def installed(cloud):
     """The files of a server with the package. It is installed only once, because that is slow."""
     server = cloud.add_server("template", "10.0.0.9")
-    server.check("\n".join(["cd /srv/dist", *INSTALL]))
+    server.check("\n".join(["cd /srv/dist", *INSTALL, POSTPONE_JOBS]))
     cloud.power_off(server)
     return server.tree
 

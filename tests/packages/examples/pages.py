@@ -23,20 +23,12 @@ from tests.packages.examples.steps import (
     fetch,
     no_failed_requests,
 )
-from tests.packages.manual import NEVER
-
-REPORTS = "swarmctl service ps shop_report --format '{{.CurrentState}}'"
+from tests.support.paths import ROOT
 
 
 def reboot(cloud, server):
     cloud.power_off(server)
     cloud.power_on(server)
-
-
-def wait_between_reports(server):
-    """Wait until the job that runs every minute is idle, because it refuses a second run."""
-    is_active = f"{REPORTS} | grep -vE 'Complete|Shutdown'"
-    server.wait(f"[ $(date +%-S) -ge 5 -a $(date +%-S) -lt 45 ] && ! {is_active}")
 
 
 def contains(whole, part):
@@ -60,7 +52,6 @@ class TestShop:
         order, inspect, _ = ONE_SERVER["Try it"]
         assert server.check(order) == '{"order":1}'
         cloud.client.wait(f"""{SITE} | grep '"shipped":1'""", 60)
-        wait_between_reports(server)
         output = server.check(inspect)
         assert "shipped order 1" in output
         assert "orders: 1 shipped, 0 waiting" in output
@@ -95,7 +86,7 @@ class TestShop:
     def test_guide_excerpts_match_the_example(self, server):
         (minimal,) = GUIDE["Describe your programs"]
         (job, _), (secret, variable, _) = GUIDE["Schedule a job"], GUIDE["Use secrets"]
-        stack = yaml.safe_load((server.tree / "root/shop/compose.yml").read_text())
+        stack = yaml.safe_load((ROOT / "docs/examples/one-server/compose.yml").read_text())
         assert contains(stack, yaml.safe_load(minimal + secret))
         assert contains(stack["services"]["report"], yaml.safe_load(job))
         assert contains(stack["services"]["web"], yaml.safe_load(variable))
@@ -117,10 +108,8 @@ class TestShop:
             server.check(roll_back)
             assert fetch(cloud)["version"] == 1
 
-    def test_guide_job_runs_on_its_schedule(self, server):
+    def test_guide_job(self, server):
         _, run = GUIDE["Schedule a job"]
-        server.wait(f"{REPORTS} | grep Complete", 120)
-        wait_between_reports(server)
         assert "orders: 1 shipped" in server.check(run)
 
     def test_guide_password_change(self, cloud, server):
@@ -217,13 +206,13 @@ class TestWebApp:
         cloud.client.check(f"{HTTPS}/orders -d item=ink")
         server.check("swarmctl service run shop_backup")
         snapshots = json.loads(server.check(". ~/restic.env; restic snapshots --json"))
-        assert [snapshot["hostname"] for snapshot in snapshots][:2] == ["shop", "shop"]
+        assert [snapshot["hostname"] for snapshot in snapshots] == ["shop", "shop"]
 
     def test_second_stack_has_its_own_backups(self, server):
         """Its empty database is also the newest backup when shop is restored below."""
         server.check(f"""
             cp -r /usr/share/doc/swarmd/docs/examples/web-app ~/store
-            sed -i -e s/shop.localhost/store.localhost/ -e 's/0 3 \\* \\* \\*/{NEVER}/' ~/store/*.yml
+            sed -i s/shop.localhost/store.localhost/ ~/store/compose.yml
             swarmctl stack deploy -c ~/store/compose.yml store
         """)
         restore = "swarmctl exec --one-off store_backup bash restore.sh"
