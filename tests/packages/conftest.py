@@ -21,7 +21,7 @@ def files(tmp_path_factory):
 def image(tmp_path_factory):
     """Return the root file system of a Debian release. It has no Python and a local apt source."""
     directory = tmp_path_factory.mktemp("images")
-    yield functools.cache(functools.partial(create_image, directory))
+    yield functools.partial(create_image, directory)
     shutil.rmtree(directory)
 
 

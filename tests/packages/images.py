@@ -1,7 +1,9 @@
 """The root file system of each Debian release."""
 
+from functools import partial
 from pathlib import Path
 
+from tests.support.build_cache import build_once
 from tests.support.debian import bootstrap
 
 _TOOLS = "procps,man-db,bash-completion"
@@ -11,19 +13,23 @@ _EXAMPLES = (
     "gunicorn python3-flask python3-rq postgresql alembic python3-psycopg2 restic"
     " restic-rest-server openssh-server docker-buildx docker-registry python3-pip"
 )
+MIGRATED_PROGRAMS = (
+    "supervisor cron gunicorn celery python3-rq redis-server default-jre-headless php-fpm"
+    " libfcgi-bin python3-flask puma ruby-sidekiq"
+)
 _PACKAGES = {
     "bullseye": (_TOOLS, f"{_DEPENDENCIES} etcd-server"),
     "bookworm": (_TOOLS, f"{_DEPENDENCIES} python3-venv"),
     "trixie": (
         f"{_TOOLS},systemd-sysv,systemd-resolved,dbus,sudo,curl,busybox-static",
-        f"{_DEPENDENCIES} python3-venv {_SERVERS} {_EXAMPLES}",
+        f"{_DEPENDENCIES} python3-venv {_SERVERS} {_EXAMPLES} {MIGRATED_PROGRAMS}",
     ),
 }
 """The packages that each release has installed, and those that it can install."""
 
 
-def create_image(directory: Path, suite: str, programs: str = "") -> Path:
-    """Create a root file system that can also install the packages in `programs`."""
+def create_image(directory: Path, suite: str) -> Path:
+    """Return a root file system, which the caller must not change."""
     installed, available = _PACKAGES[suite]
-    bootstrap(directory / suite, suite, installed=installed, available=f"{available} {programs}")
-    return directory / suite
+    create = partial(bootstrap, suite=suite, installed=installed, available=available)
+    return build_once(suite, create, directory)

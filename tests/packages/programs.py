@@ -3,22 +3,15 @@
 The tests share one server and run in order.
 """
 
-import shutil
-
 import pytest
 
-from tests.packages.cloud import Cloud
-from tests.packages.images import create_image
+from tests.packages.images import MIGRATED_PROGRAMS
 from tests.support import ruby
 from tests.support.doc_page import DocPage
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.timeout(1800)
 GUIDE = DocPage("migration/from-supervisord.md")
-PACKAGES = (
-    "supervisor cron gunicorn celery python3-rq redis-server default-jre-headless php-fpm"
-    " libfcgi-bin python3-flask puma ruby-sidekiq"
-)
 FILES = {
     "etc/supervisor/conf.d/shop.conf": """
 [program:prepare]
@@ -92,19 +85,14 @@ PHP_REQUEST = (
 
 
 @pytest.fixture(scope="module")
-def cloud(files, tmp_path_factory):
-    directory = tmp_path_factory.mktemp("programs")
-    image = create_image(directory, "trixie", PACKAGES)
-    with Cloud(image, files.package.parent, directory, layered=False) as cloud:
-        cloud.start_network()
-        yield cloud
-    shutil.rmtree(directory)
+def layered():
+    return True
 
 
 @pytest.fixture(scope="module")
 def server(cloud):
     server = cloud.add_server("box", "10.0.0.1")
-    server.check(f"apt update; apt install {PACKAGES} /srv/dist/swarmd_*.deb")
+    server.check(f"apt update; apt install {MIGRATED_PROGRAMS} /srv/dist/swarmd_*.deb")
     for path, text in FILES.items():
         (server.tree / path).write_text(text)
     server.check("supervisorctl update")

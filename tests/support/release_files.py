@@ -5,6 +5,7 @@ import subprocess
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.support.build_cache import build_once
 from tests.support.paths import ROOT
 
 
@@ -19,6 +20,9 @@ def build(directory: Path) -> ReleaseFiles:
     if "DIST" in os.environ:
         directory = Path(os.environ["DIST"])
     else:
-        environment = os.environ | {"DIST": str(directory)}
-        subprocess.run([ROOT / "deploy/build"], env=environment, check=True)
+        directory = build_once("dist", _build, directory)
     return ReleaseFiles(*(next(directory.glob(f"*.{end}")) for end in ("whl", "tar.gz", "deb")))
+
+
+def _build(directory: Path) -> None:
+    subprocess.run([ROOT / "deploy/build"], env=os.environ | {"DIST": str(directory)}, check=True)
