@@ -58,6 +58,7 @@ def _deploy(node: NetNode) -> None:
     with (directory / "app/shop.py").open("a") as source:
         source.write("# A change\n")
     _ctl(node, *deploy)
+    node.ctl("service", "run", "shop_report")  # It is refused if a scheduled run is active.
 
 
 def _ctl(node: NetNode, *args: str) -> None:
@@ -66,7 +67,7 @@ def _ctl(node: NetNode, *args: str) -> None:
 
 
 def _capture(page: Browser, file: Path) -> None:
-    wait_text(page, row("shop_report"), ".note", "completed", seconds=150)  # it runs every minute
+    wait_text(page, row("shop_report"), ".note", "completed", seconds=150)
     for name in ("shop_redis", "shop_web", "shop_worker"):
         wait_text(page, row(name), ".memory", "MiB")
     wait_text(page, "document", "#problems", "^No problems detected")

@@ -210,7 +210,7 @@ class TestWebApp:
 
     def test_second_stack_has_its_own_backups(self, server):
         """Its empty database is also the newest backup when shop is restored below."""
-        server.check(f"""
+        server.check("""
             cp -r /usr/share/doc/swarmd/docs/examples/web-app ~/store
             sed -i s/shop.localhost/store.localhost/ ~/store/compose.yml
             swarmctl stack deploy -c ~/store/compose.yml store
