@@ -75,14 +75,6 @@ def finished_tasks(node: RealNode, service: str) -> list[api.Task]:
     return sorted(tasks, key=lambda task: int(task.meta.version.index))
 
 
-def test_unknown_command_is_rejected(node: RealNode) -> None:
-    service = node.create_service("/no/such/command")
-    status = first_final_status(node, service)
-    assert api.TaskState.REJECTED == status.state
-    assert "/no/such/command" in status.err
-    node.remove_service(service)
-
-
 def test_unknown_user_is_rejected(node: RealNode) -> None:
     service = node.create_service("true", user="nosuchuser")
     status = first_final_status(node, service)
@@ -95,6 +87,8 @@ def test_swarmctl_reports_why_service_failed_to_start(node: RealNode) -> None:
     args = ["--name", "lost", "--image", "host", "--command", "/no/such/command"]
     result = node.ctl("service", "create", *args)
     assert (1, True) == (result.returncode, "/no/such/command" in result.stderr), result.stderr
+    status = first_final_status(node, result.stdout.split()[0])
+    assert (api.TaskState.REJECTED, True) == (status.state, "/no/such/command" in status.err)
     assert 0 == node.ctl("service", "rm", "lost").returncode
 
 

@@ -3,7 +3,6 @@
 import concurrent.futures
 import os
 import signal
-import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -20,7 +19,6 @@ from tests.support.cluster import RealNode, wait
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(180)]
 
 TASKS = 50
-RECOVERY_SECONDS = 10.0  # allows for a busy machine; bench/ checks the 1.5 s target
 SERVICES = 1000
 SUBPROCESSES = ("manager", "agent")
 
@@ -34,6 +32,10 @@ def busy() -> Iterator[tuple[RealNode, str, dict[str, int]]]:
         yield node, service, node.wait_running(service, TASKS)
 
 
+def report_of(node: RealNode, name: str) -> dict[str, Any]:
+    return next(process for process in node.report["processes"] if process["name"] == name)
+
+
 def assert_untouched(node: RealNode, service: str, pids: dict[str, int]) -> None:
     """Check that exactly the original tasks are running, with the same PIDs."""
     wait(lambda: pids == node.running(service), "the original tasks")
@@ -43,16 +45,16 @@ def assert_untouched(node: RealNode, service: str, pids: dict[str, int]) -> None
 
 @pytest.mark.parametrize("name", SUBPROCESSES)
 def test_killed_subprocess_restarts_without_affecting_tasks(
-    busy: tuple[RealNode, str, dict[str, int]], name: str, capsys: pytest.CaptureFixture[str]
+    busy: tuple[RealNode, str, dict[str, int]], name: str
 ) -> None:
     node, service, pids = busy
     other = SUBPROCESSES[1 - SUBPROCESSES.index(name)]
     killed, spared = node.worker_pid(name), node.worker_pid(other)
+    restarts = report_of(node, name)["restarts"]
     os.kill(killed, signal.SIGKILL)
-    seconds = node.wait_ready(without=killed)
-    with capsys.disabled():
-        sys.stdout.write(f"\n{name} killed with {TASKS} tasks: ready after {seconds:.2f} s\n")
-    assert seconds < RECOVERY_SECONDS
+    node.wait_ready(without=killed)
+    report = report_of(node, name)
+    assert (restarts + 1, "killed by SIGKILL") == (report["restarts"], report["last_exit"])
     assert spared == node.worker_pid(other)
     assert_untouched(node, service, pids)
 

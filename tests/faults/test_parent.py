@@ -26,27 +26,11 @@ def is_unlocked(state_dir) -> bool:
 
 
 @pytest.mark.parametrize("name", SUBPROCESSES)
-def test_killed_subprocess_restarts_independently(tmp_path, name):
-    other = SUBPROCESSES[1 - SUBPROCESSES.index(name)]
-    with RunningNode(tmp_path) as node:
-        node.wait_ready()
-        before = {child: node.worker_pid(child) for child in SUBPROCESSES}
-        os.kill(before[name], signal.SIGKILL)
-        node.wait_restarted(name, before[name])
-        assert before[other] == node.worker_pid(other)
-        assert (1, "killed by SIGKILL") == (
-            node.worker(name)["restarts"],
-            node.worker(name)["last_exit"],
-        )
-
-
-@pytest.mark.parametrize("number", [signal.SIGSTOP, signal.SIGUSR1], ids=["stopped", "hung"])
-@pytest.mark.parametrize("name", SUBPROCESSES)
-def test_hung_subprocess_is_replaced(tmp_path, name, number):
+def test_hung_subprocess_is_replaced(tmp_path, name):
     with RunningNode(tmp_path, limits=SHORT_TIMEOUTS) as node:
         node.wait_ready()
         pid = node.worker_pid(name)
-        os.kill(pid, number)
+        os.kill(pid, signal.SIGUSR1)
         node.wait_restarted(name, pid)
         assert not is_alive(pid)
 

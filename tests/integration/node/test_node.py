@@ -2,7 +2,6 @@
 
 import json
 import os
-import shutil
 import signal
 import socket
 import subprocess
@@ -289,14 +288,3 @@ def test_subprocess_import_error_is_reported(tmp_path):
     assert ExitStatus.FAILED == status
     assert "No module named 'missing_module'" in lines[-1]
     assert "__main__.py, line 1" in lines[-1]
-
-
-def test_node_exits_if_state_directory_is_removed(tmp_path):
-    with RunningNode(tmp_path / "state") as node:
-        node.wait_ready()
-        pids = [node.worker_pid(name) for name in ("agent", "manager")]
-        shutil.rmtree(tmp_path / "state")
-        status, lines = node.wait()
-    assert ExitStatus.CANNOT_BOOT == status
-    assert "was removed, moved or hidden by a mount" in lines[-1]
-    assert not any(map(is_alive, pids))

@@ -6,6 +6,7 @@ import sys
 from swarmd.cli.last_options import conf_path, options_before
 from swarmd.errors import ExitStatus
 from swarmd.state.state_dir import StateDir
+from tests.fakes.running_node import is_alive
 from tests.support.cluster import RealNode
 
 
@@ -42,9 +43,11 @@ def test_restart_keeps_options_and_switches_to_invoking_version() -> None:
 def test_node_exits_if_state_directory_is_removed() -> None:
     with RealNode() as node:
         process = node.run()
+        pids = [node.worker_pid(name) for name in ("agent", "manager")]
         shutil.rmtree(node.state_dir, ignore_errors=True)
         assert ExitStatus.CANNOT_BOOT == process.wait(30)
-        assert "was removed, moved or hidden by a mount" in node.log
+        assert "was removed, moved or hidden by a mount" in node.log.splitlines()[-1]
+        assert not any(map(is_alive, pids))
 
 
 def test_missing_socket_does_not_start_second_supervisord() -> None:
