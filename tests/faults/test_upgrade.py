@@ -10,14 +10,19 @@ from tests.support.cluster import wait
 from tests.support.paths import ROOT
 from tests.support.quorum import join_environment, skip_reason
 from tests.support.releases import (
-    RELEASED,
+    FIRST_RELEASE,
+    LAST_RELEASE,
     UpgradableNode,
     check_out,
     install_release,
     switch_release,
 )
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
+pytestmark = [
+    pytest.mark.faults,
+    pytest.mark.timeout(300),
+    pytest.mark.parametrize("commit", [FIRST_RELEASE, LAST_RELEASE], ids=["first", "last"]),
+]
 
 
 @pytest.fixture
@@ -31,8 +36,8 @@ def scale(node: UpgradableNode, service: str, replicas: int) -> None:
     assert 0 == result.returncode, result.stdout + result.stderr
 
 
-def test_upgrade_and_rollback_keep_tasks(node: UpgradableNode) -> None:
-    source = check_out(RELEASED, node.root / "released")
+def test_upgrade_and_rollback_keep_tasks(node: UpgradableNode, commit: str) -> None:
+    source = check_out(commit, node.root / "released")
     old_release, new_release = (
         install_release(source, node.root / "before"),
         install_release(ROOT, node.root / "now"),
@@ -60,8 +65,8 @@ def test_upgrade_and_rollback_keep_tasks(node: UpgradableNode) -> None:
 
 
 @pytest.mark.skipif(bool(skip_reason()), reason=skip_reason() or "")
-def test_mixed_version_managers_form_a_quorum(node: UpgradableNode) -> None:
-    source = check_out(RELEASED, node.root / "released")
+def test_mixed_version_managers_form_a_quorum(node: UpgradableNode, commit: str) -> None:
+    source = check_out(commit, node.root / "released")
     old_release, new_release = (
         install_release(source, node.root / "before"),
         install_release(ROOT, node.root / "now"),

@@ -13,8 +13,14 @@ import pytest
 from tests.support.cluster import RealNode
 from tests.support.paths import ROOT
 
-RELEASED: Final = "c9c789f"
-"""The commit of release 0.1.0."""
+RELEASES: Final = {
+    "0.1.0": "c9c789f",
+    "0.2.0": "1ac778c",
+    "0.3.0": "824e1bbc",
+    "0.4.0": "0b20e5c0",
+    "0.5.0": "8a61b32c",
+}
+FIRST_RELEASE, *_, LAST_RELEASE = RELEASES.values()
 _SOURCE: Final = ("swarmd", "workers", "supervisord.conf")
 
 

@@ -11,15 +11,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.paths import ROOT
-from tests.support.releases import check_out
+from tests.support.releases import RELEASES, check_out
 
-RELEASES = {
-    "0.1.0": "c9c789f",
-    "0.2.0": "1ac778c",
-    "0.3.0": "824e1bbc",
-    "0.4.0": "0b20e5c0",
-    "0.5.0": "8a61b32c",
-}
 # The .pyi stubs list the names that the generated protobuf modules create at run time.
 PUBLIC_FILES = ("__init__.py", "config.py", "node/**/*.py", "api/**/*.py", "api/**/*_pb2.pyi")
 
