@@ -4,7 +4,7 @@ Two Debian 13 servers run the package under systemd. While a command runs on bot
 uses a published port through the node without the task, and a task on that node uses the service's
 name. For comparison, the client also uses a server that swarmd does not manage.
 
-Requires root and the programs that deploy/test-packages installs.
+Requires root and the programs that `deploy/test --ci` installs.
 """
 
 import shlex

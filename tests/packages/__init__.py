@@ -1,1 +1,1 @@
-"""Tests of the release files in new Debian systems. Run them with `deploy/test-packages`."""
+"""Tests of the release files in new Debian systems. pytest runs them only by file name."""

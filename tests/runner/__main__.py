@@ -6,12 +6,15 @@ import signal
 import sys
 import tempfile
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.runner import plans, selection, summary
+from tests.runner import plans, summary
+from tests.runner.reference import Reference
+from tests.runner.selection import SELECTION
 from tests.runner.stage import Stage
+from tests.support import build_cache
 
 
 class Runner:
@@ -22,7 +25,18 @@ class Runner:
         self._directory = directory
         self._is_interrupted = False
 
-    def run(self, plan: plans.Plan) -> None:
+    @property
+    def has_failed(self) -> bool:
+        return any(stage.status != 0 for stage in self.stages)
+
+    def run(self, steps: Iterable[plans.Plan]) -> None:
+        for plan in steps:
+            self._run_plan(plan)
+            if plan.is_gate and self.has_failed:
+                _show("==> stopping: the other stages run once lint, types and unit tests pass")
+                return
+
+    def _run_plan(self, plan: plans.Plan) -> None:
         """Run each lane in order. Finished lanes and spare cores share the other stages."""
         self.stages += [*itertools.chain(*plan.lanes), *plan.shared]
         shared = iter(plan.shared)
@@ -51,26 +65,37 @@ def _show(text: str) -> None:
     sys.stdout.flush()
 
 
-def main(mode: str, jobs: str, install_wall: str) -> int:
-    if stale := selection.find_stale(itertools.chain(*selection.LISTS.values())):
-        sys.exit(f"tests/runner/selection.toml has stale or ambiguous entries: {', '.join(stale)}")
+def _plans(mode: str, jobs: str, suites: Iterable[str], runner: Runner) -> Iterator[plans.Plan]:
+    if mode == "default":
+        yield from plans.default(jobs)
+        _show("==> these are the main tests; CONTRIBUTING.md lists the others")
+    elif mode != "suite":
+        yield from plans.ci(jobs, runner.stages)
+    for name in SELECTION.suites if mode == "all" else dict.fromkeys(suites):
+        yield plans.suite(name, jobs)
+
+
+def main(mode: str, jobs: str, install_wall: str, *suites: str) -> int:
+    if problems := list(SELECTION.problems()):
+        sys.exit("\n".join(f"tests/runner/selection.toml: {problem}" for problem in problems))
+    if unknown := [name for name in suites if name not in SELECTION.suites]:
+        sys.exit(f'unknown suite "{unknown[0]}": use one of {", ".join(SELECTION.suites)}')
     start = time.monotonic() - float(install_wall)
     # This process replaced the shell, and inherited the CPU time of its children.
     times = {"wall_seconds": float(install_wall), "cpu_seconds": sum(os.times()[:4])}
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:  # TMPDIR may be private
+    # TMPDIR may be private.
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as directory, Reference() as reference:
         Path(directory).chmod(0o711)
+        (cache := Path(directory, "builds")).mkdir()
+        os.environ[build_cache.VARIABLE] = str(cache)
         runner = Runner(Path(directory))
         runner.stages.append(Stage("installation", (), status=0, **times))
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             signal.signal(number, runner.interrupt)
-        if mode == "default":
-            runner.run(plans.default(jobs))
-            _show("==> these are the main tests; for the others, run: sudo deploy/test --all")
-        else:
-            runner.run(plans.complete(jobs, is_ci=mode == "ci"))
-            runner.run(plans.as_root(jobs, runner.stages))
-    _show("\n".join(["", *summary.summarize(runner.stages, time.monotonic() - start)]))
-    return int(any(stage.status != 0 for stage in runner.stages))
+        runner.run(_plans(mode, jobs, suites, runner))
+    lines = summary.summarize(runner.stages, time.monotonic() - start, reference.seconds)
+    _show("\n".join(["", *lines]))
+    return int(runner.has_failed)
 
 
 if __name__ == "__main__":

@@ -1,21 +1,15 @@
 """The stages of each mode of deploy/test, and their order."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from tests.runner.selection import LISTS, select
+from tests.runner.selection import SELECTION, Group
 from tests.runner.stage import Stage
 from tests.runner.summary import find_skipped
 
-_NETWORK: Final = (*LISTS["basic_network"], *LISTS["network"])
-_NFT_RELEASES: Final = {
-    "bullseye": LISTS["basic_network"],
-    "bookworm": LISTS["network"],
-    "trixie": _NETWORK,
-}
-_CLUSTER_LOGIC: Final = ("unit/manager", "unit/pairs")
 _AS_USER: Final = ("deploy/test-as-user", "pytest")
 _AS_ROOT: Final = ("pytest", "--require-programs")
+_MAX_PACKAGE_JOBS: Final = 2  # Each boots up to three servers.
 _LINT: Final = """
 ruff format --check --quiet .
 ruff check --quiet .
@@ -27,67 +21,52 @@ class Plan(NamedTuple):
     """Lanes of stages that often wait, and single processes that use the remaining CPU time."""
 
     lanes: Sequence[Sequence[Stage]]
-    shared: Sequence[Stage]
+    shared: Sequence[Stage] = ()
+    is_gate: bool = False
+    """Whether a failure ends the run."""
 
 
-def default(jobs: str) -> Plan:
-    omitted = [*LISTS["slow"], *LISTS["not_in_ci"]]
-    main, logic, unit = _main_stages(["pytest"], jobs, omitted)
-    return Plan([[main]], [*_checks(), logic, unit])
+def default(jobs: str) -> Iterator[Plan]:
+    yield _checks(["pytest"])
+    yield Plan([[_tests("main", ["pytest", "-n", jobs])]])
 
 
-def complete(jobs: str, *, is_ci: bool) -> Plan:
-    """Return the plan of --ci or --all."""
-    omitted = LISTS["not_in_ci"] if is_ci else []
-    main, logic, unit = _main_stages(_AS_USER, jobs, omitted)
-    elsewhere = ["unit", "fuzz", "simulation", *_NETWORK]
-    if is_ci:
-        elsewhere += LISTS["main"]  # --all repeats these as root
-    parallel = [*_AS_ROOT, "-n", jobs]
-    end_to_end = Stage("end-to-end", [*parallel, "tests", *select([], [*elsewhere, *omitted])])
-    nft = [
-        Stage(f"nft-{release}", ["deploy/test-nft", release, *parallel, *select(tests, omitted)])
-        for release, tests in _NFT_RELEASES.items()
-    ]
-    packages = ["deploy/test-packages", *(["--ci"] if is_ci else []), "--require-programs"]
-    simulation = Stage(
-        "simulation", [*_AS_USER, *select(["simulation"], omitted)], is_low_priority=True
-    )
-    version_tests = select(LISTS["versions"])
-    if not is_ci:
-        version_tests += select(["unit", "integration/node/test_lifecycle.py"], ["unit/pairs"])
-    versions = [
-        Stage(name, ["deploy/test-versions", environment, "--", *_AS_ROOT[1:], *version_tests])
-        for name, environment in (("newest-python", "newest"), ("lowest-dependencies", "lowest"))
-    ]
-    return Plan(
-        # The tests with leader elections start last, when the package stage is nearly finished.
-        [[main, *nft, end_to_end], [Stage("packages", packages)]],
-        [*_checks(), simulation, logic, unit, *versions],
-    )
-
-
-def as_root(jobs: str, finished: Sequence[Stage]) -> Plan:
-    """Return a plan for the tests that the regular user had to skip."""
+def ci(jobs: str, finished: Sequence[Stage]) -> Iterator[Plan]:
+    """Yield the plans of CI. The caller adds the stages of each to `finished`."""
+    yield _checks(_AS_USER)
+    main = _tests("main", [*_AS_USER, "-n", jobs])
+    # The tests with leader elections start last, when the other lanes have finished.
+    parallel = [_tests(name, [*_AS_ROOT, "-n", jobs]) for name in ("nft", "features", "faults")]
+    simulation = _tests("simulation", _AS_USER, is_low_priority=True)
+    yield Plan([[main, *parallel], [_tests("debian-13", _AS_ROOT)]], [simulation])
     as_user = [stage for stage in finished if _AS_USER[0] in stage.command]
     skipped = find_skipped(as_user).keys() & find_skipped(finished).keys()
-    functions = sorted({test.partition("[")[0] for test in skipped})  # parameters can differ
-    stage = Stage("root-only", [*_AS_ROOT, "-n", jobs, *functions])
-    return Plan([[stage]] if functions else [], [])
+    if functions := sorted({test.partition("[")[0] for test in skipped}):  # parameters can differ
+        yield Plan([[_tests("root-only", [*_AS_ROOT, "-n", jobs, *functions])]])
 
 
-def _checks() -> list[Stage]:
-    mypy = ["mypy", "swarmd", "workers", "docs"]
-    return [
-        Stage("lint", ["bash", "-ec", _LINT], is_pytest=False),
-        Stage("types", mypy, is_pytest=False, is_low_priority=True),
+def suite(name: str, jobs: str) -> Plan:
+    group = SELECTION.suites[name]
+    if any(entry.startswith("packages/") for entry in group.tests):
+        jobs = str(min(int(jobs), _MAX_PACKAGE_JOBS))
+    return Plan([[Stage(name, _command(group, [*_AS_ROOT, "-n", jobs]), group.budget)]])
+
+
+def _checks(pytest: Sequence[str]) -> Plan:
+    commands = {"lint": ["bash", "-ec", _LINT], "types": ["mypy", "swarmd", "workers", "docs"]}
+    checks = [
+        Stage(name, command, SELECTION.ci[name].budget, is_pytest=False)
+        for name, command in commands.items()
     ]
+    return Plan([checks, [_tests("unit", pytest)]], [_tests("cluster-logic", pytest)], is_gate=True)
 
 
-def _main_stages(pytest: Sequence[str], jobs: str, omitted: Sequence[str]) -> list[Stage]:
-    """Return the stages that need no root. Cluster logic uses a fake clock, so it can wait."""
-    return [
-        Stage("main", [*pytest, "-n", jobs, *select(LISTS["main"], omitted)]),
-        Stage("cluster-logic", [*pytest, *select(_CLUSTER_LOGIC, omitted)], is_low_priority=True),
-        Stage("unit", [*pytest, *select(["unit", "fuzz"], [*_CLUSTER_LOGIC, *omitted])]),
-    ]
+def _tests(name: str, pytest: Sequence[str], *, is_low_priority: bool = False) -> Stage:
+    group = SELECTION.ci[name]
+    return Stage(name, _command(group, pytest), group.budget, is_low_priority=is_low_priority)
+
+
+def _command(group: Group, pytest: Sequence[str]) -> list[str]:
+    if group.wrapper.endswith(" --"):  # It takes only pytest's arguments.
+        pytest = pytest[1:]
+    return [*group.wrapper.split(), *pytest, *SELECTION.arguments(group)]

@@ -1,35 +1,99 @@
-"""Which tests each mode of deploy/test runs, as listed in selection.toml."""
+"""The lists of selection.toml, which assign each test to one stage or suite."""
 
+import itertools
 import re
 import tomllib
-from collections.abc import Iterable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 from tests.support.paths import ROOT
 
-LISTS: Final[Mapping[str, Sequence[str]]] = tomllib.loads(
-    Path(__file__).with_suffix(".toml").read_text()
+_OPEN_DIRECTORIES: Final = ("unit", "fuzz")  # Only their new files need no entry.
+_TEST: Final = re.compile(r"^(?:def test_|async def test_|class Test)", re.MULTILINE)
+
+
+class Group(NamedTuple):
+    """A stage of CI or a suite."""
+
+    budget: int = 0
+    tests: Sequence[str] = ()
+    repeats: Sequence[str] = ()
+    """Tests of other groups, or `ci.STAGE` for all of one, to run again in this environment."""
+    wrapper: str = ""
+    """A command that runs pytest in that environment."""
+
+
+class Selection:
+    """The parsed file."""
+
+    def __init__(self, document: Mapping[str, Any], directory: Path) -> None:
+        self._directory = directory
+        self._limits = document["limits"]
+        self.ci = {name: Group(**table) for name, table in document["ci"].items()}
+        self.suites = {name: Group(**table) for name, table in document["suites"].items()}
+        self._groups = [*self.ci.values(), *self.suites.values(), Group(**document["vm"])]
+        self._entries = [entry for group in self._groups for entry in group.tests]
+
+    def arguments(self, group: Group) -> list[str]:
+        """Return pytest's arguments. A test belongs to the group with the most specific entry."""
+        own = [*group.tests, *self._repeats(group)]
+        excluded = (
+            entry
+            for entry in self._entries
+            if entry not in own and any(_contains(outer, entry) for outer in own)
+        )
+        return [
+            *(f"tests/{entry}" for entry in own),
+            *(f"--{'deselect' if '::' in entry else 'ignore'}=tests/{entry}" for entry in excluded),
+        ]
+
+    def problems(self) -> Iterator[str]:
+        """Yield the errors in the lists."""
+        for entry in itertools.chain(self._entries, *map(self._repeats, self._groups)):
+            if not self._exists(entry):
+                yield f"{entry} does not name exactly one file or test: correct or remove it"
+        for entry, count in Counter(self._entries).items():
+            if count > 1:
+                yield f"{entry} is in {count} lists: keep one"
+        for path in sorted(self._directory.rglob("*.py")):
+            name = path.relative_to(self._directory).as_posix()
+            if not any(_contains(entry, name) for entry in self._entries) and _has_tests(path):
+                yield f"{name} is in no list: add it to a suite"
+        yield from _check_room("CI", self.ci.values(), self._limits["ci"])
+        for name, suite in self.suites.items():
+            yield from _check_room(f"suite {name}", [suite], self._limits["suite"])
+
+    def _repeats(self, group: Group) -> list[str]:
+        stages = {f"ci.{name}": stage.tests for name, stage in self.ci.items()}
+        return [entry for name in group.repeats for entry in stages.get(name, [name])]
+
+    def _exists(self, entry: str) -> bool:
+        name, _, test = entry.partition("[")[0].partition("::")
+        path = self._directory / name
+        if path.is_file() and test:
+            # pytest deselects by prefix, so the name must not be the start of another.
+            pattern = rf"(?:def|class) ({re.escape(test)}\w*)"
+            return [test] == re.findall(pattern, path.read_text())
+        is_open = name.partition("/")[0] in _OPEN_DIRECTORIES
+        return not test and (path.is_file() or (is_open and any(path.rglob("test_*.py"))))
+
+
+def _contains(outer: str, inner: str) -> bool:
+    return inner == outer or inner.startswith((f"{outer}/", f"{outer}::", f"{outer}["))
+
+
+def _has_tests(path: Path) -> bool:
+    """Look at the text too, because the package tests have names that a plain pytest ignores."""
+    return path.match("test_*.py") or bool(_TEST.search(path.read_text()))
+
+
+def _check_room(name: str, groups: Iterable[Group], limit: int) -> Iterator[str]:
+    if (total := sum(group.budget for group in groups)) > limit:
+        yield f"{name} has a budget of {total}, but the limit is {limit}: move tests out of it"
+
+
+SELECTION: Final = Selection(
+    tomllib.loads(Path(__file__).with_suffix(".toml").read_text()), ROOT / "tests"
 )
-
-
-def find_stale(entries: Iterable[str]) -> list[str]:
-    """Return the entries that do not name exactly one directory, file or test function."""
-    return [entry for entry in entries if not _exists(entry)]
-
-
-def _exists(entry: str) -> bool:
-    name, _, function = entry.partition("::")
-    path = ROOT / "tests" / name
-    if path.is_file() and function:
-        # pytest deselects by prefix, so the name must not be the start of another.
-        return [function] == re.findall(rf"def ({re.escape(function)}\w*)\(", path.read_text())
-    return not function and (path.is_file() or any(path.rglob("test_*.py")))
-
-
-def select(entries: Iterable[str], without: Sequence[str] = ()) -> list[str]:
-    """Return pytest's arguments for some entries."""
-    return [
-        *(f"tests/{entry}" for entry in entries if entry not in without),
-        *(f"--{'deselect' if '::' in entry else 'ignore'}=tests/{entry}" for entry in without),
-    ]

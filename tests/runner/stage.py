@@ -27,6 +27,7 @@ class Stage:
 
     name: str
     command: Sequence[str]
+    budget: int = 0  # in units of the reference; 0 means none
     is_pytest: bool = True
     is_low_priority: bool = False
     status: int | None = None

@@ -11,14 +11,13 @@ from tests.runner.stage import Stage
 _SLOWEST_FILES: Final = 20
 _SKIP_REASONS: Final = 3
 _OUTPUT_LINES: Final = 15
+_TIME_COLUMNS: Final = "   WALL     CPU"
 
 
-def summarize(stages: Sequence[Stage], wall_seconds: float) -> Iterator[str]:
+def summarize(stages: Sequence[Stage], wall_seconds: float, unit_seconds: float) -> Iterator[str]:
     """Yield the lines of the summary. A stage that fails outside a test counts as one failure."""
     yield from _slowest_files(stages)
-    times = [(stage.name, stage.wall_seconds, stage.cpu_seconds) for stage in stages]
-    total = ("total", wall_seconds, sum(stage.cpu_seconds for stage in stages))
-    yield from _table("STAGE", [*times, total])
+    yield from _budgets(stages, wall_seconds, unit_seconds)
     skipped = find_skipped(stages)
     if reasons := Counter(skipped.values()).most_common(_SKIP_REASONS):
         yield "Most skips: " + "; ".join(f"{reason} ({count})" for reason, count in reasons)
@@ -65,11 +64,29 @@ def _slowest_files(stages: Sequence[Stage]) -> Iterator[str]:
             name = f"{record['test'].partition('::')[0]} ({stage.name})"
             wall[name] += record["wall"]
             cpu[name] += record["cpu"]
-    rows = [(name, seconds, cpu[name]) for name, seconds in wall.most_common(_SLOWEST_FILES)]
-    return _table("SLOWEST FILES", rows)
-
-
-def _table(title: str, rows: Sequence[tuple[str, float, float]]) -> Iterator[str]:
-    yield f"{'WALL':>7} {'CPU':>7}  {title}"
-    yield from (f"{wall:5.0f} s {cpu:5.0f} s  {name}" for name, wall, cpu in rows)
+    yield f"{_TIME_COLUMNS}  SLOWEST FILES"
+    for name, seconds in wall.most_common(_SLOWEST_FILES):
+        yield f"{_times(seconds, cpu[name])}  {name}"
     yield ""
+
+
+def _budgets(stages: Sequence[Stage], wall_seconds: float, unit_seconds: float) -> Iterator[str]:
+    used = {stage.name: round(stage.cpu_seconds / unit_seconds) for stage in stages if stage.budget}
+    yield f"{_TIME_COLUMNS}   USED BUDGET  STAGE"
+    for stage in stages:
+        use = f"{used.get(stage.name, '-'):>6} {stage.budget or '-':>6}"
+        yield f"{_times(stage.wall_seconds, stage.cpu_seconds)} {use}  {stage.name}"
+    use = f"{sum(used.values()):6} {sum(stage.budget for stage in stages):6}"
+    yield f"{_times(wall_seconds, sum(stage.cpu_seconds for stage in stages))} {use}  total"
+    yield f"One unit of a budget took {unit_seconds:.2f} s of CPU time in this run."
+    for stage in stages:
+        if used.get(stage.name, 0) > stage.budget:
+            yield (
+                f"Warning: {stage.name} used {used[stage.name]} units, but its budget is"
+                f" {stage.budget}: speed it up, or move tests in tests/runner/selection.toml"
+            )
+    yield ""
+
+
+def _times(wall: float, cpu: float) -> str:
+    return f"{wall:5.0f} s {cpu:5.0f} s"
