@@ -38,6 +38,10 @@ REVIEWED = {
     "supervisor/port_allocator.py": "read_text",
     "supervisor/rotating_log.py": "mkdir open unlink",
     "supervisor/task_files.py": "chown",
+    # The node's own entries in /run or in a sticky directory.
+    "supervisor/plugin/notify.py": "chmod unlink",
+    # Inside a chroot that only root can change.
+    "supervisor/plugin/socket_file.py": "mkdir",
     # The host's configuration and cgroups.
     "docker/dns/contents.py": "read_bytes read_text",
     "supervisor/cgroup.py": "mkdir open read_text walk write_text",
