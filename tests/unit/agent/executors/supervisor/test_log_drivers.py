@@ -287,6 +287,15 @@ def test_output_follows_the_users_release_link(plugin: Plugin, public: Path, lin
 
 
 @requires_root
+def test_file_is_rotated_while_the_release_link_is_missing(plugin: Plugin, public: Path, linked):
+    write = plugin.open(replace(*linked.log_targets, max_bytes=2, backups=1))
+    write(b"1")
+    (public / "current").unlink()
+    write(b"2")
+    assert "12" == (public / "releases/1/log/a.1").read_text()
+
+
+@requires_root
 @pytest.mark.parametrize("other", [{"uid": 0}, {"uid": NOBODY}, {"sandbox": True}])
 def test_release_link_serves_no_other_task(plugin: Plugin, public: Path, linked, other):
     plugin.open(*linked.log_targets)(b"own")

@@ -72,10 +72,10 @@ class LogFile:
             # A release may delete its link and create it again. No directory must take its place.
             location = log_paths.locate(self._path, self._user, create=not self._is_behind_link)
         except OSError as error:
-            if isinstance(error, FileNotFoundError) and self._file >= 0:
-                return
-            self._close_file()
-            raise
+            if self._directory < 0 or not isinstance(error, FileNotFoundError):
+                self._close_file()
+                raise
+            location = log_paths.Location(os.dup(self._directory), self._name, self._is_behind_link)
         self._close_file()
         self._directory, self._name, self._is_behind_link = location
         if rotate is not None:
