@@ -89,7 +89,7 @@ def main(mode: str, jobs: str, install_wall: str, *suites: str) -> int:
         (cache := Path(directory, "builds")).mkdir()
         os.environ[build_cache.VARIABLE] = str(cache)
         runner = Runner(Path(directory))
-        runner.stages.append(Stage("installation", (), status=0, **times))
+        runner.stages.append(Stage("setup", (), status=0, **times))
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             signal.signal(number, runner.interrupt)
         runner.run(_plans(mode, jobs, suites, runner))
