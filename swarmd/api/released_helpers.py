@@ -6,6 +6,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import labels
 from swarmd.api.networking import listening
+from swarmd.api.replicas import traits
 from swarmd.api.settings import options
 
 WATCHING: Final = ": watching "
@@ -31,3 +32,15 @@ def umask(text: str) -> int:
 def exit_codes(text: str) -> frozenset[int]:
     """Parse a `swarmd.exitcodes` label."""
     return frozenset(options.BY_LABEL[labels.EXIT_CODES].parse(text))
+
+
+def must_finish(task: api.Task) -> bool:
+    return traits.of_task(task).must_finish
+
+
+def has_data(values: options.ServiceOptions) -> bool:
+    return traits.of_options(values).has(traits.OWN_DIRECTORY)
+
+
+def is_exclusive(values: options.ServiceOptions) -> bool:
+    return traits.of_options(values).locks_data

@@ -4,11 +4,12 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
 from swarmd import api
-from swarmd.api import networks, volumes
+from swarmd.api import networks
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.display.words import counted
 from swarmd.api.protos.import_plan_pb2 import ImportPlan
 from swarmd.api.protos.maintenance_pb2 import TaskChange
+from swarmd.api.replicas import traits
 
 
 def describe(plan: ImportPlan, local_node_id: str) -> Iterator[str]:
@@ -36,7 +37,7 @@ def find_problems(plan: ImportPlan) -> Iterator[str]:
         for task in plan.store.tasks
         if TaskLabel.HOST.is_set(task) and task.status.state == api.TaskState.ORPHANED
         if task.node_id not in node_ids
-        if (data := volumes.local_data(task.spec))
+        if (data := traits.local_data(task))
     }
     for service, replicas in _by_service(plan):
         name = service.spec.annotations.name

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from enum import StrEnum
+from enum import Flag, StrEnum, auto
 from typing import Final, Generic, TypeVar
 
 from swarmd.api import sizes, times
@@ -18,6 +18,38 @@ TRUE: Final = ("true", "t", "yes", "on", "1")
 FALSE: Final = ("false", "f", "no", "off", "0")
 _DAY_SECONDS: Final = 24 * 3600
 _SECRET_NAME: Final = r"[A-Za-z0-9_.-]{1,255}"  # noqa: S105 - a pattern
+
+
+class Trait(Flag):
+    """What a replica owns, or cannot share with another task. See `swarmd.api.replicas.traits`."""
+
+    NONE = 0
+    DATA_DIRECTORY = auto()
+    STATE_DIRECTORY = auto()
+    WRITABLE_PATH = auto()
+    WRITABLE_MOUNT = auto()
+    NAMED_VOLUME = auto()
+    SHARES_DATA = auto()
+    """The program allows several processes to use its data."""
+    SANDBOX = auto()
+    RUNTIME_DIRECTORY = auto()
+    NODE_LOSS_POLICY = auto()
+    AT_MOST_ONE = auto()
+    OWN_PORT = auto()
+    """Two tasks on one node do not compete for the port that they listen on."""
+    HOST_PORT = auto()
+    FIXED_HOST_PORT = auto()
+    FIXED_ADDRESS = auto()
+    FILTERED = auto()
+    """The node restricts the task's network traffic, but only until the task has exited."""
+    RESERVATION = auto()
+    ASSIGNED_RESOURCE = auto()
+    """A cluster volume or generic resource, which is assigned to one task."""
+    FILLS_NODE = auto()
+    """The service's own tasks may leave no room for another one next to its local data."""
+    JOB = auto()
+    EXCLUSIVE_RUN = auto()
+    """The task is a run of a migration or scheduled job."""
 
 
 class Condition(StrEnum):

@@ -29,6 +29,7 @@ from swarmd.api.settings.option_types import (
     NodeLoss,
     OptionType,
     Overlap,
+    Trait,
 )
 from swarmd.errors import InvalidArgumentError
 
@@ -104,6 +105,8 @@ class Option:
     """Replaces an invalid stored value, if the default would be unsafe."""
     feature: str = ""
     """The key in `kinds.SINCE` that nodes advertise if they implement the option."""
+    traits: Trait | None = None
+    """The traits of a replica that uses the option. Every option must declare them."""
 
     @property
     def flag(self) -> str:
@@ -146,6 +149,7 @@ class ServiceOptions:
         example="true",
         if_invalid=True,
         feature=_SINCE_0_3,
+        traits=Trait.NONE,
     )
     data_from: str = _option(
         "swarmd.data-from",
@@ -156,6 +160,7 @@ class ServiceOptions:
         example="db",
         rejects_task=True,
         feature="data",
+        traits=Trait.NONE,
     )
     secret_env: tuple[tuple[str, str], ...] = _option(
         "swarmd.secret-env",
@@ -166,6 +171,7 @@ class ServiceOptions:
         example="DATABASE_URL=db",
         rejects_task=True,
         feature="service.secret-env",
+        traits=Trait.NONE,
     )
     secret_env_file: tuple[str, ...] = _option(
         "swarmd.secret-env-file",
@@ -176,6 +182,7 @@ class ServiceOptions:
         example="app",
         rejects_task=True,
         feature="service.secret-env",
+        traits=Trait.NONE,
     )
     auto_rebalance: bool = _option(
         "swarmd.auto-rebalance",
@@ -185,6 +192,7 @@ class ServiceOptions:
         default="false",
         example="true",
         feature=_SINCE_0_3,
+        traits=Trait.NONE,
     )
     drain_timeout: float = _option(
         "swarmd.drain-timeout",
@@ -194,6 +202,7 @@ class ServiceOptions:
         default="10m",
         example="30m",
         feature=_SINCE_0_3,
+        traits=Trait.NONE,
     )
     node_loss: NodeLoss = _option(
         "swarmd.node-loss",
@@ -205,6 +214,7 @@ class ServiceOptions:
         example="at-most-one",
         if_invalid=NodeLoss.NEVER,
         feature="service.node-loss",
+        traits=Trait.NODE_LOSS_POLICY,
     )
     node_loss_delay: float = _option(
         "swarmd.node-loss.delay",
@@ -215,6 +225,7 @@ class ServiceOptions:
         default="15s",
         example="5m",
         feature="service.node-loss",
+        traits=Trait.NONE,
     )
     node_loss_lease: float = _option(
         "swarmd.node-loss.lease",
@@ -224,6 +235,7 @@ class ServiceOptions:
         " keeps a migration or scheduled job running",
         default="60s",
         example="2m",
+        traits=Trait.NONE,
     )
     depends_on: Mapping[str, Condition] = _option(
         labels.DEPENDS_ON,
@@ -232,6 +244,7 @@ class ServiceOptions:
         "Start tasks only after these services are started, healthy or completed",
         unset={},
         example="db=healthy,migrate=completed",
+        traits=Trait.NONE,
     )
     run_at_boot: bool = _option(
         "swarmd.run-at-boot",
@@ -242,6 +255,7 @@ class ServiceOptions:
         default="false",
         example="true",
         feature=LIFECYCLE_FEATURE,
+        traits=Trait.NONE,
     )
     skip_on_rollback: bool = _option(
         "swarmd.skip-on-rollback",
@@ -251,6 +265,7 @@ class ServiceOptions:
         default="false",
         example="true",
         feature="service.migration",
+        traits=Trait.NONE,
     )
     min_uptime: float | None = _option(
         "swarmd.min-uptime",
@@ -260,6 +275,7 @@ class ServiceOptions:
         " loop, and a later exit with 0 does not fail an update",
         example="1s",
         feature=LIFECYCLE_FEATURE,
+        traits=Trait.NONE,
     )
     restart_max_delay: float | None = _option(
         "swarmd.restart-max-delay",
@@ -269,6 +285,7 @@ class ServiceOptions:
         " for host processes, or 5m for containers",
         example="2m",
         feature="service.restart-max-delay",
+        traits=Trait.NONE,
     )
     breaker: bool = _option(
         labels.BREAKER,
@@ -277,6 +294,7 @@ class ServiceOptions:
         "Suspend restarts if many tasks fail in the same way",
         default="on",
         example="off",
+        traits=Trait.NONE,
     )
     log_retention: float = _option(
         "swarmd.log-retention",
@@ -286,6 +304,7 @@ class ServiceOptions:
         default="168h",
         example="720h",
         feature="task.logs",
+        traits=Trait.NONE,
     )
     log_retention_size: int = _option(
         "swarmd.log-retention-size",
@@ -295,6 +314,7 @@ class ServiceOptions:
         default="100m",
         example="500m",
         feature="task.logs",
+        traits=Trait.NONE,
     )
     reload_signal: int | None = _option(
         "swarmd.reload-signal",
@@ -304,6 +324,7 @@ class ServiceOptions:
         " the files and send it instead of restarting the tasks",
         example="HUP",
         feature=_SINCE_0_3,
+        traits=Trait.NONE,
     )
     health_http: tuple[int, str] | None = _option(
         "swarmd.health-http",
@@ -312,6 +333,7 @@ class ServiceOptions:
         "Check health with a GET request to the task; a status from 200 to 399 passes",
         example="8080/up",
         feature=_HEALTH,
+        traits=Trait.NONE,
     )
     health_host: str = _option(
         "swarmd.health-host",
@@ -322,6 +344,7 @@ class ServiceOptions:
         example="example.com",
         requires="health_http",
         feature=_HEALTH,
+        traits=Trait.NONE,
     )
     health_tcp: int | None = _option(
         "swarmd.health-tcp",
@@ -330,6 +353,7 @@ class ServiceOptions:
         "Check health by connecting to a port of the task",
         example="6379",
         feature=_HEALTH,
+        traits=Trait.NONE,
     )
     health_action: HealthAction = _option(
         "swarmd.health-action",
@@ -339,6 +363,7 @@ class ServiceOptions:
         default="restart",
         example="withdraw",
         feature=_HEALTH,
+        traits=Trait.NONE,
     )
     restart_memory: int | None = _option(
         "swarmd.restart-memory",
@@ -347,6 +372,7 @@ class ServiceOptions:
         "Gracefully restart a replica whose memory use stays above this size",
         example="512m",
         feature=_SINCE_0_3,
+        traits=Trait.NONE,
     )
     listen: Mapping[str, str] = _option(
         labels.LISTEN,
@@ -355,6 +381,7 @@ class ServiceOptions:
         "Open a published port on one IPv4 address or interface instead of all addresses",
         unset={},
         example="8080/tcp=127.0.0.1",
+        traits=Trait.NONE,
     )
     domains: Mapping[str, str] = _option(
         labels.DOMAINS,
@@ -366,6 +393,7 @@ class ServiceOptions:
         unset={},
         example="example.com,www.example.com=example.com",
         feature=_DOMAINS,
+        traits=Trait.NONE,
     )
     domain_port: int | None = _option(
         "swarmd.domain-port",
@@ -376,6 +404,7 @@ class ServiceOptions:
         example="8000",
         requires="domains",
         feature=_DOMAINS,
+        traits=Trait.NONE,
     )
     domain_certificate: str = _option(
         labels.DOMAIN_CERTIFICATE,
@@ -387,6 +416,7 @@ class ServiceOptions:
         example="example-tls",
         requires="domains",
         feature=_DOMAINS,
+        traits=Trait.NONE,
     )
     domain_ca: DomainCA = _option(
         "swarmd.domain-ca",
@@ -399,6 +429,7 @@ class ServiceOptions:
         requires="domains",
         if_invalid=DomainCA.LOCAL,
         feature=_DOMAINS,
+        traits=Trait.NONE,
     )
     prefer_local: bool = _option(
         "swarmd.prefer-local",
@@ -407,6 +438,7 @@ class ServiceOptions:
         "Send connections to other nodes only if the receiving node has no task of the service",
         default="false",
         example="true",
+        traits=Trait.NONE,
     )
     stop_delay: float | None = _option(
         "swarmd.stop-delay",
@@ -415,6 +447,7 @@ class ServiceOptions:
         "Time that a task on an overlay network keeps serving after its removal from service"
         " discovery, if the service has other tasks. 2s by default, or 20s for Traefik backends",
         example="45s",
+        traits=Trait.NONE,
     )
     docker_socket: DockerSocket = _option(
         "swarmd.docker-socket",
@@ -424,6 +457,7 @@ class ServiceOptions:
         default="cluster",
         example="engine",
         if_invalid=DockerSocket.ENGINE,
+        traits=Trait.NONE,
     )
     isolate: bool | None = _option(
         "swarmd.isolate",
@@ -433,6 +467,7 @@ class ServiceOptions:
         " its only network is its stack's default network",
         example="false",
         if_invalid=True,
+        traits=Trait.NONE,
     )
     private_network: bool = _option(
         "swarmd.private-network",
@@ -444,6 +479,7 @@ class ServiceOptions:
         rejects_task=True,
         if_invalid=True,
         feature=PRIVATE_NETWORK_FEATURE,
+        traits=Trait.OWN_PORT | Trait.FILTERED,
     )
     host_port: frozenset[int] = _option(
         "swarmd.host-port",
@@ -455,6 +491,7 @@ class ServiceOptions:
         requires="private_network",
         rejects_task=True,
         feature=PRIVATE_NETWORK_FEATURE,
+        traits=Trait.NONE,
     )
     auto_port: bool = _option(
         labels.PORT,
@@ -463,6 +500,7 @@ class ServiceOptions:
         "Give each task a free port in $PORT, so that a node can run several replicas",
         unset=False,
         example="auto",
+        traits=Trait.OWN_PORT,
     )
     socket: tuple[sockets.Address, ...] = _option(
         "swarmd.socket",
@@ -473,6 +511,7 @@ class ServiceOptions:
         example="/run/shop/web.sock",
         rejects_task=True,
         feature=_SOCKET,
+        traits=Trait.NONE,
     )
     socket_owner: tuple[str, str] = _option(
         "swarmd.socket-owner",
@@ -484,6 +523,7 @@ class ServiceOptions:
         requires="socket",
         rejects_task=True,
         feature=_SOCKET,
+        traits=Trait.NONE,
     )
     socket_mode: int = _option(
         "swarmd.socket-mode",
@@ -495,6 +535,7 @@ class ServiceOptions:
         requires="socket",
         rejects_task=True,
         feature=_SOCKET,
+        traits=Trait.NONE,
     )
     socket_stdin: bool = _option(
         "swarmd.socket-stdin",
@@ -506,6 +547,7 @@ class ServiceOptions:
         requires="socket",
         rejects_task=True,
         feature=_SOCKET,
+        traits=Trait.NONE,
     )
     artifact: Source | None = _option(
         "swarmd.artifact",
@@ -516,6 +558,7 @@ class ServiceOptions:
         example="./app",
         rejects_task=True,
         feature=_ARTIFACTS,
+        traits=Trait.NONE,
     )
     artifact_secret: str = _option(
         "swarmd.artifact-secret",
@@ -525,6 +568,7 @@ class ServiceOptions:
         unset="",
         example="download-token",
         requires="artifact",
+        traits=Trait.NONE,
     )
     artifact_writable: tuple[str, ...] = _option(
         "swarmd.artifact-writable",
@@ -536,6 +580,7 @@ class ServiceOptions:
         requires="artifact",
         rejects_task=True,
         feature="service.artifact-writable",
+        traits=Trait.NONE,
     )
     artifact_setup: str = _option(
         "swarmd.artifact-setup",
@@ -545,6 +590,7 @@ class ServiceOptions:
         unset="",
         example="python3 -m venv .venv",
         requires="artifact",
+        traits=Trait.NONE,
     )
     artifact_setup_env: frozenset[str] = _option(
         "swarmd.artifact-setup-env",
@@ -557,6 +603,7 @@ class ServiceOptions:
         requires="artifact_setup",
         rejects_task=True,
         feature=_SETUP,
+        traits=Trait.NONE,
     )
     artifact_setup_secrets: frozenset[str] = _option(
         "swarmd.artifact-setup-secrets",
@@ -569,6 +616,7 @@ class ServiceOptions:
         requires="artifact_setup",
         rejects_task=True,
         feature=_SETUP,
+        traits=Trait.NONE,
     )
     artifact_setup_cpus: float | None = _option(
         "swarmd.artifact-setup-cpus",
@@ -578,6 +626,7 @@ class ServiceOptions:
         example="2",
         requires="artifact_setup",
         feature=_SETUP,
+        traits=Trait.NONE,
     )
     artifact_setup_memory: int | None = _option(
         "swarmd.artifact-setup-memory",
@@ -587,6 +636,7 @@ class ServiceOptions:
         example="2g",
         requires="artifact_setup",
         feature=_SETUP,
+        traits=Trait.NONE,
     )
     artifact_setup_timeout: float = _option(
         "swarmd.artifact-setup-timeout",
@@ -596,6 +646,7 @@ class ServiceOptions:
         default="15m",
         example="1h",
         requires="artifact_setup",
+        traits=Trait.NONE,
     )
     data_directory: bool = _option(
         "swarmd.data-directory",
@@ -606,6 +657,7 @@ class ServiceOptions:
         example="true",
         rejects_task=True,
         feature=_ARTIFACTS,
+        traits=Trait.DATA_DIRECTORY,
     )
     shared_data: bool = _option(
         "swarmd.shared-data",
@@ -615,6 +667,7 @@ class ServiceOptions:
         " time, as start-first requires; unsafe for PostgreSQL",
         default="false",
         example="true",
+        traits=Trait.SHARES_DATA,
     )
     umask: int = _option(
         labels.UMASK,
@@ -624,6 +677,7 @@ class ServiceOptions:
         default="022",
         example="027",
         rejects_task=True,
+        traits=Trait.NONE,
     )
     exit_codes: frozenset[int] = _option(
         labels.EXIT_CODES,
@@ -633,6 +687,7 @@ class ServiceOptions:
         default="0",
         example="0,2",
         rejects_task=True,
+        traits=Trait.NONE,
     )
     stop_as_group: bool = _option(
         labels.STOP_AS_GROUP,
@@ -641,6 +696,7 @@ class ServiceOptions:
         "Send the stop signal to the whole process group",
         default="false",
         example="true",
+        traits=Trait.NONE,
     )
     stop_command: str = _option(
         "swarmd.stop-command",
@@ -651,6 +707,7 @@ class ServiceOptions:
         unset="",
         example="pg_ctl stop -m fast",
         feature=LIFECYCLE_FEATURE,
+        traits=Trait.NONE,
     )
     reload_command: str = _option(
         "swarmd.reload-command",
@@ -661,6 +718,7 @@ class ServiceOptions:
         unset="",
         example="nginx -s reload",
         feature=LIFECYCLE_FEATURE,
+        traits=Trait.NONE,
     )
     nice: int | None = _option(
         "swarmd.nice",
@@ -670,6 +728,7 @@ class ServiceOptions:
         example="10",
         rejects_task=True,
         feature=_SINCE_0_3,
+        traits=Trait.NONE,
     )
     runtime_directory: tuple[str, ...] = _option(
         "swarmd.runtime-directory",
@@ -680,6 +739,7 @@ class ServiceOptions:
         example="redis",
         rejects_task=True,
         feature=_SINCE_0_3,
+        traits=Trait.RUNTIME_DIRECTORY,
     )
     runtime_directory_mode: int = _option(
         "swarmd.runtime-directory-mode",
@@ -691,6 +751,7 @@ class ServiceOptions:
         requires="runtime_directory",
         rejects_task=True,
         feature=_SINCE_0_3,
+        traits=Trait.NONE,
     )
     state_directory: tuple[str, ...] = _option(
         "swarmd.state-directory",
@@ -701,6 +762,7 @@ class ServiceOptions:
         example="redis",
         rejects_task=True,
         feature=_DIRECTORIES,
+        traits=Trait.STATE_DIRECTORY,
     )
     state_directory_mode: int = _option(
         "swarmd.state-directory-mode",
@@ -712,6 +774,7 @@ class ServiceOptions:
         requires="state_directory",
         rejects_task=True,
         feature=_DIRECTORIES,
+        traits=Trait.NONE,
     )
     logs_directory: tuple[str, ...] = _option(
         "swarmd.logs-directory",
@@ -722,6 +785,7 @@ class ServiceOptions:
         example="redis",
         rejects_task=True,
         feature=_DIRECTORIES,
+        traits=Trait.NONE,
     )
     logs_directory_mode: int = _option(
         "swarmd.logs-directory-mode",
@@ -733,6 +797,7 @@ class ServiceOptions:
         requires="logs_directory",
         rejects_task=True,
         feature=_DIRECTORIES,
+        traits=Trait.NONE,
     )
     cache_directory: tuple[str, ...] = _option(
         "swarmd.cache-directory",
@@ -743,6 +808,7 @@ class ServiceOptions:
         example="redis",
         rejects_task=True,
         feature=_DIRECTORIES,
+        traits=Trait.NONE,
     )
     cache_directory_mode: int = _option(
         "swarmd.cache-directory-mode",
@@ -754,6 +820,7 @@ class ServiceOptions:
         requires="cache_directory",
         rejects_task=True,
         feature=_DIRECTORIES,
+        traits=Trait.NONE,
     )
     sandbox: bool = _option(
         "swarmd.sandbox",
@@ -765,6 +832,7 @@ class ServiceOptions:
         example="true",
         rejects_task=True,
         feature=SANDBOX_FEATURE,
+        traits=Trait.SANDBOX,
     )
     writable_path: tuple[str, ...] = _option(
         "swarmd.writable-path",
@@ -776,6 +844,7 @@ class ServiceOptions:
         example="/srv/uploads",
         rejects_task=True,
         feature=SANDBOX_FEATURE,
+        traits=Trait.WRITABLE_PATH,
     )
     read_only_path: tuple[str, ...] = _option(
         "swarmd.read-only-path",
@@ -787,6 +856,7 @@ class ServiceOptions:
         example="/run/postgresql",
         rejects_task=True,
         feature=SANDBOX_FEATURE,
+        traits=Trait.NONE,
     )
     hidden_path: tuple[str, ...] = _option(
         "swarmd.hidden-path",
@@ -797,6 +867,7 @@ class ServiceOptions:
         example="/etc/ssl/private",
         rejects_task=True,
         feature=SANDBOX_FEATURE,
+        traits=Trait.NONE,
     )
     private_tmp: bool = _option(
         "swarmd.private-tmp",
@@ -807,6 +878,7 @@ class ServiceOptions:
         example="true",
         rejects_task=True,
         feature=SANDBOX_FEATURE,
+        traits=Trait.NONE,
     )
     private_devices: bool = _option(
         "swarmd.private-devices",
@@ -817,6 +889,7 @@ class ServiceOptions:
         example="true",
         rejects_task=True,
         feature=SANDBOX_FEATURE,
+        traits=Trait.NONE,
     )
     notify: bool = _option(
         "swarmd.notify",
@@ -827,6 +900,7 @@ class ServiceOptions:
         example="true",
         rejects_task=True,
         feature=_SINCE_0_3,
+        traits=Trait.NONE,
     )
     notify_timeout: float = _option(
         "swarmd.notify-timeout",
@@ -837,6 +911,7 @@ class ServiceOptions:
         example="5m",
         requires="notify",
         feature=_SINCE_0_3,
+        traits=Trait.NONE,
     )
     watchdog: float | None = _option(
         "swarmd.watchdog",
@@ -846,6 +921,7 @@ class ServiceOptions:
         example="30s",
         rejects_task=True,
         feature=_HEALTH,
+        traits=Trait.NONE,
     )
     node_env_file: tuple[str, ...] = _option(
         "swarmd.env-file",
@@ -857,6 +933,7 @@ class ServiceOptions:
         example="-/etc/default/redis",
         rejects_task=True,
         feature=_SINCE_0_3,
+        traits=Trait.NONE,
     )
     wait_for_children: bool = _option(
         "swarmd.wait-for-children",
@@ -867,6 +944,7 @@ class ServiceOptions:
         example="true",
         rejects_task=True,
         feature=_SINCE_0_3,
+        traits=Trait.NONE,
     )
     schedule: str = _option(
         labels.CRON,
@@ -877,6 +955,7 @@ class ServiceOptions:
         unset="",
         example="30 3 * * *",
         feature="service.schedule",
+        traits=Trait.NONE,
     )
     schedule_timezone: tzinfo = _option(
         labels.CRON_TIMEZONE,
@@ -886,6 +965,7 @@ class ServiceOptions:
         unset=UTC,
         example="Europe/Berlin",
         requires="schedule",
+        traits=Trait.NONE,
     )
     schedule_overlap: Overlap = _option(
         labels.CRON_OVERLAP,
@@ -895,6 +975,7 @@ class ServiceOptions:
         default="skip",
         example="queue",
         requires="schedule",
+        traits=Trait.NONE,
     )
     schedule_missed: Missed = _option(
         labels.CRON_MISSED,
@@ -904,6 +985,7 @@ class ServiceOptions:
         default="run",
         example="skip",
         requires="schedule",
+        traits=Trait.NONE,
     )
     schedule_timeout: float | None = _option(
         labels.CRON_TIMEOUT,
@@ -912,6 +994,7 @@ class ServiceOptions:
         "Stop a run after this time and count it as failed",
         example="2h",
         requires="schedule",
+        traits=Trait.NONE,
     )
     schedule_keep: int | None = _option(
         labels.CRON_KEEP,
@@ -921,6 +1004,7 @@ class ServiceOptions:
         " history limit",
         example="10",
         requires="schedule",
+        traits=Trait.NONE,
     )
     schedule_on_failure: str = _option(
         labels.CRON_ON_FAILURE,
@@ -930,6 +1014,7 @@ class ServiceOptions:
         unset="",
         example="/srv/alert.sh",
         requires="schedule",
+        traits=Trait.NONE,
     )
     schedule_paused: bool = _option(
         labels.CRON_PAUSED,
@@ -939,6 +1024,7 @@ class ServiceOptions:
         default="false",
         example="true",
         requires="schedule",
+        traits=Trait.NONE,
     )
 
     invalid: Mapping[Option, str]

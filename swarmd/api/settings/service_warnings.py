@@ -11,7 +11,8 @@ from swarmd.api import labels, networks, times
 from swarmd.api.lifecycle import health_checks
 from swarmd.api.networking import listening
 from swarmd.api.releases import artifacts
-from swarmd.api.runtime import data_locks, images, log_drivers
+from swarmd.api.replicas import traits
+from swarmd.api.runtime import images, log_drivers
 from swarmd.api.settings import options
 from swarmd.api.settings.options import Scope
 
@@ -172,7 +173,7 @@ def _sandbox(spec: api.ServiceSpec) -> Iterator[str]:
     if not spec.task.container.user:
         yield "the sandboxed task runs as root and can read root's files in /etc; set its user"
     starts_first = api.UpdateConfig.START_FIRST in (spec.update.order, spec.rollback.order)
-    if starts_first and data_locks.is_exclusive(values):
+    if starts_first and traits.of_spec(spec).locks_data:
         yield (
             "start-first is ignored: a sandboxed task locks its data and state directories; use"
             " stop-first, or --shared-data if two processes can safely use the same data"

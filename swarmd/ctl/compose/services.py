@@ -10,10 +10,10 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.lifecycle import overlap
 from swarmd.api.networking import domains, listening, routing_mesh
 from swarmd.api.networks import NODES
 from swarmd.api.releases.artifact_sources import is_inner_directory, normalize_inner_directory
+from swarmd.api.replicas import overlap
 from swarmd.api.runtime import images, secret_env, security_options
 from swarmd.api.scheduling import constraints, resources
 from swarmd.api.settings import options

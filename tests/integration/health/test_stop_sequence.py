@@ -9,7 +9,7 @@ import pytest
 from swarmd import api
 from swarmd.api import conditions
 from swarmd.api.conditions import StopReason
-from swarmd.api.lifecycle import overlap
+from swarmd.api.replicas import overlap
 from swarmd.concurrency import OwnedTasks
 from tests.support.host_engine import eventually, supervisorctl
 

@@ -9,7 +9,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.lifecycle import overlap, reloads
+from swarmd.api.lifecycle import reloads
+from swarmd.api.replicas import traits
 from tests.fakes.running_node import is_alive
 from tests.support.host_engine import (
     HostEngine,
@@ -149,7 +150,7 @@ async def test_exclusive_task_ends_only_with_its_last_process(engine: HostEngine
 
 @pytest.mark.parametrize("label", ["data-directory", "state-directory"])
 def test_runs_with_data_do_not_overlap(label: str) -> None:
-    assert overlap.must_finish(host_task("db", labels={f"swarmd.{label}": "true"}))
+    assert traits.of_task(host_task("db", labels={f"swarmd.{label}": "true"})).must_finish
 
 
 async def test_busy_worker_of_a_killed_master_releases_the_port(engine: HostEngine) -> None:

@@ -3,7 +3,8 @@
 import pytest
 
 from swarmd import api
-from swarmd.api.lifecycle import health_checks, one_off, overlap
+from swarmd.api.lifecycle import health_checks, one_off
+from swarmd.api.replicas import overlap
 from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
 

@@ -13,7 +13,8 @@ from typing import Final
 from swarmd import api, masking
 from swarmd.api import conditions, equality, tasks
 from swarmd.api.conditions import StopReason, TaskCondition, TaskLabel
-from swarmd.api.lifecycle import overlap, reloads
+from swarmd.api.lifecycle import reloads
+from swarmd.api.replicas import overlap
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock

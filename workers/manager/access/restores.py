@@ -2,11 +2,12 @@
 
 from dataclasses import replace
 from functools import partial
+from pathlib import PurePosixPath
 
 from swarmd import api
 from swarmd.api.grants import select
 from swarmd.api.protos.access_pb2 import Grant
-from swarmd.api.settings import options
+from swarmd.api.replicas import traits
 from swarmd.security.identity import UnixAccount
 from swarmd.store import ReadTx
 from workers.manager.access import limits, ports, privileges, replicas, rules, specs
@@ -37,8 +38,7 @@ def check(
         partial(specs.check_volume_users, scope, volumes),
         partial(replicas.check, tx, own, [spec]),
     )
-    if _keeps_files(spec):
-        _check_files(tx, spec, own)
+    _check_files(tx, spec, own)
 
 
 def _as_deployer(tx: ReadTx, own: Permissions, stack: str) -> Permissions:
@@ -71,12 +71,17 @@ def _check_files(tx: ReadTx, spec: api.ServiceSpec, caller: Permissions) -> None
         for grant in tx.grants.find()
     )
     deployers = [user for user in everyone if user.has(Grant.DEPLOYER, stack_of(spec.annotations))]
-    if deployers and not any(specs.is_deployable(tx, user, spec) for user in deployers):
+    own = traits.of_spec(spec)
+    is_exposed = any(_can_write(grant, own) for user in deployers for grant in user.grants)
+    if is_exposed and not any(specs.is_deployable(tx, user, spec) for user in deployers):
         action = f"restore a privileged revision of {spec.annotations.name}"
         raise caller.refuse(action, "the admin role", ", whose data a deployer may have changed")
 
 
-def _keeps_files(spec: api.ServiceSpec) -> bool:
-    mounts = spec.task.container.mounts
-    has_volume = any(mount.type == api.Mount.VOLUME and mount.source for mount in mounts)
-    return has_volume or bool(options.of_service(spec).data_directory)
+def _can_write(grant: Grant, own: traits.Traits) -> bool:
+    """Return whether a deployer's tasks can use some of the replica's data."""
+    return own.has(traits.Trait.DATA_DIRECTORY | traits.Trait.NAMED_VOLUME) or any(
+        path.is_relative_to(granted) or granted.is_relative_to(path)
+        for path in map(PurePosixPath, own.local_data)
+        for granted in map(PurePosixPath, grant.limits.writable_paths)
+    )

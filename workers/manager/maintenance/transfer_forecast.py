@@ -4,8 +4,9 @@ from collections.abc import Callable, Iterator
 from random import Random
 
 from swarmd import api
-from swarmd.api import nodes, services, tasks, volumes
+from swarmd.api import nodes, services, tasks
 from swarmd.api.protos.maintenance_pb2 import TaskChange, TransferResponse
+from swarmd.api.replicas import traits
 from swarmd.api.runtime import anonymous_volumes
 from swarmd.api.scheduling import pairs
 from swarmd.clock import Clock
@@ -57,7 +58,7 @@ def _find_risks(tx: ReadTx, old: api.Task, new: api.Task) -> Iterator[str]:
     name, hostname = service.spec.annotations.name, node.description.hostname
     if not tasks.is_assigned(new):
         yield f"service {name} would have no node: {new.status.err}"
-    elif data := volumes.local_data(old.spec):
+    elif data := traits.local_data(old):
         if new.node_id not in (node.id, pairs.partner_id(node)):
             yield f"service {name} would leave {data[0]} on {hostname}: check its constraints"
         elif any(".Node.ID" in source for source in data):

@@ -10,8 +10,9 @@ from typing import Final
 from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskLabel
-from swarmd.api.lifecycle import moves, node_loss
+from swarmd.api.lifecycle import moves
 from swarmd.api.lifecycle.moves import Reason
+from swarmd.api.replicas import overlap, traits
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import ReadTx, WriteTx
 from workers.manager import slots
@@ -65,10 +66,10 @@ def begin(
     if set(wanted) != set(known) or nodes.is_down(tx.nodes.get(old.node_id)):
         return
     replacement = _build(tx, old, service, now, rng)
-    keeps_old = not stop and _can_keep_running(old, service)
     starts_first = update_plan.starts_first(service, [old])
-    can_overlap = starts_first and not node_loss.lease_seconds(replacement)
-    if keeps_old and not can_overlap:
+    can_overlap = starts_first or overlap.allows(overlap.Occasion.PREPARE, traits.of_task(old))
+    keeps_old = not stop and tasks.is_running(old) and can_overlap
+    if keeps_old and not starts_first:
         TaskLabel.REPLACES.write(replacement, old.id)
     for other_id in wanted:
         if other_id != old.id or not keeps_old:
@@ -135,9 +136,3 @@ def _build(tx: ReadTx, old: api.Task, service: api.Service, now: float, rng: Ran
         preferred = TaskLabel.MOVE_TO.read(old) or old.node_id
         TaskLabel.PREVIOUS_NODE.write(task, preferred)
     return task
-
-
-def _can_keep_running(old: api.Task, service: api.Service) -> bool:
-    """Return whether the old task can run while its replacement is scheduled and prepared."""
-    exclusive = bool(old.volumes or old.assigned_generic_resources)
-    return tasks.is_running(old) and (update_plan.starts_first(service, [old]) or not exclusive)

@@ -8,12 +8,13 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.jobs import runs
+from swarmd.api.replicas import traits
 from swarmd.api.runtime import replica_data
 from swarmd.api.settings import kinds, options
 from swarmd.clock import Clock
 from swarmd.store import AnyChange, Deleted, Select, Store, Updated, WriteTx, by
 from workers.manager.orchestrators.loop import Change, Loop
-from workers.manager.placement import affinity, data_homes, local_data
+from workers.manager.placement import affinity, data_homes
 
 MAX_REMOVED_REPLICAS: Final = 1000
 _KIND: Final = "pin"
@@ -94,7 +95,7 @@ def _store_pin(tx: WriteTx, task: api.Task) -> None:
     service = tx.services.get(task.service_id)
     if not affinity.remembers_nodes(service) or runs.is_failure_hook(task):
         return
-    if not (affinity.has_pins(service) or local_data.names(task)):
+    if not (affinity.has_pins(service) or traits.local_data(task)):
         return
     current, replica = tx.tasks.get(task.id), replica_data.name_of(task)
     is_live = current is not None and tasks.is_wanted_job(current) and tasks.is_assigned(current)
@@ -103,7 +104,7 @@ def _store_pin(tx: WriteTx, task: api.Task) -> None:
             return
         data_homes.claim(tx, replica, task.node_id, is_running=is_live)
     pin = affinity.new_pin(task.service_id, task.slot, task.node_id)
-    pin.replica, pin.local_data[:] = replica, local_data.names(task)
+    pin.replica, pin.local_data[:] = replica, traits.local_data(task)
     if (stored := tx.pins.get(pin.id)) is None:
         if not kinds.unaware(_KIND, tx.nodes.find(by.role(api.NodeRole.MANAGER))):
             tx.pins.create(pin)

@@ -20,13 +20,11 @@ from typing import Final
 from swarmd import api
 from swarmd.api import conditions, defaults, services, tasks, times
 from swarmd.api.conditions import TaskLabel, UpdateCondition
-from swarmd.api.lifecycle import moves, node_loss, reloads, restarts
-from swarmd.api.runtime import data_locks
-from swarmd.api.settings import options
+from swarmd.api.lifecycle import moves, reloads, restarts
+from swarmd.api.replicas import overlap, traits
 from swarmd.api.tasks import Impairment
 from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.new_task import belongs_to_update
-from workers.manager.placement import local_data
 from workers.manager.placement.dirty import is_dirty
 from workers.manager.slots import Key, Slot
 
@@ -360,14 +358,9 @@ def active_config(service: api.Service) -> api.UpdateConfig:
 def starts_first(service: api.Service, occupants: Sequence[api.Task]) -> bool:
     """Return whether a slot's new task starts before its current ones stop."""
     is_configured = active_config(service).order == api.UpdateConfig.UpdateOrder.START_FIRST
-    if not is_configured or node_loss.is_at_most_one(service.spec):
-        return False
-    if local_data.may_fill_node(service.spec):
-        return False  # the new task would wait forever for the old one's place
-    if any(map(TaskLabel.EXCLUSIVE.is_set, occupants)):
-        return False
-    versions = (options.of_service(service.spec), *map(options.of_task, occupants))
-    return not any(map(data_locks.is_exclusive, versions))
+    return is_configured and overlap.allows(
+        overlap.Occasion.START_FIRST, traits.of_spec(service.spec), *map(traits.of_task, occupants)
+    )
 
 
 def _was_cancelled(task: api.Task) -> bool:

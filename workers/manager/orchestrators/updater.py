@@ -17,6 +17,7 @@ from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.api.releases import canaries
+from swarmd.api.replicas import overlap, traits
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.logs import fields, get_logger
@@ -250,13 +251,10 @@ def replace(
 
 
 def prepares_first(old: api.Task) -> bool:
-    """Return whether the old task runs until a node has the new one's image or files.
-
-    Cluster volumes and generic resources cannot be assigned to both tasks at once.
-    """
-    exclusive = bool(old.volumes or old.assigned_generic_resources)
+    """Return whether the old task runs until a node has the new one's image or files."""
     running = tasks.is_running(old) and tasks.is_wanted(old)
-    return old.spec.HasField("container") and running and not exclusive
+    can_overlap = overlap.allows(overlap.Occasion.PREPARE, traits.of_task(old))
+    return old.spec.HasField("container") and running and can_overlap
 
 
 def _task_to_keep(slot: Slot) -> str:

@@ -12,10 +12,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import nodes, services, tasks, volumes
+from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition, TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.protos.pins_pb2 import Pin
+from swarmd.api.replicas import traits
 from swarmd.api.runtime import replica_data
 from swarmd.api.scheduling import node_problems, pairs
 from swarmd.api.scheduling.engines import engine_of
@@ -58,7 +59,7 @@ def remembers_nodes(service: api.Service | None) -> bool:
 
 def recall(tx: ReadTx, task: api.Task) -> None:
     """Label a new task with the node of its local data, unless it has inherited a node."""
-    if TaskLabel.PREVIOUS_NODE.is_set(task) or not (names := set(local_data.names(task))):
+    if TaskLabel.PREVIOUS_NODE.is_set(task) or not (names := set(traits.local_data(task))):
         return
     if (pin := tx.pins.get(pin_id(task))) is not None:
         TaskLabel.PREVIOUS_NODE.write(task, pin.node_id)
@@ -105,9 +106,9 @@ def resolve(tx: ReadTx, task: api.Task) -> Affinity:
     if host := TaskLabel.HOST.read(task):
         node = tx.nodes.get(hosts.node_for(tx, host, task))
         if node is not None and not nodes.is_drained(node) and fit.satisfies(task.spec, node):
-            waits = pairs.awaits_engine(node, task) or bool(volumes.local_data(task.spec))
+            waits = pairs.awaits_engine(node, task) or bool(traits.local_data(task))
             return Affinity(node.id, pinned=waits)
-    if previous and local_data.names(task):
+    if previous and traits.local_data(task):
         return Affinity(hosts.node_for(tx, previous, task))  # even if the node is degraded
     skipped = TaskLabel.SKIPPED_NODES.read(task)
     leaves = previous in skipped or _has_healthier_node(tx, task, previous, skipped)
@@ -154,9 +155,9 @@ def _has_healthier_node(tx: ReadTx, task: api.Task, node_id: str, skipped: froze
 def inherit(task: api.Task, previous: api.Task) -> None:
     """Label a new task with the affinity that follows from the previous task of its replica."""
     has_arrived = tasks.is_running(previous) or tasks.was_interrupted(previous)
-    if not has_arrived and TaskLabel.HOST.is_set(previous) and volumes.local_data(task.spec):
+    if not has_arrived and TaskLabel.HOST.is_set(previous) and traits.local_data(task):
         TaskLabel.HOST.copy(previous, task)
-    keeps_data = set(local_data.names(task)).intersection(local_data.names(previous))
+    keeps_data = set(traits.local_data(task)).intersection(traits.local_data(previous))
     stays = keeps_data or tasks.was_skipped(previous) or tasks.exited_before_boot(previous)
     if task.node_id or not (stays or tasks.is_host_process(task) or options.of_task(task).pin):
         return
@@ -184,7 +185,7 @@ def can_skip_node(tx: ReadTx, task: api.Task) -> bool:
         return False
     if local_data.node_id(tx, task):
         return False
-    if not tasks.is_host_process(task) and local_data.names(task):
+    if not tasks.is_host_process(task) and traits.local_data(task):
         return False  # its volumes would stay behind
     if task.node_id in affinity.skipped or len(affinity.skipped) >= MAX_SKIPPED_NODES:
         return False

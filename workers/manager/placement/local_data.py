@@ -3,10 +3,10 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import nodes, services, tasks, volumes
+from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import moves, node_loss
-from swarmd.api.runtime.host_tasks import taken_ports
+from swarmd.api.replicas import traits
 from swarmd.api.scheduling import node_problems, pairs
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.api.settings import options
@@ -17,44 +17,23 @@ WAIT_SECONDS: Final = 300.0
 """The default wait for a node in an outage, which is long enough for a reboot."""
 
 
-def names(task: api.Task) -> list[str]:
-    """Return the volumes, bind mounts and state directories that another host would lack."""
-    states = options.of_task(task).state_directory if tasks.is_host_process(task) else ()
-    return [*volumes.local_data(task.spec), *states]
-
-
 def is_used_by(spec: api.ServiceSpec) -> bool:
     """Return whether the spec is that of a replicated service with local data."""
-    return spec.HasField("replicated") and bool(names(task_of(spec)))
-
-
-def task_of(spec: api.ServiceSpec) -> api.Task:
-    """Return a task with the settings that determine its data and its ports."""
-    endpoint = api.Endpoint(spec=spec.endpoint, ports=spec.endpoint.ports)
-    return api.Task(spec=spec.task, service_annotations=spec.annotations, endpoint=endpoint)
-
-
-def may_fill_node(spec: api.ServiceSpec) -> bool:
-    """Return whether the service's own tasks may leave no room for another one next to its data."""
-    return is_used_by(spec) and 0 < _limit_per_node(task_of(spec)) <= spec.replicated.replicas
+    return spec.HasField("replicated") and bool(traits.local_data(traits.task_of(spec)))
 
 
 def is_crowded_out(tx: ReadTx, task: api.Task, node: api.Node) -> bool:
     """Return whether other replicas take all places that the task's spec allows on the node."""
-    if not (limit := _limit_per_node(task)):
+    if not (limit := traits.limit_per_node(task)):
         return False
     peers = tx.tasks.find(by.all_of(by.node(node.id), by.service(task.service_id)))
     return len({peer.slot for peer in peers if tasks.is_wanted(peer)} - {task.slot}) >= limit
 
 
-def _limit_per_node(task: api.Task) -> int:
-    return 1 if any(taken_ports(task)) else task.spec.placement.max_replicas
-
-
 def node_id(tx: ReadTx, task: api.Task) -> str:
     """Return the node that has the data of a new task's replica, or "" if there is none."""
     previous = TaskLabel.PREVIOUS_NODE.read(task)
-    if not previous or not names(task):
+    if not previous or not traits.local_data(task):
         return ""
     source = tx.tasks.get(moves.source_id(task))  # in a rebalance, the label is the destination
     return source.node_id if source and TaskLabel.MOVE_TO.is_set(source) else previous
@@ -94,22 +73,24 @@ def left_behind(tx: ReadTx, task: api.Task) -> str:
 
 def notice(task: api.Task, source: api.Node) -> str:
     """Describe the data that stays behind if the task's replica leaves a node, if it has any."""
-    data = ", ".join(names(task))
+    data = ", ".join(traits.local_data(task))
     return data and _describe(data, source)
 
 
 def left_by_update(tx: ReadTx, old: api.Task, service: api.Service) -> str:
     """Return a notice if an update to the service's spec separates a replica from its data."""
-    if (node := tx.nodes.get(old.node_id)) is None or not names(old):
+    if (node := tx.nodes.get(old.node_id)) is None or not traits.local_data(old):
         return ""
-    new = task_of(service.spec)
+    new = traits.task_of(service.spec)
     new.service_id, new.slot = service.id, old.slot
     may_leave = services.is_global(service) or not options.of_task(new).pin
     if may_leave and not fit.satisfies(new.spec, node):
         return notice(old, node)
     if may_leave and is_crowded_out(tx, new, node):
         return f"if the limit per node moves it, {notice(old, node)}"
-    unused = ", ".join(name for name in names(old) if name not in names(new))
+    unused = ", ".join(
+        name for name in traits.local_data(old) if name not in traits.local_data(new)
+    )
     return unused and f"{_describe(unused, node)} and is no longer mounted"
 
 

@@ -18,8 +18,9 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import conditions, tasks, times
 from swarmd.api.conditions import StopReason, TaskLabel
-from swarmd.api.lifecycle import node_loss, overlap, reloads
+from swarmd.api.lifecycle import node_loss, reloads
 from swarmd.api.protos.exec_pb2 import ExecRequest
+from swarmd.api.replicas import traits
 from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.concurrency import background, time_limit
@@ -322,7 +323,7 @@ class SupervisorController:
     async def _wait_replaceable(self) -> ProgramStatus:
         """Wait until the main process has exited and another task can take its place."""
         status = await self._wait_main_exited()
-        if not (status.ended or overlap.must_finish(self._task)):
+        if not (status.ended or traits.of_task(self._task).must_finish):
             status = await self._wait_briefly(lambda s: s.ended)
             if killed := await asyncio.to_thread(survivors.kill_listeners, status.survivors):
                 status = await self._wait_briefly(lambda s: killed.isdisjoint(s.survivors))

@@ -1,4 +1,4 @@
-"""Give a replica's directories to one task at a time. See `swarmd.api.runtime.data_locks`.
+"""Give a replica's directories to one task at a time. See `swarmd.api.replicas.traits`.
 
 A program holds the lock from its start until supervisord reports that all of its processes have
 exited. Unlike a file lock, this outlasts the agent and covers programs that any release started.
@@ -10,8 +10,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.runtime import data_locks
-from swarmd.api.settings import options
+from swarmd.api.replicas import overlap, traits
 from swarmd.concurrency import time_limit
 from workers.agent.executors.errors import GoneError, InProgressError
 from workers.agent.executors.supervisor import program
@@ -29,7 +28,7 @@ class DirectoryLocks:
 
     async def acquire(self, task: api.Task, find_task: Callable[[str], api.Task | None]) -> None:
         """Lock the directories of a prepared task, or wait briefly and raise InProgressError."""
-        if not data_locks.has_data(options.of_task(task)):
+        if not traits.of_task(task).has(traits.OWN_DIRECTORY):
             return
         live = [status for status in await self._link.programs() if not status.ended]
         self._granted &= {status.id for status in live} - {task.id}
@@ -39,7 +38,7 @@ class DirectoryLocks:
             if not is_peer or not (status.started or status.id in self._granted):
                 continue
             # An orphan's options were lost with its record, so assume that they are the same.
-            if data_locks.conflict(task, find_task(status.id) or task):
+            if overlap.share_lock(task, find_task(status.id) or task):
                 raise InProgressError(await self._wait_released(status.id))
         self._granted.add(task.id)
 

@@ -12,8 +12,7 @@ from typing import Any, Final
 import psutil
 
 from swarmd import api
-from swarmd.api.settings import options
-from swarmd.api.settings.option_types import NodeLoss
+from swarmd.api.replicas import overlap, traits
 from workers.agent.executors.supervisor.isolation import is_isolated
 
 WAIT_SECONDS: Final = 1.0
@@ -22,10 +21,9 @@ _FIRST_EPHEMERAL_PORT: Final = 32768
 
 
 def may_overlap(task: api.Task) -> bool:
-    """Return whether a task without data can be reported as exited while some of them remain."""
-    values = options.of_task(task)
-    is_filtered = values.private_network or is_isolated(task)  # only until the task has exited
-    return values.node_loss is NodeLoss.REPLACE and not is_filtered
+    """Return whether a task can be reported as exited while some of them remain."""
+    isolation = traits.Trait.FILTERED if is_isolated(task) else traits.Trait.NONE
+    return overlap.allows(overlap.Occasion.CHILDREN, traits.of_task(task).plus(isolation))
 
 
 def kill_listeners(pids: Iterable[int]) -> set[int]:

@@ -10,9 +10,9 @@ from typing import Any, Final
 import click
 
 from swarmd import api
-from swarmd.api.lifecycle import overlap
 from swarmd.api.networking import domains
 from swarmd.api.releases.artifact_sources import normalize_inner_directory
+from swarmd.api.replicas import overlap
 from swarmd.api.runtime import confinement, images, security_options
 from swarmd.api.settings.options import OPTIONS, PREFIX, InvalidOptionError, of_service, set_option
 from swarmd.ctl.commands.service.flags.list_flags import (
