@@ -16,12 +16,12 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import networks, nodes, services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.protos.import_plan_pb2 import ImportPlan, ImportPlanRequest
 from swarmd.api.protos.maintenance_pb2 import TaskChange
 from swarmd.api.scheduling import pairs
 from swarmd.api.scheduling.engines import EngineKind
 from swarmd.api.settings import kinds
+from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock, SystemClock
 from swarmd.errors import SwarmError
 from swarmd.store import ReadTx, Store, WriteTx, by

@@ -1,4 +1,4 @@
-"""The keys of swarmd's labels. Those with the internal state of a task are in `conditions`."""
+"""The keys of swarmd's labels. Those with the internal state of a task are in `task_labels`."""
 
 from typing import Final
 

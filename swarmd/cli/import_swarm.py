@@ -14,8 +14,8 @@ from typing import Final
 import click
 
 from swarmd import api
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.protos.import_plan_pb2 import ImportPlan, ImportPlanRequest
+from swarmd.api.task_labels import TaskLabel
 from swarmd.cli.failures import report_failures
 from swarmd.cli.options import CONFIG_OPTION, Directory, Socket
 from swarmd.cli.unlock import prompt_for_key

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from swarmd import api
 from swarmd.api import defaults, networks, nodes, tasks, times
-from swarmd.api.conditions import TaskLabel
+from swarmd.api.task_labels import TaskLabel
 from swarmd.errors import CorruptStateError
 from swarmd.migration import duplicates
 from swarmd.migration.source_cluster import ImportNote

@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import dependencies, moves, stopping
 from swarmd.api.protos.maintenance_pb2 import ReplaceTasksRequest
 from swarmd.api.releases import canaries, revisions
+from swarmd.api.task_labels import TaskLabel
 
 ListObjects = Callable[..., Awaitable[Sequence[Any]]]
 _TASKS_PER_CALL: Final = 100

@@ -6,7 +6,7 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from swarmd import api, masking
-from swarmd.api import conditions
+from swarmd.api import conditions, task_labels
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.proxy_pb2 import ProxySettings
 from swarmd.api.protos.revisions_pb2 import StackHistory
@@ -24,7 +24,7 @@ _FREE_TEXT: Final = frozenset(
 _RESERVED_PREFIXES: Final = (options.PREFIX, "com.docker.")
 _FREE_TEXT_LABELS: Final = (
     *(options.OPTIONS[name].label for name in ("artifact_setup", "schedule_on_failure")),
-    conditions.TaskLabel.MOVE_ERROR.key,
+    task_labels.TaskLabel.MOVE_ERROR.key,
 )
 
 

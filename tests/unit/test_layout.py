@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmd.api.conditions import TaskLabel
+from swarmd.api.task_labels import TaskLabel
 from tests.support.paths import ROOT
 
 FILES = sorted(

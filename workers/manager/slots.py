@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import count, islice
 
 from swarmd import api
-from swarmd.api import conditions, services, tasks
+from swarmd.api import services, task_labels, tasks
 from swarmd.api.scheduling import pairs
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager import task_order
@@ -95,7 +95,7 @@ def oldest_first(slot: Sequence[api.Task]) -> Slot:
     ids = {task.id for task in slot}
 
     def age(task: api.Task) -> tuple[bool, float]:
-        return conditions.predecessor_id(task) in ids, tasks.created(task)
+        return task_labels.predecessor_id(task) in ids, tasks.created(task)
 
     return sorted(slot, key=age)
 

@@ -9,11 +9,12 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import defaults, nodes, tasks, times
-from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.networking import network_addresses
 from swarmd.api.releases import canaries
+from swarmd.api.task_labels import TaskLabel
 from workers.simulation import coverage, model
 from workers.simulation.model import ClusterModel
 

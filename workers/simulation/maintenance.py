@@ -6,7 +6,6 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import moves
 from swarmd.api.protos.maintenance_pb2 import (
     PlanRequest,
@@ -15,6 +14,7 @@ from swarmd.api.protos.maintenance_pb2 import (
     TaskChange,
 )
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.store import Store

@@ -5,11 +5,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import labels, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.revisions_pb2 import StackRevision
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, by
 from workers.simulation import coverage, model
 from workers.simulation.deployment_checks import STACK, stack_services

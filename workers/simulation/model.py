@@ -11,7 +11,6 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import defaults
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs.runs import is_failure_hook
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.networking import network_addresses
@@ -22,6 +21,7 @@ from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.runtime import replica_data
 from swarmd.api.settings import options
 from swarmd.api.settings.options import Scope
+from swarmd.api.task_labels import TaskLabel
 from workers.simulation.run_tracker import RunTracker
 
 SlotKey = tuple[str, int, str]  # service ID, slot number, and node ID for a global service

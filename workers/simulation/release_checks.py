@@ -2,11 +2,11 @@
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.releases import canaries
 from swarmd.api.settings.options import Scope
+from swarmd.api.task_labels import TaskLabel
 from workers.manager.placement.dirty import is_dirty
 from workers.simulation import coverage, model
 from workers.simulation.invariants import Violations, describe_task

@@ -13,10 +13,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import labels, services, tasks, times
-from swarmd.api.conditions import TaskLabel, UpdateCondition
+from swarmd.api.conditions import UpdateCondition
 from swarmd.api.jobs.schedules import Missed, Overlap, Schedule
 from swarmd.api.lifecycle import stopping
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 
 FAILURE_VARIABLE: Final = "SWARMD_FAILURE"
 LATE_SECONDS: Final = 60.0

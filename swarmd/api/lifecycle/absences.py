@@ -9,11 +9,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.conditions import StartReason, TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies, restarts, stopping
 from swarmd.api.scheduling.node_problems import clean
 from swarmd.api.settings import options
+from swarmd.api.task_labels import StartReason, TaskLabel
 
 _State: Final = api.TaskState
 

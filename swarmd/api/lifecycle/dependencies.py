@@ -10,11 +10,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions, services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import stopping
 from swarmd.api.settings import options
 from swarmd.api.settings.option_types import Condition as Condition  # noqa: PLC0414 - re-exported
+from swarmd.api.task_labels import TaskLabel
 
 _RUNNING: Final = api.TaskState.RUNNING
 _COMPLETE: Final = api.TaskState.COMPLETE

@@ -11,9 +11,10 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, tasks
-from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import restarts
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 
 _MAX_FAILURES: Final = 3
 

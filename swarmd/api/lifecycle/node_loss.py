@@ -4,9 +4,10 @@ from typing import TYPE_CHECKING, Final
 
 from swarmd import api
 from swarmd.api import labels, services, tasks, times
-from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.settings import options
 from swarmd.api.settings.option_types import NodeLoss
+from swarmd.api.task_labels import TaskLabel
 
 if TYPE_CHECKING:
     from swarmd.api.protos.node_loss_pb2 import Pause

@@ -9,9 +9,10 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.runtime import images
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 
 OPERATION: Final = "reload"
 """The node call that runs the reload commands of the tasks in a SignalRequest."""

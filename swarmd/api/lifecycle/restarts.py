@@ -9,9 +9,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions, defaults, tasks, times
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.runtime import images
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.backoff import Backoff
 
 FAILURES_BEFORE_BACKOFF: Final = 2

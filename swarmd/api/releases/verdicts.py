@@ -22,9 +22,10 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, services, tasks
-from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import moves, restarts
+from swarmd.api.task_labels import TaskLabel
 
 CRASH_LOOP_THRESHOLD: Final = 3
 """The number of consecutive short-lived tasks in a slot that indicates a crash loop."""

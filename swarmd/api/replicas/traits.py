@@ -9,11 +9,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks, volumes
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.runtime.host_tasks import taken_ports
 from swarmd.api.settings import options
 from swarmd.api.settings.option_types import NodeLoss
 from swarmd.api.settings.option_types import Trait as Trait  # noqa: PLC0414 - re-exported
+from swarmd.api.task_labels import TaskLabel
 
 OWN_DIRECTORY: Final = Trait.DATA_DIRECTORY | Trait.STATE_DIRECTORY
 DATA: Final = OWN_DIRECTORY | Trait.WRITABLE_PATH | Trait.WRITABLE_MOUNT

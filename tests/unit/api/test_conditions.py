@@ -5,14 +5,9 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import conditions
-from swarmd.api.conditions import (
-    NodeCondition,
-    StartReason,
-    TaskCondition,
-    TaskLabel,
-    UpdateCondition,
-)
+from swarmd.api import conditions, task_labels
+from swarmd.api.conditions import NodeCondition, TaskCondition, UpdateCondition
+from swarmd.api.task_labels import StartReason, TaskLabel
 
 ERRORS = {
     "pinned to db1 (down)": TaskCondition.PINNED,
@@ -158,7 +153,7 @@ def test_released_labels(label, key, text, value):
     assert (False, label.default) == (label.is_set(task), label.read(task))
     label.write(task, value)
     assert ({key: text}, value) == (dict(task.annotations.labels), label.read(task))
-    conditions.strip_labels(task)
+    task_labels.strip_labels(task)
     assert (label is TaskLabel.RELOAD) == label.is_set(task)
 
 

@@ -12,8 +12,9 @@ import psutil
 
 from swarmd import api
 from swarmd.api import tasks, times
-from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.system.boot_ids import kernel_boot_id, process_identity
 
 _PREFIX: Final = "boot "

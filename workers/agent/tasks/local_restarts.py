@@ -22,10 +22,10 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions, defaults, tasks, times
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import node_loss, restarts
 from swarmd.api.lifecycle.dependencies import Condition, describe_unmet
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from workers.agent.session.manager_contact import ManagerContact

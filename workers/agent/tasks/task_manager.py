@@ -12,10 +12,11 @@ from typing import Final
 
 from swarmd import api, masking
 from swarmd.api import conditions, equality, tasks
-from swarmd.api.conditions import StopReason, TaskCondition, TaskLabel
+from swarmd.api.conditions import StopReason, TaskCondition
 from swarmd.api.lifecycle import reloads
 from swarmd.api.replicas import overlap
 from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.api.task_labels import TaskLabel
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
 from swarmd.concurrency import Changes, background, first_of, wait_event

@@ -4,8 +4,9 @@ from collections.abc import Callable, Sequence
 
 from swarmd import api, masking
 from swarmd.api import conditions, tasks, times
-from swarmd.api.conditions import StopReason, TaskLabel
+from swarmd.api.conditions import StopReason
 from swarmd.api.lifecycle import reloads
+from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.concurrency import Changes
 from swarmd.logs import fields, get_logger

@@ -16,9 +16,10 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import conditions, tasks
-from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle.dependencies import Condition
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.concurrency import Changes, wait_event
 from swarmd.csi.driver import Drivers

@@ -8,7 +8,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions, nodes, services, tasks, times
-from swarmd.api.conditions import TaskLabel, UpdateCondition
+from swarmd.api.conditions import UpdateCondition
 from swarmd.api.display.words import counted
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers, node_loss, restarts, stopping
@@ -16,6 +16,7 @@ from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
 from swarmd.api.protos.proxy_pb2 import Domain
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, by
 from workers.manager.alerts.text import sanitize
 

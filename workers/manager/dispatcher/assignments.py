@@ -12,9 +12,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import equality
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.nodes import is_foreign
 from swarmd.api.scheduling import pairs
+from swarmd.api.task_labels import TaskLabel
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, by
 from workers.manager.dispatcher.messages import prepare_task, with_cluster_socket

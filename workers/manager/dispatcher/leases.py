@@ -16,9 +16,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks, times
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.node_loss_pb2 import Lease, RenewLeasesRequest, RenewLeasesResponse
+from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.errors import FailedPreconditionError, NotLeaderError, SwarmError
 from swarmd.logs import fields, get_logger

@@ -8,10 +8,10 @@ from os.path import normpath
 from typing import Final
 
 from swarmd import api
-from swarmd.api import conditions, networks, tasks
-from swarmd.api.conditions import TaskLabel
+from swarmd.api import networks, task_labels, tasks
 from swarmd.api.scheduling import pairs
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.rpc.sockets import join_host_port, split_host_port
 from swarmd.security.identity import Caller
 from swarmd.store import ReadTx, by
@@ -58,7 +58,7 @@ def prepare_task(task: api.Task, *, restarts_locally: bool = False) -> api.Task:
         return task
     copy = api.Task()
     copy.CopyFrom(task)
-    conditions.strip_labels(copy)
+    task_labels.strip_labels(copy)
     TaskLabel.AWAITS_BOOT.copy(task, copy)
     if TaskLabel.EXCLUSIVE.read(task):
         TaskLabel.EXCLUSIVE.copy(task, copy)

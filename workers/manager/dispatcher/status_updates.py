@@ -8,8 +8,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks, times
-from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import node_loss, restarts
+from swarmd.api.task_labels import TaskLabel
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError, TooLargeError

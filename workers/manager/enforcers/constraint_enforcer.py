@@ -10,8 +10,8 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.scheduling import resources
+from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.logs import fields, get_logger

@@ -14,9 +14,9 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import defaults, services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.networking import endpoints
+from swarmd.api.task_labels import TaskLabel
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively, wait_event

@@ -5,11 +5,11 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import conditions, defaults, nodes, services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.display.words import counted
 from swarmd.api.enums import enum_name
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import moves
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import Created, Deleted, ReadTx, Updated
 from workers.manager import slots
 from workers.manager.journal.entries import Note

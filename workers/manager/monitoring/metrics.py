@@ -14,11 +14,11 @@ from prometheus_client.registry import Collector
 
 from swarmd import api
 from swarmd.api import networks, services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers
 from swarmd.api.networking import network_addresses
 from swarmd.api.scheduling import node_problems
+from swarmd.api.task_labels import TaskLabel
 from swarmd.concurrency import iter_cooperatively
 from swarmd.store import Created, Deleted, ReadTx, Select, Store, Updated, Watcher, by
 from workers.common.metrics import TaskCollector, create_app

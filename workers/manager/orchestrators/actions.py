@@ -4,8 +4,9 @@ from random import Random
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle.moves import describe_failure, is_draining
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, WriteTx
 from workers.manager import slots
 from workers.manager.orchestrators import drain_order, moves, restarts

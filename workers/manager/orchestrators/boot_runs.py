@@ -12,8 +12,8 @@ from typing import Any
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import AnyChange, ReadTx, Select, Updated, WriteTx, by
 from workers.manager.orchestrators import event_filters, exited_slots, last_runs, restarts
 from workers.manager.orchestrators.loop import Change, Loop

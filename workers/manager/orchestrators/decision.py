@@ -13,9 +13,9 @@ from typing import Final, NamedTuple
 
 from swarmd import api
 from swarmd.api import defaults, services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import moves
 from swarmd.api.releases import canaries
+from swarmd.api.task_labels import TaskLabel
 from workers.manager.orchestrators import job_plan, new_task, restart_policy, update_plan
 from workers.manager.placement import causes, fit
 from workers.manager.placement.causes import Cause

@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import labels, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, Created, ReadTx, Select, Store, Updated, WriteTx, by

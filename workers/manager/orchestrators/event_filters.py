@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, tasks
-from swarmd.api.conditions import TaskLabel
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import Deleted, Updated
 
 _ASSIGNED: Final = api.TaskState.ASSIGNED

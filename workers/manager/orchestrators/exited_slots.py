@@ -4,7 +4,7 @@ from random import Random
 
 from swarmd import api, ids
 from swarmd.api import services
-from swarmd.api.conditions import TaskLabel
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import WriteTx, get_cluster
 from workers.manager import slots
 from workers.manager.orchestrators import last_runs, new_task

@@ -9,9 +9,9 @@ from random import Random
 
 from swarmd import api, ids
 from swarmd.api import nodes, services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.settings.options import OPTIONS
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import WriteTx, by, get_cluster
 from workers.manager.orchestrators import new_task
 from workers.manager.orchestrators.restarts import shut_down

@@ -7,11 +7,11 @@ from typing import Any
 
 from swarmd import api, ids
 from swarmd.api import nodes, services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle.moves import find_pair
 from swarmd.api.releases import canaries
 from swarmd.api.scheduling import pairs
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.store import (

@@ -12,9 +12,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.scheduling import pairs
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTable, ReadTx
 from workers.manager import slots
 from workers.manager.orchestrators import restart_policy

@@ -5,10 +5,10 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import breakers, dependencies, stopping
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.errors import NotFoundError
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager import slots

@@ -11,11 +11,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, nodes, services, tasks, times
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import breakers, moves
 from swarmd.api.lifecycle.moves import Reason
 from swarmd.api.releases import canaries
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, by
 from workers.manager import slots
 from workers.manager.orchestrators import drain_order, recovery, update_plan

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle.moves import Reason, source_id
+from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, Select, Store, by

@@ -9,10 +9,10 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import moves
 from swarmd.api.lifecycle.moves import Reason
 from swarmd.api.replicas import overlap, traits
+from swarmd.api.task_labels import TaskLabel
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import ReadTx, WriteTx
 from workers.manager import slots

@@ -9,10 +9,10 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import breakers, dependencies
 from swarmd.api.networking import private_networks
 from swarmd.api.releases import canaries
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, WriteTx, get_cluster
 from workers.manager import slots
 from workers.manager.orchestrators import start_order

@@ -4,11 +4,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import reloads
 from swarmd.api.releases import artifacts
 from swarmd.api.runtime import secret_env
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import WriteTx
 from workers.manager.orchestrators import new_task
 from workers.manager.placement.dirty import is_dirty

@@ -6,7 +6,6 @@ from random import Random
 from typing import Any
 
 from swarmd import api
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.governor_pb2 import (
     Breaker,
@@ -16,6 +15,7 @@ from swarmd.api.protos.governor_pb2 import (
     ResumeServiceResponse,
 )
 from swarmd.api.protos.governor_pb2_grpc import GovernorServicer
+from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError, SwarmError
 from swarmd.store import ReadTx, Store, by

@@ -20,10 +20,10 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import restarts
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.backoff import Backoff
 from workers.manager.slots import Key, key
 

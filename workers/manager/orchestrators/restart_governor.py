@@ -12,10 +12,10 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import breakers
 from swarmd.api.lifecycle.restarts import max_delay
 from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.store import (

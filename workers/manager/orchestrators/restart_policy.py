@@ -9,9 +9,9 @@ from random import Random
 
 from swarmd import api
 from swarmd.api import conditions, nodes, services, tasks, times
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import node_loss, restarts
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from workers.manager import slots
 
 

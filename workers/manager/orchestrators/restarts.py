@@ -12,12 +12,12 @@ from typing import Any, Final
 
 from swarmd import api, ids
 from swarmd.api import conditions, defaults, nodes, services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers
 from swarmd.api.lifecycle.restarts import max_delay
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.scheduling import pairs
+from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.store import (
     AnyChange,

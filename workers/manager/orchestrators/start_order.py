@@ -4,10 +4,11 @@ from collections.abc import Collection, Iterable
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.conditions import StartReason, TaskCondition, TaskLabel
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.lifecycle.dependencies import Condition
 from swarmd.api.releases import canaries, revisions
+from swarmd.api.task_labels import StartReason, TaskLabel
 from swarmd.store import ReadTx, by
 from swarmd.store.tables import task_name
 from workers.manager.history import migrations

@@ -12,9 +12,9 @@ from typing import Any, NamedTuple
 
 from swarmd import api
 from swarmd.api import networks, nodes, services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.scheduling import pairs
+from swarmd.api.task_labels import TaskLabel
 from swarmd.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, Deleted, ReadTx, Select, Updated, WriteTx, by
 from workers.manager import slots

@@ -19,9 +19,10 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions, defaults, services, tasks, times
-from swarmd.api.conditions import TaskLabel, UpdateCondition
+from swarmd.api.conditions import UpdateCondition
 from swarmd.api.lifecycle import moves, reloads, restarts
 from swarmd.api.replicas import overlap, traits
+from swarmd.api.task_labels import TaskLabel
 from swarmd.api.tasks import Impairment
 from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.new_task import belongs_to_update

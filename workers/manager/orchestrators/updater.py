@@ -13,11 +13,11 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.api.releases import canaries
 from swarmd.api.replicas import overlap, traits
+from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.logs import fields, get_logger

@@ -13,7 +13,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.jobs import runs
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.replicas import traits
@@ -21,6 +21,7 @@ from swarmd.api.runtime import replica_data
 from swarmd.api.scheduling import node_problems, pairs
 from swarmd.api.scheduling.engines import engine_of
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, by
 from workers.manager.placement import data_homes, exclusive, fit, hosts, local_data, loss_policy
 

@@ -9,11 +9,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, labels, nodes, services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies, node_loss
 from swarmd.api.runtime import replica_data
 from swarmd.api.settings import kinds, options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, by
 from workers.manager.placement import fit
 

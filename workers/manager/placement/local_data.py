@@ -4,12 +4,12 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import moves, node_loss
 from swarmd.api.replicas import traits
 from swarmd.api.scheduling import node_problems, pairs
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, by
 from workers.manager.placement import fit
 

@@ -5,10 +5,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks, times
-from swarmd.api.conditions import NodeCondition, TaskLabel
+from swarmd.api.conditions import NodeCondition
 from swarmd.api.lifecycle import node_loss
 from swarmd.api.settings import options
 from swarmd.api.settings.option_types import NodeLoss
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, get_cluster
 from workers.manager.placement import exclusive
 

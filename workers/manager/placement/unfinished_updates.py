@@ -10,9 +10,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, services, tasks, times
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import restarts, stopping
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, by
 from workers.manager.placement import fit
 from workers.manager.placement.dirty import is_dirty

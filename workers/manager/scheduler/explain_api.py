@@ -13,7 +13,7 @@ from typing import Any, Final, Self
 
 from swarmd import api
 from swarmd.api import nodes
-from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.networking import network_addresses
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeRequest,
@@ -26,6 +26,7 @@ from swarmd.api.protos.explain_pb2 import (
 )
 from swarmd.api.protos.explain_pb2_grpc import ExplainServicer
 from swarmd.api.runtime import replica_data
+from swarmd.api.task_labels import TaskLabel
 from swarmd.api.tasks import impairment
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, Store, by

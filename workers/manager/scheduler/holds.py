@@ -10,8 +10,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import restarts
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, by
 from workers.manager import slots
 from workers.manager.placement import affinity, fit, hosts

@@ -8,11 +8,12 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, tasks
-from swarmd.api.conditions import TaskCondition, TaskLabel
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.data_pb2 import ReplicaData
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.runtime import replica_data
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.errors import SwarmError

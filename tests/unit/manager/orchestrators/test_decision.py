@@ -7,8 +7,9 @@ import pytest
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.conditions import NodeCondition, TaskLabel
+from swarmd.api.conditions import NodeCondition
 from swarmd.api.lifecycle import memory_restarts
+from swarmd.api.task_labels import TaskLabel
 from tests.support import builders
 from tests.support.paths import ROOT
 from workers.manager.orchestrators import new_task, restart_policy

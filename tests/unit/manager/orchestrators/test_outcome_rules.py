@@ -6,8 +6,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import restarts
+from swarmd.api.task_labels import TaskLabel
 from tests.support import builders
 from workers.manager.orchestrators import job_plan, restart_policy
 

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.conditions import TaskLabel
 from swarmd.api.lifecycle import restarts
+from swarmd.api.task_labels import TaskLabel
 from tests.support import builders
 from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.restart_policy import Restart

@@ -17,11 +17,12 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import conditions, tasks, times
-from swarmd.api.conditions import StopReason, TaskLabel
+from swarmd.api.conditions import StopReason
 from swarmd.api.lifecycle import node_loss, reloads
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.replicas import traits
 from swarmd.api.settings import options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.concurrency import background, time_limit
 from swarmd.state.task_dirs import TaskDirs
