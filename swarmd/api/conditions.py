@@ -98,6 +98,10 @@ class TaskCondition(_Condition):
         "listens only on {}, which published port {} cannot reach: make the program listen on {}",
     )
     """The task keeps running, and accepts only direct connections from its own host."""
+    PORT_CONFLICT = "err", "port conflict: {}"
+    """The task keeps running, but another program gets the clients of one of its ports."""
+    PORT_PENDING = "message", "started; its published port does not forward yet"
+    STOPPED_EXTERNALLY = "err", "{}: stopped through supervisord"
     RELOAD_FAILED = "err", "reload failed: {}"
     """The task keeps running with its previous secrets and configs."""
     UNCLEAN_STOP = "err", "unclean stop: {}"

@@ -270,8 +270,9 @@ def uptime_seconds(task: api.Task) -> float:
 
 
 def restart_count(task: api.Task, status: api.TaskStatus) -> int:
-    """Return how often the replica has restarted since its service was last updated."""
-    return TaskLabel.RESTART_ATTEMPT.read(task) + conditions.local_restarts(status)
+    """Return how often the replica has restarted after an exit, with its current release."""
+    earlier = max(task.past.restarts, TaskLabel.RESTART_ATTEMPT.read(task))
+    return earlier + conditions.local_restarts(status)
 
 
 def name(task: api.Task) -> str:

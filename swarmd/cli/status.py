@@ -1,6 +1,6 @@
 """`swarmd status`: collect the state of this node.
 
-The sources are the node's report file, psutil, supervisord and the control API. Any of them may be
+The sources are the node's report file, /proc, supervisord and the control API. Any of them may be
 unavailable.
 """
 
@@ -11,28 +11,27 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 import click
 import grpc
-import psutil
 
 from swarmd import api
 from swarmd.api.enums import enum_name
 from swarmd.api.lifecycle import breakers
-from swarmd.api.lifecycle.absences import State
 from swarmd.api.protos.condition_pb2 import GetConditionRequest
 from swarmd.api.protos.condition_pb2_grpc import ConditionStub
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.api.protos.governor_pb2 import ListBreakersRequest
 from swarmd.api.protos.governor_pb2_grpc import GovernorStub
-from swarmd.cli import status_page
+from swarmd.api.protos.states_pb2 import ServiceState
+from swarmd.api.replicas.state import State
+from swarmd.cli import program_states, status_page
 from swarmd.cli import supervisord as sv
 from swarmd.cli.local_tasks import LocalTask, last_line, summarize_services
 from swarmd.cli.node_report import NodeReport, describe_stale_node
-from swarmd.cli.not_running import list_not_running
 from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.cli.systemd import UNIT, find_unit
 from swarmd.concurrency import time_limit
@@ -41,6 +40,7 @@ from swarmd.rpc.channel import dial_control
 from swarmd.state.state_dir import StateDir, supervisord_socket
 from swarmd.system import disks
 from swarmd.system.shortages import exhausted_file_limit
+from swarmd.system.task_usage import Usage, UsageReader
 
 _API_SECONDS: Final = 2.0
 _MAX_BREAKERS: Final = 10
@@ -95,7 +95,7 @@ def gather(state_dir: StateDir) -> dict[str, Any]:
     stall = sv.stall_error(state_dir)
     supervisords = [] if stall else list(sv.supervisords(state_dir))
     tasks = [task for supervisord in supervisords for task in _local_tasks(supervisord)]
-    usage = _measure([process["pid"] for process in processes], [task.pid for task in tasks])
+    usage = _measure([process["pid"] for process in processes], tasks)
     state, reason = ("degraded", stall) if stall else _state(report, state_dir)
     quorum: dict[str, str] = next(
         (process["facts"] for process in processes if process["name"] == "etcd"), {}
@@ -110,7 +110,10 @@ def gather(state_dir: StateDir) -> dict[str, Any]:
         state, reason = "degraded" if state == "ready" else state, manager_error
     unit = find_unit(state_dir)
     leadership = _leadership(facts if report.alive else {})
-    not_running = list_not_running(report, has_manager="hostname" in leadership)
+    states = program_states.read(report, has_manager="hostname" in leadership)
+    absent = program_states.list_absences(report, states)
+    services = _services(tasks, usage, processes, absent["not_running"])
+    _add_failures(services, states, state_dir)
     return {
         "state": state,
         "reason": reason,
@@ -133,8 +136,8 @@ def gather(state_dir: StateDir) -> dict[str, Any]:
         "control_api": facts.get("control_api", ""),
         "state_dir": str(state_dir.root),
         "versions": _versions(facts, processes, supervisords) if report.alive else {},
-        "services": _services(state_dir, tasks, usage, processes, not_running),
-        "not_running": not_running,
+        "services": services,
+        **absent,
         "processes": [_process_row(process, usage) for process in processes],
         "tasks": [_task_row(task, usage) for task in tasks],
     }
@@ -240,7 +243,6 @@ def _versions(
 
 
 def _services(
-    state_dir: StateDir,
     tasks: list[LocalTask],
     usage: dict[int, tuple[float, int]],
     processes: list[dict[str, Any]],
@@ -262,9 +264,25 @@ def _services(
         row["wanted"] = max(row["wanted"], row["running"] + missing[row["name"]])
         if restarts is not None:
             row["restarts"] = restarts.get(row["name"], 0)
+    return rows
+
+
+def _add_failures(
+    rows: list[dict[str, Any]], states: Sequence[ServiceState], state_dir: StateDir
+) -> None:
+    """Use the states' restarts and failures. Those from supervisord remain for a stopped node."""
+    by_name = {state.name: state for state in states}
+    for row in rows:
+        if state := by_name.get(row["name"]):
+            row["restarts"], last = state.restarts, state.last_failure
+            if last.exit_code and last.task_id != (row["last_failure"] or {}).get("task"):
+                row["last_failure"] = {
+                    "task": last.task_id,
+                    "exit_code": last.exit_code,
+                    "at": last.at,
+                }
         if failure := row["last_failure"]:
             failure["said"] = last_line(state_dir.tasks / failure["task"])
-    return rows
 
 
 def _parent_process(report: NodeReport) -> dict[str, Any]:
@@ -300,48 +318,29 @@ def _task_row(task: LocalTask, usage: dict[int, tuple[float, int]]) -> dict[str,
     return {**_process_row(process, usage), **details, "exit_code": task.exit_code}
 
 
-def _measure(pids: list[int], tasks: list[int]) -> dict[int, tuple[float, int]]:
-    """Sample CPU usage (percent of one core) and resident bytes, by PID.
+def _measure(pids: list[int], tasks: list[LocalTask]) -> dict[int, tuple[float, int]]:
+    """Sample CPU usage (percent of one core) and memory by PID, as `swarmctl stats` does."""
 
-    A task's usage includes its descendants, because its main process is often just a shell.
-    """
-    trees = {pid: [pid] for pid in pids if pid} | _process_trees(tasks)
-    by_pid = _measure_each([pid for tree in trees.values() for pid in tree])
-    usage = {}
-    for pid, tree in trees.items():
-        if samples := [by_pid[member] for member in tree if member in by_pid]:
-            usage[pid] = (sum(cpu for cpu, _ in samples), sum(memory for _, memory in samples))
-    return usage
+    def read() -> dict[int, Usage | None]:
+        reader = UsageReader()
+        own = {pid: reader.read(pid, "", alone=True) for pid in pids if pid}
+        return own | {task.pid: reader.read(task.pid, task.id) for task in tasks if task.pid}
 
-
-def _process_trees(roots: list[int]) -> dict[int, list[int]]:
-    """Return the PIDs of each root process and all its descendants."""
-    children: dict[int, list[int]] = {}
-    for process in psutil.process_iter(["ppid"]) if any(roots) else ():
-        children.setdefault(process.info["ppid"], []).append(process.pid)
-    trees = {root: [root] for root in roots if root}
-    for tree in trees.values():
-        for pid in tree:  # the list grows during the loop
-            tree.extend(children.get(pid, ()))
-    return trees
-
-
-def _measure_each(pids: list[int]) -> dict[int, tuple[float, int]]:
-    processes = {}
-    for pid in pids:
-        try:
-            processes[pid] = psutil.Process(pid)
-            processes[pid].cpu_percent()
-        except psutil.Error:
-            processes.pop(pid, None)
-    time.sleep(_CPU_SECONDS if processes else 0)
-    usage = {}
-    for pid, process in processes.items():
-        try:
-            usage[pid] = (process.cpu_percent(), process.memory_info().rss)
-        except psutil.Error:
-            continue  # it exited during the sample
-    return usage
+    before = read()
+    time.sleep(_CPU_SECONDS if before else 0)
+    return {
+        pid: (
+            round(
+                100
+                * max(0.0, new.cpu_seconds - old.cpu_seconds)
+                / (new.measured_at - old.measured_at),
+                1,
+            ),
+            new.memory_bytes,
+        )
+        for pid, new in read().items()
+        if new and (old := before[pid])
+    }
 
 
 def _leadership(facts: dict[str, Any]) -> dict[str, Any]:

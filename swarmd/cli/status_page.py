@@ -30,8 +30,7 @@ _STYLES: Final = {
     "BACKOFF": "red",
     "FATAL": "red",
     "degraded": "red",
-    "failed": "red",
-    "pending": "red",
+    **dict.fromkeys(("failing", "failed", "unhealthy", "unreachable", "overdue", "pending"), "red"),
     "backoff": "red",
     "waiting": "yellow",
     "starting": "yellow",
@@ -73,8 +72,8 @@ def _render(facts: dict[str, Any], *, ended: bool) -> Group:
             for row in facts["services"]
             if row["oom_kills"]
         ]
-    if not_running := facts.get("not_running"):
-        parts += ["", _not_running(not_running)]
+    if not_working := facts.get("not_working"):
+        parts += ["", _not_working(not_working)]
     if facts["processes"]:
         parts += ["", _processes(facts["processes"])]
     visible = [task for task in facts["tasks"] if ended or not task["ended"]]
@@ -100,7 +99,6 @@ def _summary(facts: dict[str, Any]) -> Table:
         "networks": _networks(facts.get("networks", "")),
         "ports": _ports(facts.get("ports", "")),
         "exposed": facts.get("exposed", ""),
-        "held": "\n".join(node.get("held", ())),
         "warnings": "\n".join([*facts.get("warnings", ()), *node.get("warnings", ())]),
         "local restarts": str(facts.get("local_restarts") or ""),
         "unit": _unit(facts.get("unit")),
@@ -179,12 +177,12 @@ def _failures(services: list[dict[str, Any]]) -> list[Text]:
     ]
 
 
-def _not_running(rows: list[dict[str, Any]]) -> Table:
+def _not_working(rows: list[dict[str, Any]]) -> Table:
     """Format one line for the replicas of a service that have the same reason."""
     groups: dict[tuple[str, str, str], list[int]] = {}
     for row in rows:
         groups.setdefault((row["service"], row["state"], row["reason"]), []).append(row["slot"])
-    table = _table("NOT RUNNING", "STATE")
+    table = _table("NOT WORKING", "STATE")
     table.add_column("REASON", overflow="fold")
     for (service, state, reason), slots in groups.items():
         suffix = f" ({len(slots)} replicas)" if slots[1:] else f".{slots[0]}" * bool(slots[0])

@@ -28,7 +28,7 @@ _BOOKKEEPING: Final = tuple(
     KIND_BY_NAME[name].message
     for name in (
         *("task", "breaker", "journal", "revision", "stack_history", "backup", "command"),
-        *("pause", "alert", "delivery", "success", "pin", "deployment"),
+        *("pause", "alert", "delivery", "success", "pin", "deployment", "record"),
     )
 )
 _REMOVABLE: Final = (api.Service, api.Network, api.Secret, api.Config)

@@ -29,6 +29,7 @@ from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.protos.proxy_pb2 import Domain, ProxySettings
 from swarmd.api.protos.revisions_pb2 import Revision, StackHistory
 from swarmd.api.protos.settings_pb2 import Setting
+from swarmd.api.protos.states_pb2 import ServiceRecord
 from swarmd.api.protos.stats_pb2 import JobSuccess
 from swarmd.api.tasks import is_serving
 from swarmd.concurrency import iter_cooperatively
@@ -230,6 +231,7 @@ SWARMD_KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("data", "data", ReplicaData, _DATA_INDEXES, unique=None),
     Kind("proxy", "proxies", ProxySettings, {}, unique=None),
     Kind("domain", "domains", Domain, {}, unique=None),
+    Kind("record", "records", ServiceRecord, {}, unique=None),
 )
 ALL_KINDS: Final = (*KINDS, *SWARMD_KINDS)
 KIND_BY_NAME: Final[Mapping[str, Kind[Any]]] = {kind.name: kind for kind in ALL_KINDS}

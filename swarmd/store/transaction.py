@@ -24,6 +24,7 @@ from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.protos.proxy_pb2 import Domain, ProxySettings
 from swarmd.api.protos.revisions_pb2 import Revision, StackHistory
 from swarmd.api.protos.settings_pb2 import Setting
+from swarmd.api.protos.states_pb2 import ServiceRecord
 from swarmd.api.protos.stats_pb2 import JobSuccess
 from swarmd.api.settings import kinds
 from swarmd.errors import (
@@ -263,6 +264,7 @@ class ReadTx:
     alerts: ReadTable[AlertTopic]
     deliveries: ReadTable[AlertDelivery]
     successes: ReadTable[JobSuccess]
+    records: ReadTable[ServiceRecord]
     pins: ReadTable[Pin]
     deployments: ReadTable[Deployment]
 
@@ -311,6 +313,7 @@ class WriteTx(ReadTx):
     alerts: WriteTable[AlertTopic]
     deliveries: WriteTable[AlertDelivery]
     successes: WriteTable[JobSuccess]
+    records: WriteTable[ServiceRecord]
     pins: WriteTable[Pin]
     deployments: WriteTable[Deployment]
 

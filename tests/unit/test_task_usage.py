@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from workers.common.task_usage import UsageReader
+from swarmd.system.task_usage import UsageReader
 
 TICKS, PAGE = os.sysconf("SC_CLK_TCK"), os.sysconf("SC_PAGE_SIZE")
 

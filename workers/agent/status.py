@@ -1,17 +1,21 @@
 """Send the parent the agent's data for `swarmd status`."""
 
 import asyncio
+import base64
 import json
+import time
 from collections import Counter
 from collections.abc import AsyncIterator
 from dataclasses import asdict
-from itertools import islice
 from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions
 from swarmd.api import tasks as task_helpers
-from swarmd.api.lifecycle import absences, restarts
+from swarmd.api.display import absences
+from swarmd.api.protos.states_pb2 import ListStatesRequest, ListStatesResponse
+from swarmd.api.replicas import messages, sources
+from swarmd.api.replicas.summary import Summary
 from swarmd.clock import Clock
 from swarmd.ipc.messages import Status
 from swarmd.ipc.parent_link import ParentLink
@@ -25,6 +29,7 @@ from workers.agent.tasks.task_set import TaskSet
 _INTERVAL_SECONDS: Final = 1.0
 _MAX_LISTED_TASKS: Final = 10
 _MAX_ABSENCES: Final = 200  # The status must fit in one message.
+_MAX_STATE_BYTES: Final = 200 << 10
 
 
 class StatusReporter:
@@ -49,6 +54,7 @@ class StatusReporter:
         self._mesh = mesh
         self._problems = problems
         self._reported: dict[str, str] = {}
+        self._depends_on_time = False
         self._changed = asyncio.Event()
 
     async def run(self, clock: Clock) -> None:
@@ -76,11 +82,14 @@ class StatusReporter:
         )
         by_state = [f"{count} {state}" for state, count in states.items()]
         problems = self._problems.details
+        snapshots = self._tasks.restarts.snapshots()
+        summaries = list(map(Summary, sources.of_node(snapshots, time.time())))
+        self._depends_on_time = any(summary.depends_on_time for summary in summaries)
         status = {
             "tasks": str(states.total()),
             "task_states": ", ".join(sorted(by_state)),
             "replicas": json.dumps(_host_replicas(self._tasks), sort_keys=True),
-            **_replica_status(self._tasks),
+            **_replica_status(snapshots, summaries),
             "engines": ", ".join(self._engines.names),
             "networks": networks.unavailable_reason or "carried",
             "ports": mesh.unavailable_reason or mesh.port_conflicts or networks.ingress_error,
@@ -101,11 +110,15 @@ class StatusReporter:
 
     def _is_settled(self) -> bool:
         """Return False during an outage or a pending restart, which change without events."""
-        return bool(self._reported["manager"]) and not any(
-            manager.should_run
-            and manager.has_exited
-            and not task_helpers.belongs_to_job(manager.task)
-            for manager in self._tasks.managers()
+        return (
+            bool(self._reported["manager"])
+            and not self._depends_on_time
+            and not any(
+                manager.should_run
+                and manager.has_exited
+                and not task_helpers.belongs_to_job(manager.task)
+                for manager in self._tasks.managers()
+            )
         )
 
     async def _follow(self, changes: AsyncIterator[None]) -> None:
@@ -126,16 +139,25 @@ def _host_replicas(tasks: TaskSet) -> Counter[str]:
     return Counter(service for service, _ in slots)
 
 
-def _replica_status(tasks: TaskSet) -> dict[str, str]:
-    snapshots = [manager.snapshot() for manager in tasks.managers()]
-    current = absences.current_tasks(snapshots)
-    counts: Counter[str] = Counter()
-    for task in current:
-        counts[task.service_annotations.name] += restarts.attempts_used(task)
-    current.sort(key=lambda task: (task.service_annotations.name, task.slot))
-    missing = islice(absences.of_agent(current), _MAX_ABSENCES)
+def _replica_status(snapshots: list[api.Task], summaries: list[Summary]) -> dict[str, str]:
+    """Return the typed states, and the keys that `swarmd status` of 0.5.0 reads."""
+    states = list(messages.select(summaries, ListStatesRequest(max_replicas=_MAX_ABSENCES)))
+    notable = (
+        state
+        for state in states
+        if state.replicas or state.restarts or state.has_problem or state.HasField("last_failure")
+    )
+    response, size = ListStatesResponse(), 0
+    for state in sorted(notable, key=lambda state: (not state.has_problem, state.name)):
+        if size + state.ByteSize() <= _MAX_STATE_BYTES:
+            size += state.ByteSize()
+            response.states.append(state)
+    missing = absences.not_running(states)[:_MAX_ABSENCES]
     return {
-        "restarts": json.dumps(+counts, sort_keys=True),
+        "states": base64.b64encode(response.SerializeToString(deterministic=True)).decode(),
+        "restarts": json.dumps(
+            {state.name: state.restarts for state in states if state.restarts}, sort_keys=True
+        ),
         "impaired": " ".join(
             [task.id for task in snapshots if task_helpers.impairment(task)][:_MAX_ABSENCES]
         ),

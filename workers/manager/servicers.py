@@ -47,6 +47,7 @@ from workers.manager.orchestrators.restart_api import GovernorApi
 from workers.manager.proxy.server import ProxyApi
 from workers.manager.scheduler.explain_api import ExplainApi
 from workers.manager.startup.locked import UnlockedServicer
+from workers.manager.states.server import StatesApi
 
 
 class Servicers:
@@ -133,6 +134,7 @@ class Servicers:
             MaintenanceApi(store, clock, rng),
             JournalApi(store),
             ExplainApi(store),
+            StatesApi(store, clock),
         )
         self.leader_components: Sequence[Component] = (
             self.status,

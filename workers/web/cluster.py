@@ -52,9 +52,13 @@ class Cluster:
     async def replace_tasks(self, old_tasks: Sequence[api.Task]) -> None:
         """Restart these tasks without updating their service."""
         stub: Any = MaintenanceStub(self.channel)
-        metadata = (origin.encode(self._author, self._client),)
         for request in restarts.requests(old_tasks):
-            await stub.ReplaceTasks(request, timeout=_RPC_TIMEOUT, metadata=metadata)
+            await self.change(stub.ReplaceTasks, request)
+
+    async def change(self, method: Any, request: Any) -> Any:
+        """Call a method of another stub, in the name of this client."""
+        metadata = (origin.encode(self._author, self._client),)
+        return await method(request, timeout=_RPC_TIMEOUT, metadata=metadata)
 
     async def list(self, kind: str, **filters: Any) -> list[Any]:
         """Return all objects of a kind that match the filters of its List call."""

@@ -14,17 +14,18 @@ from typing import Final
 from swarmd import api
 from swarmd.api import labels, services, tasks, times
 from swarmd.api.conditions import UpdateCondition
-from swarmd.api.jobs.schedules import Missed, Overlap, Schedule
+from swarmd.api.jobs.schedules import Missed, Overlap, Schedule, read
 from swarmd.api.lifecycle import stopping
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
+from swarmd.errors import InvalidArgumentError
 
 FAILURE_VARIABLE: Final = "SWARMD_FAILURE"
 LATE_SECONDS: Final = 60.0
 """A run that is overdue by more than this was missed. A leader change takes less time."""
 
 CLOCK_JUMP_SECONDS: Final = 3 * 3600.0
-"""As in cron, a larger clock change is a correction, and the new time applies immediately."""
+"""As in cron, a larger step back is a correction, and the new time applies immediately."""
 
 BY_SCHEDULE: Final = "by its schedule"
 BY_COMMAND: Final = "by command"
@@ -111,6 +112,18 @@ def next_at(service: api.Service, schedule: Schedule, now: float) -> float | Non
     if due is not None and due < now - LATE_SECONDS and schedule.missed is Missed.SKIP:
         due = schedule.next_after(now - LATE_SECONDS)
     return due
+
+
+def overdue_at(service: api.Service) -> float | None:
+    """Return when the active run will have kept two scheduled runs from starting."""
+    try:
+        schedule = read(service.spec) if has_schedule(service) and is_running(service) else None
+    except InvalidArgumentError:  # an older manager accepted it
+        return None
+    if schedule is None or schedule.paused:
+        return None
+    first = schedule.next_after(_processed_until(service))
+    return None if first is None else schedule.next_after(first)
 
 
 def wait_for_first(service: api.Service) -> None:

@@ -22,6 +22,7 @@ STABLE_SECONDS: Final = 60.0
 """The uptime after which a failure is no longer part of a crash loop."""
 HOST_STABLE_SECONDS: Final = 5.0
 """The same for a host process without an explicit restart delay."""
+PROOF_SECONDS: Final = 5.0
 
 _MIN_BACKOFF_SECONDS: Final = 1.0
 _MIN_UPTIME_SECONDS: Final = 1.0  # supervisord's default startsecs
@@ -71,6 +72,11 @@ def was_stable(task: api.Task, uptime: float, last_delay: float = 0.0) -> bool:
     if _restarts_immediately(task):
         return uptime >= HOST_STABLE_SECONDS
     return uptime >= max(STABLE_SECONDS, last_delay)
+
+
+def proof_seconds(longest_failed_run: float) -> float:
+    """Return the uptime after which a task shows that a crash loop has ended."""
+    return min(STABLE_SECONDS, max(PROOF_SECONDS, 2 * longest_failed_run))
 
 
 def count_failures(task: api.Task, previous: int, uptime: float, last_delay: float = 0.0) -> int:

@@ -750,6 +750,74 @@ class Task(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class Failure(_message.Message):
+        """How a task failed."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        TASK_ID_FIELD_NUMBER: _builtins.int
+        SLOT_FIELD_NUMBER: _builtins.int
+        NODE_ID_FIELD_NUMBER: _builtins.int
+        AT_FIELD_NUMBER: _builtins.int
+        EXIT_CODE_FIELD_NUMBER: _builtins.int
+        ERR_FIELD_NUMBER: _builtins.int
+        HAS_OUTPUT_FIELD_NUMBER: _builtins.int
+        task_id: _builtins.str
+        slot: _builtins.int
+        node_id: _builtins.str
+        at: _builtins.float
+        """A Unix time."""
+        exit_code: _builtins.int
+        err: _builtins.str
+        has_output: _builtins.bool
+        """False if the task never ran."""
+        def __init__(
+            self,
+            *,
+            task_id: _builtins.str = ...,
+            slot: _builtins.int = ...,
+            node_id: _builtins.str = ...,
+            at: _builtins.float = ...,
+            exit_code: _builtins.int = ...,
+            err: _builtins.str = ...,
+            has_output: _builtins.bool = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["at", b"at", "err", b"err", "exit_code", b"exit_code", "has_output", b"has_output", "node_id", b"node_id", "slot", b"slot", "task_id", b"task_id"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class Past(_message.Message):
+        """What happened to the replica's earlier tasks of the same release, which may have been deleted."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        RESTARTS_FIELD_NUMBER: _builtins.int
+        LAST_FAILURE_FIELD_NUMBER: _builtins.int
+        FIRST_FAILURE_FIELD_NUMBER: _builtins.int
+        restarts: _builtins.int
+        @_builtins.property
+        def last_failure(self) -> Global___Task.Failure: ...
+        @_builtins.property
+        def first_failure(self) -> Global___Task.Failure:
+            """Only for the current run of a job."""
+
+        def __init__(
+            self,
+            *,
+            restarts: _builtins.int = ...,
+            last_failure: Global___Task.Failure | None = ...,
+            first_failure: Global___Task.Failure | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["first_failure", b"first_failure", "last_failure", b"last_failure"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["first_failure", b"first_failure", "last_failure", b"last_failure", "restarts", b"restarts"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ID_FIELD_NUMBER: _builtins.int
     META_FIELD_NUMBER: _builtins.int
     SPEC_FIELD_NUMBER: _builtins.int
@@ -767,6 +835,7 @@ class Task(_message.Message):
     ASSIGNED_GENERIC_RESOURCES_FIELD_NUMBER: _builtins.int
     JOB_ITERATION_FIELD_NUMBER: _builtins.int
     VOLUMES_FIELD_NUMBER: _builtins.int
+    PAST_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     service_id: _builtins.str
     slot: _builtins.int
@@ -796,6 +865,10 @@ class Task(_message.Message):
     def job_iteration(self) -> _types_pb2.Version: ...
     @_builtins.property
     def volumes(self) -> _containers.RepeatedCompositeFieldContainer[_types_pb2.VolumeAttachment]: ...
+    @_builtins.property
+    def past(self) -> Global___Task.Past:
+        """Not set if nothing has happened, or if a manager before 0.6.0 created the task."""
+
     def __init__(
         self,
         *,
@@ -816,10 +889,11 @@ class Task(_message.Message):
         assigned_generic_resources: _abc.Iterable[_types_pb2.GenericResource] | None = ...,
         job_iteration: _types_pb2.Version | None = ...,
         volumes: _abc.Iterable[_types_pb2.VolumeAttachment] | None = ...,
+        past: Global___Task.Past | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["annotations", b"annotations", "endpoint", b"endpoint", "job_iteration", b"job_iteration", "log_driver", b"log_driver", "meta", b"meta", "service_annotations", b"service_annotations", "spec", b"spec", "spec_version", b"spec_version", "status", b"status"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["annotations", b"annotations", "endpoint", b"endpoint", "job_iteration", b"job_iteration", "log_driver", b"log_driver", "meta", b"meta", "past", b"past", "service_annotations", b"service_annotations", "spec", b"spec", "spec_version", b"spec_version", "status", b"status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["annotations", b"annotations", "assigned_generic_resources", b"assigned_generic_resources", "desired_state", b"desired_state", "endpoint", b"endpoint", "id", b"id", "job_iteration", b"job_iteration", "log_driver", b"log_driver", "meta", b"meta", "networks", b"networks", "node_id", b"node_id", "service_annotations", b"service_annotations", "service_id", b"service_id", "slot", b"slot", "spec", b"spec", "spec_version", b"spec_version", "status", b"status", "volumes", b"volumes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["annotations", b"annotations", "assigned_generic_resources", b"assigned_generic_resources", "desired_state", b"desired_state", "endpoint", b"endpoint", "id", b"id", "job_iteration", b"job_iteration", "log_driver", b"log_driver", "meta", b"meta", "networks", b"networks", "node_id", b"node_id", "past", b"past", "service_annotations", b"service_annotations", "service_id", b"service_id", "slot", b"slot", "spec", b"spec", "spec_version", b"spec_version", "status", b"status", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

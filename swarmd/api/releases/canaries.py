@@ -5,19 +5,15 @@ Its update status stays PAUSED throughout, so a manager that knows nothing of ca
 task. The progress of the canary replicas has a separate status in `Service.canary`.
 """
 
-from collections.abc import Iterable
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, tasks
 from swarmd.api.conditions import UpdateCondition
 from swarmd.api.display.words import counted
-from swarmd.api.lifecycle import restarts, stopping
 from swarmd.api.releases import revisions
 from swarmd.errors import FailedPreconditionError
 
 FEATURE: Final = "service.canary"
-_CRASH_LOOP_RESTARTS: Final = 3
 _State = api.UpdateStatus.UpdateState
 
 
@@ -34,49 +30,6 @@ def is_healthy(service: api.Service) -> bool:
 def is_ready(service: api.Service) -> bool:
     """Return whether the canary replicas have run for the monitor period."""
     return is_active(service) and service.canary.status.state == _State.COMPLETED
-
-
-def find_problem(service: api.Service, service_tasks: Iterable[api.Task], now: float) -> str:
-    """Return why a canary that has passed its monitor period is not running now, or ""."""
-    if not is_ready(service):
-        return ""
-    if stopping.is_stopped(service.spec):
-        return "the service is stopped"
-    keys: list[int | str] = [*service.canary.slots, *service.canary.node_ids]
-    slots: dict[int | str, list[api.Task]] = {key: [] for key in keys}
-    for task in sorted(service_tasks, key=tasks.created):
-        if task.spec_version == service.spec_version and task.desired_state < api.TaskState.REMOVE:
-            slots.get(task.slot or task.node_id, []).append(task)
-    for key, slot in slots.items():
-        if problem := _find_slot_problem(service, slot, now):
-            return f"{service.spec.annotations.name}.{key} {problem}"
-    return ""
-
-
-def _find_slot_problem(service: api.Service, slot: list[api.Task], now: float) -> str:
-    current = [task for task in slot if tasks.is_wanted(task)] or slot[-1:]
-    if not current:
-        return "has no task"
-    task = max(current, key=tasks.is_running)
-    if task.status.state == api.TaskState.COMPLETE and not tasks.is_wanted(task):
-        return ""  # its restart policy lets it exit
-    count = restarts.attempts_used(task)
-    seconds = defaults.monitor(service.spec.update) if count else 0.0
-    if count >= _CRASH_LOOP_RESTARTS:
-        seconds = max(seconds, restarts.STABLE_SECONDS)
-    is_up = tasks.is_serving(task)
-    if is_up and abs(now - tasks.since(task)) >= seconds:  # the clock may have been set back
-        return ""
-    error = next((other.status.err for other in reversed(slot) if other.status.err), "")
-    state = f"has run for less than {seconds:g} s" if is_up else "is not running"
-    history = f" after {counted(count, 'restart')}" if count else ""
-    return f"{state}{history}{f': {error}' if error else ''}"
-
-
-def describe(service: api.Service, service_tasks: Iterable[api.Task], now: float) -> str:
-    """Return the update status message, corrected for the present state of the canary replicas."""
-    problem = find_problem(service, service_tasks, now)
-    return f"canary not ready: {problem}" if problem else service.update_status.message
 
 
 def includes(service: api.Service, replica: int | str) -> bool:

@@ -1,16 +1,16 @@
 """Describe the progress and the failures of a service's update."""
 
-import re
 from typing import Final
 
 from swarmd import api
 from swarmd.api import services
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.releases import canaries, payload_versions
-from swarmd.api.releases.verdicts import MIN_UPTIME_HINT, Progress
+from swarmd.api.releases.verdicts import Progress
+from swarmd.api.replicas import failures
+from swarmd.api.replicas.state import MIN_UPTIME_HINT
 
 _Update = api.UpdateStatus.UpdateState
-_NON_ZERO: Final = re.compile(r"non-zero exit \((\d+)\)(.*)$", re.DOTALL)
 _HEADLINES: Final = {
     _Update.PAUSED: "update paused",
     _Update.ROLLBACK_PAUSED: "rollback paused",
@@ -44,15 +44,7 @@ def describe_failure(service: api.Service, progress: Progress, hostname: str) ->
 def describe_exit(task: api.Task, reason: str) -> str:
     if task.status.state == api.TaskState.COMPLETE and task.id in reason:
         return f" exited with 0 shortly after starting ({MIN_UPTIME_HINT})"
-    error = task.status.err or reason
-    exited = _NON_ZERO.search(error)
-    return f" exited with {exited[1]}{exited[2]}" if exited else f": {error}"
-
-
-def has_output(task: api.Task) -> bool:
-    """Return whether a failed task may have a log, because it or its setup command started."""
-    is_rejected = task.status.state == api.TaskState.REJECTED
-    return not is_rejected or TaskCondition.SETUP_FAILED.holds(task.status)
+    return failures.describe(task.status.err or reason)
 
 
 def describe_unreachable_port(service: api.Service, progress: Progress) -> str:

@@ -5,6 +5,7 @@ whether the service is stopped, and the registry credentials. Changing that stat
 revision, and restoring a revision keeps it.
 """
 
+import hashlib
 from typing import Final
 
 from swarmd import api
@@ -24,6 +25,11 @@ def changes(old: api.ServiceSpec, new: api.ServiceSpec) -> list[spec_diff.Differ
 def is_same(first: api.ServiceSpec, second: api.ServiceSpec) -> bool:
     """Return whether the specs differ at most in their operational state."""
     return not changes(first, second)
+
+
+def digest(spec: api.ServiceSpec) -> bytes:
+    """Return a hash of the spec without its operational state."""
+    return hashlib.sha256(_without_state(spec).SerializeToString(deterministic=True)).digest()
 
 
 def _without_state(spec: api.ServiceSpec) -> api.ServiceSpec:

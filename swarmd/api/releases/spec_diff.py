@@ -168,3 +168,13 @@ def _format(field: Any, value: Any) -> str | None:
     if hasattr(wrapper, "nanos"):
         return f"{times.seconds(wrapper):g}s"
     return str(wrapper.value).lower()
+
+
+def describe(difference: Difference) -> str:
+    """Return a line that starts with + if added, - if removed and ~ if changed."""
+    old, new = difference.old, difference.new
+    if old is None or new is None:
+        sign, text = ("+", new) if old is None else ("-", old)
+    else:
+        sign, text = "~", HIDDEN if new == HIDDEN else f"{old} -> {new}"
+    return f"{sign} {difference.name}: {text}"

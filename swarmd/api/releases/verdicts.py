@@ -1,42 +1,23 @@
-"""Determine whether a service has converged, has failed or is still in progress.
-
-The manager's restart decisions are visible in the task list: a task that has been shut down and
-has no successor in its slot will not be restarted. The same rules therefore apply to every mode
-and restart policy:
-
-    Slot state    Condition
-    running       The slot's only active task is running, or restarts after a successful start.
-    complete      The last task succeeded and will not be replaced.
-    failed        The last task failed and will not be replaced, or the slot is in a crash loop.
-    pending       None of the above.
-
-If a restart is delayed by a minute or more, the result of the previous task is used instead.
-"""
+"""Decide from its replicas' states whether a wait for a service has succeeded or failed."""
 
 import enum
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
-from itertools import takewhile
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, services, tasks
-from swarmd.api.conditions import TaskCondition
+from swarmd.api import services, tasks
 from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import moves, restarts
-from swarmd.api.task_labels import TaskLabel
+from swarmd.api.lifecycle import moves
+from swarmd.api.replicas.slots import Facts, counts
+from swarmd.api.replicas.state import WORKING, Cause, Replica, State
+from swarmd.api.replicas.summary import Summary
 
-CRASH_LOOP_THRESHOLD: Final = 3
-"""The number of consecutive short-lived tasks in a slot that indicates a crash loop."""
-MIN_UPTIME_HINT: Final = "if it recycles itself, set --min-uptime below its shortest run"
 _MAX_ATTEMPTS: Final = 10  # do not wait for more restarts, even if the policy allows them
-_START_SECONDS: Final = 10.0  # time allowed for a task to start
-_LONG_DELAY_SECONDS: Final = 60.0
 _State = api.TaskState
 _Update = api.UpdateStatus.UpdateState
 _FAILED: Final = frozenset({_State.FAILED, _State.REJECTED})
-_OUTCOMES: Final = _FAILED | {_State.COMPLETE}
 _PAUSED: Final = frozenset({_Update.PAUSED, _Update.ROLLBACK_PAUSED})
 
 
@@ -76,7 +57,7 @@ class Progress:
 class _Slot:
     state: SlotState
     last: api.Task  # the task that determines the state
-    is_crash_loop: bool = False
+    reason: str
     is_proven: bool = False  # a task outlasted `min_uptime`, so its restarts need no monitoring
 
 
@@ -97,7 +78,12 @@ def evaluate(
     """
     if runs.has_schedule(service):  # deployment does not wait for scheduled runs
         return Progress(Verdict.CONVERGED, 0, 0, is_final=True)
-    slots = _evaluate_slots(service, service_tasks, node_ids, already_running)
+    available = {node_id: api.Node() for node_id in node_ids}
+    replicas = Summary(Facts(service, service_tasks, available, steady=already_running)).replicas
+    per_node = services.is_per_node(service)
+    slots = [
+        _judge(service, item) for item in replicas if not per_node or item.slot.key in available
+    ]
     converged = [slot for slot in slots if slot.state in (SlotState.RUNNING, SlotState.COMPLETE)]
     failed = [slot for slot in slots if slot.state is SlotState.FAILED]
     desired = _desired_count(service, slots)
@@ -119,7 +105,8 @@ def evaluate(
     elif services.update_in_progress(service):
         verdict = Verdict.WAITING  # the manager enforces the update's failure threshold
     elif failed:
-        verdict, is_final = Verdict.FAILED, any(_is_current(service, slot.last) for slot in failed)
+        ended = (slot.last for slot in failed if not tasks.is_running(slot.last))
+        verdict, is_final = Verdict.FAILED, any(_is_current(service, task) for task in ended)
     elif len(converged) == len(slots) == desired:
         verdict, is_final = Verdict.CONVERGED, _is_convergence_final(service, converged)
     else:
@@ -149,7 +136,7 @@ def without_slots(
 
     They are returned unchanged if no other replica remains.
     """
-    kept = [task for task in service_tasks if _counts(task)]
+    kept = [task for task in service_tasks if counts(task)]
     excluded = {moves.slot_of(task) for task in kept}.intersection(slots)
     others = [task for task in kept if moves.slot_of(task) not in excluded]
     is_replicated = services.is_replicated(service)
@@ -164,11 +151,6 @@ def without_slots(
     if is_replicated:
         view.spec.replicated.replicas -= len(excluded)
     return view, others
-
-
-def _counts(task: api.Task) -> bool:
-    """Return False if the task's replica was removed or has started over."""
-    return task.desired_state != _State.REMOVE and not TaskLabel.SUPERSEDED.read(task)
 
 
 def _desired_count(service: api.Service, slots: Sequence[_Slot]) -> int:
@@ -191,107 +173,34 @@ def _is_convergence_final(service: api.Service, converged: Sequence[_Slot]) -> b
     )
 
 
-def _evaluate_slots(
-    service: api.Service,
-    service_tasks: Iterable[api.Task],
-    node_ids: Collection[str],
-    steady: Collection[str],
-) -> list[_Slot]:
-    per_node, iteration = services.is_per_node(service), services.job_iteration(service)
-    grouped: defaultdict[int | str, list[api.Task]] = defaultdict(list)
-    for task in sorted(service_tasks, key=_creation_order):
-        if not _counts(task):
-            continue
-        if services.is_job(service) and task.job_iteration.index != iteration:
-            continue
-        if not per_node or task.node_id in node_ids:
-            grouped[task.node_id if per_node else task.slot].append(task)
-    slots = (_evaluate_slot(service, history, steady) for history in grouped.values())
-    return [slot for slot in slots if slot is not None]
+def _judge(service: api.Service, replica: Replica) -> _Slot:
+    """Return what a replica's state means for a wait."""
+    newest, state = replica.slot.newest, replica.state
+    is_settled = len(replica.slot.active) == 1 and not services.is_job(service)
+    if is_settled and replica.recycles and _is_current(service, newest):
+        return _Slot(SlotState.RUNNING, newest, "", is_proven=True)
+    if state is State.FAILED or replica.cause is Cause.PORT_CONFLICT:
+        return _Slot(SlotState.FAILED, replica.task, replica.status.err or replica.reason)
+    last = replica.exits.last or newest
+    if (
+        state is State.FAILING
+        and _is_current(service, last)
+        and not _has_attempts_left(service, replica)
+    ):
+        return _Slot(SlotState.FAILED, last, last.status.err or replica.reason)
+    if state in WORKING and state is not State.RUNNING:
+        return _Slot(SlotState.COMPLETE, last, "")
+    if replica.cause is Cause.PORT_PENDING:
+        return _Slot(SlotState.PENDING, newest, replica.reason)
+    is_running = is_settled and replica.is_serving
+    return _Slot(SlotState.RUNNING if is_running else SlotState.PENDING, newest, newest.status.err)
 
 
-def _evaluate_slot(
-    service: api.Service, history: Sequence[api.Task], steady: Collection[str]
-) -> _Slot | None:
-    """Evaluate a slot from its tasks, ordered oldest first. Return None if it is abandoned."""
-    goal = _State.COMPLETE if services.is_job(service) else _State.RUNNING
-    active = [task for task in history if task.desired_state <= goal]
-    last = history[-1]
-    if not active or (goal == _State.COMPLETE and last.status.state == goal):
-        return _outcome(service, last)
-    last = active[-1]
-    if _is_unsupported(last):
-        return _Slot(SlotState.FAILED, last)
-    is_only_task = len(active) == 1 and goal == _State.RUNNING
-    if is_only_task and _restarts_normally(service, history):
-        return _Slot(SlotState.RUNNING, last, is_proven=True)
-    exited = [
-        task for task in history if task.status.state in _OUTCOMES and task.desired_state > goal
-    ]
-    exited = [task for task in exited if not tasks.was_skipped(task)]
-    is_running = tasks.is_serving(last)
-    if not (is_running and last.id in steady):
-        if _is_crash_loop(service, exited, last):
-            return _Slot(SlotState.FAILED, exited[-1], is_crash_loop=True)
-        if exited and _has_long_delay(service, last) and _is_current(service, exited[-1]):
-            return _outcome(service, exited[-1])
-    return _Slot(SlotState.RUNNING if is_running and is_only_task else SlotState.PENDING, last)
-
-
-def _restarts_normally(service: api.Service, history: Sequence[api.Task]) -> bool:
-    """Return whether the slot's last task is the restart of one that had started successfully."""
-    *earlier, last = history
-    if not earlier or not TaskLabel.RESTART_ATTEMPT.read(last) or last.status.err:
-        return False
-    previous, monitor = earlier[-1], defaults.monitor(service.spec.update)
-    is_current = _is_current(service, previous) and not tasks.is_unreachable(last)
-    return is_current and restarts.exited_after_start(previous, monitor)
-
-
-def _is_unsupported(task: api.Task) -> bool:
-    """Return whether the task can never start because it needs an unsupported network feature."""
-    is_new = task.status.state == _State.NEW
-    return is_new and TaskCondition.NO_NETWORK_SUPPORT.holds(task.status)
-
-
-def _outcome(service: api.Service, last: api.Task) -> _Slot | None:
-    if last.status.state == _State.COMPLETE:
-        return _Slot(SlotState.COMPLETE, last)
-    # A replicated job needs each of its slots, so it cannot finish without this one.
-    if last.status.state not in _FAILED and not services.is_replicated_job(service):
-        return None  # the task was shut down deliberately
-    if services.is_per_node(service) and not _is_current(service, last):
-        return None  # the node is no longer eligible
-    return _Slot(SlotState.FAILED, last)
-
-
-def _is_crash_loop(service: api.Service, exited: Sequence[api.Task], successor: api.Task) -> bool:
-    """Return whether the slot's tasks keep exiting shortly after they start.
-
-    The history may be truncated, so the successor's restart count is also used. A single rejection
-    is enough, because the node would reject the next task too.
-    """
-    current = [task for task in exited if _is_current(service, task)]
-    if current and current[-1].status.state == _State.REJECTED:
-        return True
-    short_lived = list(takewhile(lambda task: _is_short_lived(service, task), reversed(current)))
-    count = len(short_lived)
-    if current and count == len(current):
-        count = max(count, TaskLabel.RESTART_ATTEMPT.read(successor))
-    allowed = min(service.spec.task.restart.max_attempts, _MAX_ATTEMPTS)
-    return count >= max(CRASH_LOOP_THRESHOLD, allowed + 1)
-
-
-def _is_short_lived(service: api.Service, task: api.Task) -> bool:
-    monitor = defaults.monitor(service.spec.update)
-    if tasks.lost_engine(task) or restarts.exited_after_start(task, monitor):
-        return False
-    return tasks.uptime_seconds(task) < 2 * monitor + _START_SECONDS
-
-
-def _has_long_delay(service: api.Service, successor: api.Task) -> bool:
-    is_delayed = successor.desired_state == _State.READY
-    return is_delayed and defaults.restart_delay(service.spec.task) >= _LONG_DELAY_SECONDS
+def _has_attempts_left(service: api.Service, replica: Replica) -> bool:
+    """Return whether the wait continues until a loop has used the attempts of its policy."""
+    exits, allowed = replica.exits, min(service.spec.task.restart.max_attempts, _MAX_ATTEMPTS)
+    is_loop = replica.cause is not Cause.OTHER and not exits.ended_as(_State.REJECTED)
+    return is_loop and max(exits.crashes, exits.short_runs) <= allowed
 
 
 def _is_current(service: api.Service, task: api.Task) -> bool:
@@ -306,19 +215,7 @@ def _count_states(service: api.Service, service_tasks: Iterable[api.Task]) -> di
 
 
 def _reasons(slots: Iterable[_Slot]) -> tuple[str, ...]:
-    return tuple(filter(None, dict.fromkeys(map(_reason, slots))))
-
-
-def _reason(slot: _Slot) -> str:
-    if slot.is_crash_loop and slot.last.status.state == _State.COMPLETE:
-        return (
-            "the program exits with 0 shortly after each start: it either daemonizes or has"
-            " nothing to do (use --restart-condition on-failure to let it exit;"
-            f" {MIN_UPTIME_HINT})"
-        )
-    if slot.state is SlotState.FAILED and slot.last.status.state not in _OUTCOMES:
-        return slot.last.status.err or "its node was lost, and it will not be restarted"
-    return slot.last.status.err
+    return tuple(filter(None, dict.fromkeys(slot.reason for slot in slots)))
 
 
 def _find_mentioned_task(message: str, service_tasks: Iterable[api.Task]) -> api.Task | None:
@@ -332,7 +229,3 @@ def _last_failure(service_tasks: Iterable[api.Task]) -> api.Task | None:
 
 def _newest(service_tasks: Iterable[api.Task]) -> api.Task | None:
     return max(service_tasks, key=tasks.since, default=None)
-
-
-def _creation_order(task: api.Task) -> tuple[float, float]:
-    return tasks.created(task), tasks.since(task)

@@ -69,6 +69,7 @@ SINCE: Final[dict[str, str]] = {
     "service.private-network": "0.5.0",
     "service.artifact-writable": "0.5.0",
     "grant.limits": "0.5.0",
+    "record": "0.6.0",
 }
 """The first release that can read each kind of object, by the kind's name in the store."""
 

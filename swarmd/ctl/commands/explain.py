@@ -9,6 +9,8 @@ import click
 from google.protobuf.message import Message
 
 from swarmd import api
+from swarmd.api import services
+from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeRequest,
     ExplainServiceRequest,
@@ -16,18 +18,19 @@ from swarmd.api.protos.explain_pb2 import (
     Placement,
 )
 from swarmd.api.protos.journal_pb2 import ListJournalRequest, ListJournalResponse
+from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.protos.stats_pb2 import StatsRequest
+from swarmd.api.replicas import failures
 from swarmd.api.tasks import display_state
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.condition import get_condition, usage_section
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve
-from swarmd.ctl.commands.service.resume import get_suspensions
-from swarmd.ctl.output import explanations
+from swarmd.ctl.commands.service.resume import list_breakers
+from swarmd.ctl.output import explanations, states
 from swarmd.ctl.output.render import show_details, show_table, to_dict
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.advice import check_listen_addresses, describe_last_failure
-from swarmd.ctl.rollout.waiting import get_dependency_waits
+from swarmd.ctl.rollout.advice import check_listen_addresses, describe_failures
 from swarmd.errors import InvalidArgumentError, NotFoundError
 
 _KINDS: Final = ("service", "node", "task")
@@ -67,16 +70,18 @@ async def explain(
     """
     kind, subject = await _resolve_subject(control, name, kind)
     max_nodes = 1000 if all_nodes else 20
-    explanation, blocked_reason, journal = await asyncio.gather(
+    service_id = subject.id if kind == "service" else getattr(subject, "service_id", "")
+    explanation, state, journal = await asyncio.gather(
         _fetch_explanation(control, kind, subject, max_nodes),
-        _get_blocked_reason(control, kind, subject),
+        states.get_state(control, service_id, services.MAX_TASKS if kind == "task" else max_nodes),
         _fetch_journal(control, kind, subject, last),
     )
     if output_format == "json":
         report = {
             kind: subject,
             "explanation": explanation,
-            "held": blocked_reason,
+            "held": await _describe_hold(control, subject, state),
+            "state": state,
             "journal": journal,
         }
         click.echo(json.dumps({k: _to_json_value(v) for k, v in report.items()}, indent=2))
@@ -84,14 +89,12 @@ async def explain(
     names = NameCache(control)
     nodes = await names.by_id("node")
     if kind == "task":
-        _show_task(
-            subject, explanation, blocked_reason, (await names.objects("node")).get(subject.node_id)
-        )
+        _show_task(subject, explanation, state, (await names.objects("node")).get(subject.node_id))
     elif kind == "service":
         _show_service(
             subject,
             explanation,
-            blocked_reason,
+            state,
             await check_listen_addresses(control, subject.spec),
         )
     else:
@@ -105,7 +108,13 @@ async def explain(
         _show_lines(
             "Node problems", explanations.problem_lines(await list_all(control, "node"), tasks)
         )
-        if lines := await describe_last_failure(control, tasks):
+        if kind == "task":
+            state = ServiceState(
+                name=subject.service_annotations.name,
+                last_failure=failures.last(subject),
+                first_failure=failures.first(subject),
+            )
+        if lines := await describe_failures(control, state):
             click.echo("\n" + "\n".join(lines))
     _show_journal(journal, nodes)
 
@@ -154,19 +163,12 @@ async def _fetch_explanation(control: Control, kind: str, subject: Any, max_node
     return await control.explain.ExplainNode(ExplainNodeRequest(node_id=subject.id))
 
 
-async def _get_blocked_reason(control: Control, kind: str, subject: Any) -> str:
-    service_id = {"task": lambda: subject.service_id, "service": lambda: subject.id}.get(
-        kind, str
-    )()
-    if not service_id:
-        return ""
-    if suspension := (await get_suspensions(control, [service_id])).get(service_id):
-        return suspension
-    if kind == "task":
-        if subject.desired_state != api.TaskState.READY:  # the service may have been removed
-            return ""
-        subject = await resolve(control, "service", service_id)
-    return (await get_dependency_waits(control, [subject])).get(service_id, "")
+async def _describe_hold(control: Control, subject: Any, state: ServiceState) -> str:
+    """Return the released JSON field: the open circuit breaker, or the unmet dependencies."""
+    for breaker in await list_breakers(control, filter(None, [state.service_id])):
+        return breakers.describe(breaker, time.time())
+    is_started = isinstance(subject, api.Task) and subject.desired_state != api.TaskState.READY
+    return "" if is_started else state.dependency_wait
 
 
 async def _fetch_journal(
@@ -182,9 +184,9 @@ def _to_json_value(value: Message | str) -> Any:
 
 
 def _show_task(
-    task: api.Task, explanation: Any, blocked_reason: str, node: api.Node | None
+    task: api.Task, explanation: Any, service: ServiceState, node: api.Node | None
 ) -> None:
-    reason = explanations.explain_state(task, explanation.placement, blocked_reason, time.time())
+    reason = explanations.explain_state(task, explanation.placement, service)
     node_name, state = display_name(node) if node else task.node_id, display_state(task, node)
     show_details(explanations.task_details(task, display_name(task), node_name, reason, state))
     if explanation.waits:
@@ -192,11 +194,10 @@ def _show_task(
 
 
 def _show_service(
-    service: api.Service, explanation: Any, blocked_reason: str, port_warnings: list[str]
+    service: api.Service, explanation: Any, state: ServiceState, port_warnings: list[str]
 ) -> None:
     show_details(
-        explanations.service_details(service, explanation, blocked_reason)
-        | {"Closed Ports": port_warnings}
+        explanations.service_details(service, explanation, state) | {"Closed Ports": port_warnings}
     )
     for placement in explanation.waiting:
         reason = placement.reason or "a suitable node is available; waiting for the scheduler"

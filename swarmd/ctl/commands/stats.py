@@ -12,6 +12,7 @@ from swarmd.api.protos.stats_pb2 import StatsRequest, TaskStats
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks, resolve
+from swarmd.ctl.output import states
 from swarmd.ctl.output.explanations import oom_lines
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import format_duration, format_size, is_terminal
@@ -82,6 +83,8 @@ async def stats(control: Control, names: tuple[str, ...], **flags: Any) -> int:
         if flags["watch"] and is_terminal():
             click.clear()
         _show(tasks, result.tasks, {} if control.settings.no_resolve else hostnames, flags)
+        if flags["output_format"] == "table":
+            states.print_notes(await states.get_states(control, request.service_ids))
         errors = sorted(set(map(str, result.errors.values())))
         for error in [*errors, *oom_lines(tasks, result.tasks)][:_MAX_WARNINGS]:
             click.echo(f"Warning: {printable_text(error)}", err=True)

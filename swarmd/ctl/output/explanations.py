@@ -15,10 +15,12 @@ from swarmd.api.protos.explain_pb2 import (
     Placement,
 )
 from swarmd.api.protos.journal_pb2 import JournalEntry
+from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.protos.stats_pb2 import TaskStats
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.engines import EngineKind
 from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.ctl.output import states
 from swarmd.ctl.output.render import (
     color_state,
     format_age,
@@ -49,39 +51,27 @@ def task_details(task: api.Task, name: str, node: str, reason: str, state: str) 
     }
 
 
-def explain_state(task: api.Task, placement: Placement, blocked_reason: str, now: float) -> str:
-    """Return the reason why a task has not started, or an empty string if it has."""
-    current = task.status.state
-    if tasks.is_terminal(task) or current == _State.RUNNING:
-        return ""
-    if not tasks.is_wanted_job(task):
-        return "the task is being shut down"
-    if current == _State.NEW:
-        return "ports and networks are not allocated yet"
-    if current == _State.PENDING:
-        return placement.reason or "a suitable node is available; waiting for the scheduler"
-    if task.desired_state == _State.READY:
-        return blocked_reason or _explain_delay(task, now)
-    return "the node is starting the task"
-
-
-def _explain_delay(task: api.Task, now: float) -> str:
-    remaining = tasks.start_time(task) - now
-    if remaining > 0:
-        return f"starts in {remaining:.0f} s, according to the restart policy"
-    return "waiting for the previous task in the slot to stop"
+def explain_state(task: api.Task, placement: Placement, service: ServiceState) -> str:
+    """Return why the replica is not running normally, if the task is its current one."""
+    for replica in service.replicas:
+        if replica.task_id == task.id:
+            parts = (replica.state, placement.reason or replica.reason, replica.release)
+            return ": ".join(filter(None, parts))
+    return placement.reason
 
 
 def service_details(
-    service: api.Service, explanation: ExplainServiceResponse, blocked_reason: str
+    service: api.Service, explanation: ExplainServiceResponse, state: ServiceState
 ) -> dict[str, Any]:
     update = service.update_status
     return {
         "Service": service.spec.annotations.name,
+        "State": states.describe(state),
+        "Release": states.describe_release(state),
+        "Restarts": str(state.restarts),
         "ID": service.id,
         "Mode": services.mode(service).replace("_", " "),
         "Tasks": ", ".join(_format_counts(explanation)) or "none",
-        "Held": blocked_reason.removeprefix("held: "),
         "Update": runs.display_message(update.message) if service.HasField("update_status") else "",
     }
 

@@ -6,7 +6,7 @@ from typing import Any, Final
 import click
 
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackRevision
-from swarmd.api.releases.spec_diff import HIDDEN, Difference
+from swarmd.api.releases.spec_diff import Difference, describe
 from swarmd.ctl.output.formats import show_list
 from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable
@@ -73,11 +73,6 @@ def describe_action(note: RevisionNote) -> str:
 
 
 def format_differences(differences: Iterable[Difference]) -> Iterator[str]:
-    """Yield an indented line for each difference: + if added, - if removed and ~ if changed."""
+    """Yield an indented line for each difference."""
     for difference in differences:
-        old, new = difference.old, difference.new
-        if old is None or new is None:
-            sign, text = ("+", new) if old is None else ("-", old)
-        else:
-            sign, text = "~", HIDDEN if new == HIDDEN else f"{old} -> {new}"
-        yield printable(f"  {sign} {difference.name}: {text}")
+        yield printable(f"  {describe(difference)}")

@@ -11,6 +11,7 @@ from swarmd.api import tasks as api_tasks
 from swarmd.api.display.words import counted
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache
+from swarmd.ctl.output import states
 from swarmd.ctl.output.filtering import (
     Predicate,
     apply_filters,
@@ -106,6 +107,7 @@ def ps_options(command: Callable[..., Any]) -> Callable[..., Any]:
 async def show_ps(
     control: Control,
     tasks: Iterable[api.Task],
+    service_ids: Sequence[str] = (),
     *,
     output_format: str,
     quiet: bool = False,
@@ -113,7 +115,7 @@ async def show_ps(
     no_resolve: bool = False,
     filters: Sequence[str] = (),
 ) -> None:
-    """Print tasks according to the flags from `ps_options`."""
+    """Print tasks according to the flags from `ps_options`, and the problems of their services."""
     names = NameCache(control)
     services, nodes = await names.by_id("service"), await names.by_id("node")
     named = [NamedTask(task, services, nodes) for task in tasks]
@@ -123,9 +125,19 @@ async def show_ps(
     indent = _HISTORY_PREFIX if output_format.startswith("table") else ""
     brief = is_terminal() and output_format == "table" and not no_trunc
     node_objects = await names.objects("node")
+    owners = service_ids or [entry.task.service_id for entry in selected]
+    is_table = output_format == "table" and not quiet
+    current = await states.get_states(control, owners if is_table else (), len(named))
+    releases = {item.task_id: item.release for state in current for item in state.replicas}
     rows, previous_name = [], ""
     for entry in selected:
-        row = _row(entry, node_objects.get(entry.task.node_id), no_trunc=no_trunc, brief=brief)
+        row = _row(
+            entry,
+            node_objects.get(entry.task.node_id),
+            releases.get(entry.id, ""),
+            no_trunc=no_trunc,
+            brief=brief,
+        )
         row["Name"] = f"{indent}{entry.name}" if entry.name == previous_name else entry.name
         rows.append(row)
         previous_name = entry.name
@@ -139,10 +151,16 @@ async def show_ps(
         quiet=quiet,
         no_trunc=no_trunc,
     )
+    states.print_notes(current)
 
 
 def _row(
-    entry: NamedTask, node: api.Node | None = None, *, no_trunc: bool, brief: bool
+    entry: NamedTask,
+    node: api.Node | None = None,
+    release: str = "",
+    *,
+    no_trunc: bool,
+    brief: bool,
 ) -> dict[str, Any]:
     """Build a table row. `brief` selects the terminal format: short ages and untruncated errors."""
     task, status = entry.task, entry.task.status
@@ -156,6 +174,7 @@ def _row(
     detail = "" if api_tasks.impairment(task, node) else age(status.timestamp)
     if count := conditions.local_restarts(status):
         detail += f" ({counted(count, 'local restart')})"
+    detail += release and f" ({release})"
     image = task.spec.container.image
     return {
         "ID": entry.id if no_trunc else entry.id[:_SHORT_ID_LENGTH],

@@ -6,24 +6,26 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, services
+from swarmd.api import labels, services, times
 from swarmd.api import tasks as api_tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.display.words import counted
 from swarmd.api.networking import listening
 from swarmd.api.protos.explain_pb2 import ExplainServiceRequest, NodeVerdict, Placement
+from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.releases import canaries
-from swarmd.api.releases.reports import describe_exit, describe_failure, has_output, summarize
+from swarmd.api.releases.reports import describe_failure, summarize
 from swarmd.api.releases.verdicts import Progress
+from swarmd.api.replicas import failures
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.placement_keys import unmet
 from swarmd.concurrency import time_limit
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks
+from swarmd.ctl.client.resolve import NameCache, list_all, list_tasks
 from swarmd.ctl.output.explanations import problem_lines
 from swarmd.ctl.output.render import format_age
+from swarmd.ctl.output.states import get_state
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.waiting import get_dependency_waits
 
 _MAX_LOG_LINES: Final = 5
 _OPTIONAL_SECONDS: Final = 3.0  # logs and node problems must not delay the result for long
@@ -50,7 +52,7 @@ async def explain_wait(control: Control, service: api.Service, progress: Progres
     """Explain in one line why a service is waiting, with scheduler details if no node fits."""
     from grpc import aio  # noqa: PLC0415 - deferred for startup time
 
-    if dependency_wait := (await get_dependency_waits(control, [service])).get(service.id):
+    if dependency_wait := (await get_state(control, service.id)).dependency_wait:
         return dependency_wait
     if not progress.reasons:
         states = {state.lower(): count for state, count in progress.states.items()}
@@ -119,8 +121,12 @@ async def explain_failure(control: Control, service: api.Service, progress: Prog
     if task and services.is_per_node(service):
         hostname = (await NameCache(control).by_id("node")).get(task.node_id, task.node_id)
     lines = [f"{name}: {describe_failure(service, progress, hostname)}"]
-    if task:
-        lines += [f"  | {line}" for line in await _fetch_log_tail(control, task)]
+    if task and failures.has_output(task):
+        lines += [f"  | {line}" for line in await fetch_log_tail(control, task.id)]
+    if task and (first := failures.first(task)):
+        lines += await _with_output(
+            control, f"{name}: its first attempt{failures.describe(first.err)}", first
+        )
     if services.update_paused(service) and (old := await _count_old_replicas(control, service)):
         still = "still runs" if old == 1 else "still run"
         lines.append(
@@ -141,15 +147,21 @@ async def _count_old_replicas(control: Control, service: api.Service) -> int:
     )
 
 
-async def describe_last_failure(control: Control, tasks: Iterable[api.Task]) -> list[str]:
-    """Return lines with the error and last output of the most recently failed task."""
-    failed = [task for task in tasks if task.status.state == api.TaskState.FAILED]
-    if not failed:
-        return []
-    task = max(failed, key=api_tasks.since)
-    age = format_age(task.status.timestamp)
-    headline = printable(f"Last failure: {display_name(task)}{describe_exit(task, '')}, {age}")
-    return [headline, *(f"  | {line}" for line in await _fetch_log_tail(control, task))]
+async def describe_failures(control: Control, state: ServiceState) -> list[str]:
+    """Return lines with the error and output of the last failure, and of a retried job's first."""
+    lines = []
+    for title, failure in (("First", state.first_failure), ("Last", state.last_failure)):
+        if failure.task_id:
+            name = f"{state.name}.{failure.slot}" if failure.slot else state.name
+            age = format_age(times.timestamp(failure.at))
+            headline = f"{title} failure: {name}{failures.describe(failure.err)}, {age}"
+            lines += await _with_output(control, printable(headline), failure)
+    return lines
+
+
+async def _with_output(control: Control, headline: str, failure: failures.Failure) -> list[str]:
+    output = await fetch_log_tail(control, failure.task_id) if failure.has_output else []
+    return [headline, *(f"  | {line}" for line in output)]
 
 
 def _suggest_commands(service: api.Service) -> Mapping[str, str]:
@@ -167,19 +179,19 @@ def _suggest_commands(service: api.Service) -> Mapping[str, str]:
     return commands
 
 
-async def _fetch_log_tail(control: Control, task: api.Task) -> list[str]:
+async def fetch_log_tail(
+    control: Control, task_id: str, seconds: float = _OPTIONAL_SECONDS
+) -> list[str]:
     """Fetch the task's last log lines, giving up on an error or timeout."""
     from grpc import aio  # noqa: PLC0415 - deferred for startup time
 
-    if not has_output(task):
-        return []
     request = api.SubscribeLogsRequest(
-        selector=api.LogSelector(task_ids=[task.id]),
+        selector=api.LogSelector(task_ids=[task_id]),
         options=api.LogSubscriptionOptions(tail=-_MAX_LOG_LINES - 1),
     )
     data = bytearray()
     with contextlib.suppress(aio.AioRpcError, TimeoutError):
-        async with time_limit(_OPTIONAL_SECONDS):
+        async with time_limit(seconds):
             async for response in control.logs.SubscribeLogs(request):
                 data += b"".join(message.data for message in response.messages)
     return last_lines(data.decode(errors="replace").splitlines())

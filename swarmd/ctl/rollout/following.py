@@ -24,6 +24,7 @@ from swarmd.ctl.client.resolve import list_labelled
 from swarmd.ctl.ignored_flags import IndependentOption
 from swarmd.ctl.output import deployments as output
 from swarmd.ctl.output.table import printable
+from swarmd.ctl.rollout.advice import fetch_log_tail
 from swarmd.ctl.rollout.converge import Advisor, warn_of_node_problems
 from swarmd.ctl.rollout.progress import ProgressDisplay
 from swarmd.ctl.rollout.unclean_stops import UncleanStops
@@ -54,6 +55,7 @@ class _LockTimeout(Timeout):
         return 0.0 if value in ("0", "0s") else super().convert(value, param, ctx)
 
 
+_LOG_SECONDS: Final = 15.0
 FORMAT_OPTION: Final = click.option(
     "--format",
     "output_format",
@@ -140,6 +142,7 @@ async def follow(control: Control, deployment: Deployment, options: Options) -> 
 async def _follow(control: Control, deployment: Deployment, options: Options) -> int:
     log, display = output.Log(options.report), ProgressDisplay(quiet=options.quiet)
     advisors: dict[str, Advisor] = {}
+    outputs: dict[str, list[str]] = {}
     if deployment.created_id and not options.is_json:
         click.echo(deployment.created_id)
     try:
@@ -150,6 +153,7 @@ async def _follow(control: Control, deployment: Deployment, options: Options) ->
             )
             response = await call(control, "GetDeployment", request)
             deployment = response.deployment
+            await _add_missing_output(control, deployment, outputs)
             with display.replacing():
                 log.update(deployment)
                 for entry in response.progress:
@@ -173,6 +177,18 @@ async def _follow(control: Control, deployment: Deployment, options: Options) ->
     if deployment.state == Deployment.SUCCEEDED:
         await _show_next_runs(control, deployment)
     return 0 if deployment.state in (Deployment.SUCCEEDED, Deployment.RUNNING) else 1
+
+
+async def _add_missing_output(
+    control: Control, deployment: Deployment, known: dict[str, list[str]]
+) -> None:
+    """Fetch the output for which the manager did not wait, so as not to delay a rollback."""
+    missing = [item for item in deployment.failures if item.task_id and not item.output]
+    task_ids = [item.task_id for item in missing if item.task_id not in known]
+    tails = await asyncio.gather(*(fetch_log_tail(control, key, _LOG_SECONDS) for key in task_ids))
+    known.update(zip(task_ids, tails, strict=True))
+    for failure in missing:
+        failure.output[:] = known[failure.task_id]
 
 
 def _can_detach(deployment: Deployment, options: Options) -> bool:

@@ -269,7 +269,7 @@ def test_every_command_of_a_task_runs_in_its_network(cluster, tmp_path):
         command=("sh", "-c", f"systemd-notify --ready; exec {PYTHON} server.py $PORT"),
     )
     task, address = cluster.task("app"), cluster.nodes[0].host.address
-    wait(lambda: ask(cluster.outsider, address, 8091)[:1] == [task.id], "the port")
+    assert ask(cluster.outsider, address, 8091)[0] == task.id
     assert cluster.exec("--one-off", "app", PYTHON, "client.py", "app", "70").split()[0] == task.id
     cluster.ctl("service", "stop", "app")
     assert (tmp_path / "stopped").read_text().split()[0] == task.id

@@ -28,7 +28,9 @@ def states(service, *tasks):
 def test_pending_task_belongs_to_the_node_that_it_names(constraint, expected):
     service = builders.service(replicas=1)
     service.spec.task.placement.constraints.append(constraint)
-    assert expected == states(service, replica(service, "", State.PENDING))
+    task = replica(service, "", State.PENDING)
+    task.status.err = "no suitable node"
+    assert expected == states(service, task)
 
 
 def test_replica_that_restarted_elsewhere_is_not_missing():

@@ -16,6 +16,8 @@ ERRORS = {
     "no response from /mnt/a: check its file system or server": TaskCondition.HUNG_PATH,
     "network support is unavailable: no driver": TaskCondition.NO_NETWORK_SUPPORT,
     "command: /bin/web does not exist": TaskCondition.MISSING_PREREQUISITE,
+    "port conflict: nginx listens on published port 80/tcp": TaskCondition.PORT_CONFLICT,
+    "task: stopped through supervisord": TaskCondition.STOPPED_EXTERNALLY,
     "dir: /srv does not exist": TaskCondition.MISSING_PREREQUISITE,
     "user: no such user": TaskCondition.MISSING_PREREQUISITE,
     "groups: no such group": TaskCondition.MISSING_PREREQUISITE,
@@ -42,6 +44,7 @@ ERRORS = {
 MESSAGES = {
     "reloaded (version 12)": TaskCondition.RELOADED,
     "reloaded (version 12) (local restarts: 1)": TaskCondition.RELOADED,
+    "started; its published port does not forward yet": TaskCondition.PORT_PENDING,
     "stopping for node shutdown": TaskCondition.STOPPING,
     "stopped by node shutdown: restart held (exit code 1)": TaskCondition.STOPPED_BY_SHUTDOWN,
     "finished (before the last boot)": TaskCondition.BEFORE_BOOT,

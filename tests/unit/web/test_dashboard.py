@@ -8,12 +8,11 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.condition_pb2 import GetConditionResponse, NodeCondition
 from swarmd.api.protos.explain_pb2 import FilterVerdict, NodeVerdict, Placement
-from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.protos.stats_pb2 import TaskStats
 from swarmd.errors import UnavailableError
 from tests.fakes.clock import FakeClock
 from tests.support import builders
-from tests.support.impaired_tasks import impaired_tasks
 from workers.web.dashboard.app import DashboardApp
 from workers.web.dashboard.details import placement_view
 from workers.web.dashboard.feed import Feed
@@ -43,45 +42,10 @@ def failed(service, ago):
     return task
 
 
-def state(service, *tasks, breaker=None):
-    view = service_view(service, tasks, breaker, NOW, {})
-    return view["state"], view["why"]
-
-
-def test_service_shows_most_severe_state():
-    web = builders.service("web", replicas=1)
-    assert ("ok", "") == state(web, running(web))
-    assert ("ok", "") == state(web, running(web), *[failed(web, 400)] * 3), "old failures expire"
-    recent = [failed(web, 10) for _ in range(3)]
-    assert ("failing", "3 recent failures; last error: exit 3") == state(web, *recent)
-    breaker = Breaker(reason="exit code 3")
-    assert "held" == state(web, *recent, breaker=breaker)[0]
-
-
-def test_waiting_service_shows_reason():
-    web = builders.service("web", replicas=1)
-    waiting = builders.task(web, state=State.PENDING)
-    waiting.status.err = "no suitable node"
-    assert ("waiting", "no suitable node") == state(web, waiting)
-
-
-def test_service_without_active_tasks_shows_how_its_replicas_ended():
-    def activity(*tasks):
-        view = service_view(web, tasks, None, NOW, {})
-        return view["activity"], view["error"]
-
-    web = builders.service("web", replicas=2)
-    complete = builders.task(web, state=State.COMPLETE, slot=2)
-    assert ("idle", "") == activity()
-    assert ("complete", "") == activity(complete)
-    assert ("failed", "exit 3") == activity(failed(web, 1), complete)
-    assert ("starting", "") == activity(failed(web, 1), builders.task(web))
-
-
 def test_swarm_cronjob_service_takes_its_last_run_from_its_tasks():
     labels = {"swarm.cronjob.enable": "true", "swarm.cronjob.schedule": "* * * * *"}
     job = builders.service("job", replicas=0, labels=labels)
-    schedule = service_view(job, [failed(job, 1)], None, NOW, {})["schedule"]
+    schedule = service_view(job, ServiceState(), [failed(job, 1)], NOW)["schedule"]
     assert ("failed: exit 3", NOW + 40) == (schedule["last"]["outcome"], schedule["next"])
 
 
@@ -96,23 +60,23 @@ def test_node_view_counts_active_tasks_and_reservations():
 
 
 def test_problems_are_sorted_by_severity_and_suggest_command():
-    ok = {"name": "web", "state": "ok", "why": "", "activity": "running"}
-    bad = {"name": "db", "state": "held", "why": "exit code 3"}
+    ok = {"name": "web", "state": "running", "why": "", "problem": False, "severity": 9}
+    bad = {"name": "db", "state": "failing", "why": "exit code 3", "problem": True, "severity": 0}
     up = {"name": "one", "state": "ready", "manager": False, "degraded": False, "problems": []}
     down = up | {"name": "two", "state": "down", "manager": True}
     assert [] == [*find_problems({"a": up}, {"w": ok})]
-    held = ("db is held: exit code 3", "swarmctl explain db")
-    assert [held] == [*find_problems({}, {"w": ok, "d": bad})]
+    failing = ("db is failing: exit code 3", "swarmctl explain db")
+    assert [failing] == [*find_problems({}, {"w": ok, "d": bad})]
     first, second = find_problems({"a": up, "b": down}, {"d": bad})
     assert first[0].startswith("manager two is down")
-    assert held == second
+    assert failing == second
 
 
 def test_cluster_warnings_are_listed_last():
     condition = GetConditionResponse(warnings=[{"sentence": "no backup", "command": "backup"}])
-    bad = {"name": "db", "state": "held", "why": "exit code 3"}
+    bad = {"name": "db", "state": "failing", "why": "exit code 3", "problem": True, "severity": 0}
     view = cluster_view(condition, {}, {"d": bad})
-    assert ["db is held: exit code 3", "no backup"] == [message for message, _ in view["wrong"]]
+    assert ["db is failing: exit code 3", "no backup"] == [message for message, _ in view["wrong"]]
 
 
 def test_resource_usage_is_rounded():
@@ -191,7 +155,7 @@ def test_feed_evicts_removed_services_and_resynchronizes_slow_readers():
         for removed in (False, True):
             feed._update_object("service", service, removed=removed)
             feed._update_object("task", task, removed=removed)
-            feed._rebuild_views({service.id})
+            feed._rebuild_views({service.id}, {})
     assert {} == feed._task_ids
     assert len(feed._serials) < 1000
     assert feed._changes_since(1)["all"]
@@ -232,10 +196,3 @@ async def test_session_expires_after_its_last_stream_is_closed():
     assert links.session(used)
     clock.advance(seconds=2)
     assert 403 == (await get(used)).status
-
-
-def test_impaired_tasks_are_not_counted():
-    web = builders.service("web", replicas=4)
-    down, impaired = impaired_tasks(web)
-    healthy = builders.task(web, state=api.TaskState.RUNNING)
-    assert 1 == service_view(web, [healthy, *impaired], None, NOW, {down.id: down})["running"]

@@ -14,8 +14,15 @@ class TrafficRouter:
     async def wait_listening(self, task: api.Task) -> None:
         """Return when a started task can take over the connections of the task it replaces."""
 
+    def forwards_to(self, task: api.Task) -> bool:  # noqa: ARG002
+        """Return whether this router has to open a published port for the task."""
+        return False
+
+    async def wait_forwarding(self, task: api.Task) -> None:
+        """Return when a published port forwards to such a task."""
+
     async def watch_ports(self, task: api.Task, report: Callable[[str], None]) -> None:
-        """Report why the published ports cannot reach a running task, or "", until they can."""
+        """Report why clients cannot reach a running task's ports, or "", until cancelled."""
 
     async def drain(self, task: api.Task) -> None:
         """Return when it is safe to signal a task whose status already has a stop reason."""

@@ -24,6 +24,7 @@ from swarmd import api
 from swarmd.api import conditions, defaults, tasks, times
 from swarmd.api.lifecycle import node_loss, restarts
 from swarmd.api.lifecycle.dependencies import Condition, describe_unmet
+from swarmd.api.replicas import failures as task_failures
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
@@ -56,6 +57,7 @@ class _History:
     attempt_times: list[float] = field(default_factory=list)
     failures: int | None = None
     last_delay: float = 0.0
+    last_failure: task_failures.Failure | None = None
 
 
 @dataclass(slots=True)
@@ -133,6 +135,8 @@ class LocalRestarts:
         if tasks.belongs_to_job(task) and not is_local:
             return  # another node may already have completed it
         history = self._histories.setdefault(task.id, _History())
+        if task_failures.has_failed(task):
+            history.last_failure = task_failures.last(task)
         if not restarts.should_restart(task, _attempts(task, history)):
             return
         is_interruption = tasks.was_interrupted(task)
@@ -162,6 +166,21 @@ class LocalRestarts:
         contact = self._contact
         is_overdue = contact.is_given_up or contact.is_outage(_OWN_MANAGER_SECONDS)
         return self._is_alone and not is_overdue
+
+    def snapshots(self) -> list[api.Task]:
+        """Return the tasks, with the failures that a manager would have recorded in their place."""
+        result = {task_id: manager.snapshot() for task_id, manager in self._managers.items()}
+        for task_id in result.keys() & self._histories.keys():
+            task, manager, history = (
+                result[task_id],
+                self._managers[task_id],
+                self._histories[task_id],
+            )
+            if history.last_failure and conditions.local_restarts(task.status):
+                task.past.last_failure.CopyFrom(history.last_failure)
+                TaskLabel.RESTART_FAILURES.write(task, history.failures or 0)
+                TaskLabel.UPTIME.write(task, manager.uptime)
+        return list(result.values())
 
     def waiting(self) -> list[str]:
         """Describe each overdue restart and what it is waiting for."""

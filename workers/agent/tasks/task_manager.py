@@ -333,6 +333,8 @@ class TaskManager:
         prepared = self._engine.prepared_as
         if step.call is Call.START and prepared and TaskLabel.RELOAD.read(prepared):
             return reloads.acknowledgement(prepared)
+        if step.call is Call.START and self._router.forwards_to(self.task):
+            return TaskCondition.PORT_PENDING.text()
         return step.message
 
     def _finish(

@@ -13,6 +13,7 @@ from swarmd.api import conditions, tasks
 from swarmd.api.conditions import StopReason, TaskCondition
 from swarmd.api.lifecycle import health_checks, reloads
 from swarmd.api.lifecycle.health_checks import Request
+from swarmd.api.networking.private_networks import shares_host_network
 from swarmd.api.settings import options
 from swarmd.api.settings.option_types import HealthAction
 from swarmd.clock import Clock
@@ -76,7 +77,7 @@ class TaskWatch:
     async def wait(self, controller: Controller) -> None:
         """Watch a running task until it exits. Only the watchers that it needs are started."""
         task = self._record.task
-        needs_upkeep = task.endpoint.ports or options.of_task(task).restart_memory
+        needs_upkeep = _may_use_ports(task) or options.of_task(task).restart_memory
         async with AsyncExitStack() as watchers:
             await watchers.enter_async_context(background(self._follow_engine(controller)))
             if _may_have_check(task):
@@ -178,7 +179,9 @@ class TaskWatch:
             if reloads.is_pending(task, record.status):
                 await self._reload(task)
             async with asyncio.TaskGroup() as group:
-                if task.endpoint.ports:
+                if TaskCondition.PORT_PENDING.holds(record.status):
+                    group.create_task(self._report_forwarding())
+                if _may_use_ports(task):
                     ports = self._router.watch_ports(record.snapshot(), self._report_ports)
                     group.create_task(ports)
                 if threshold and not tasks.belongs_to_job(task):
@@ -201,9 +204,15 @@ class TaskWatch:
         conditions.set_unhealthy(status, is_unhealthy)
         self._record.annotate(status.message, error)
 
+    async def _report_forwarding(self) -> None:
+        await self._router.wait_forwarding(self._record.task)
+        status = self._record.status
+        self._annotate("started", status.err, is_unhealthy=conditions.is_unhealthy(status))
+
     def _report_ports(self, error: str) -> None:
         status = self._record.status
-        if not status.err or TaskCondition.LOOPBACK_ONLY.holds(status):
+        own = (TaskCondition.LOOPBACK_ONLY, TaskCondition.PORT_CONFLICT)
+        if error != status.err and (not status.err or any(item.holds(status) for item in own)):
             self._record.annotate(status.message, error)
 
     def _report_memory(self, request: str) -> None:
@@ -214,3 +223,9 @@ class TaskWatch:
 
 def _may_have_check(task: api.Task) -> bool:
     return health_checks.has_check(task) or not tasks.is_host_process(task)
+
+
+def _may_use_ports(task: api.Task) -> bool:
+    return bool(task.endpoint.ports) or (
+        shares_host_network(task) and not tasks.belongs_to_job(task)
+    )

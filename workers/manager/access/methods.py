@@ -170,6 +170,7 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
     },
     "ResourceAllocator": {"AttachNetwork": _ADMIN, "DetachNetwork": _ADMIN},
     "Settings": {"GetSettings": _FILTERED, "UpdateSettings": _ADMIN_CHANGE},
+    "States": {"ListStates": _FILTERED},
     "Watch": {"Watch": _FILTERED},
 }
 

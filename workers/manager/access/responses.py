@@ -23,6 +23,7 @@ from swarmd.api.protos.maintenance_pb2 import TaskChange
 from swarmd.api.protos.proxy_pb2 import DomainStatus
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.protos.settings_pb2 import SettingsResponse
+from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.runtime.task_logs import SLOT_ATTRIBUTE
 from swarmd.api.scheduling import node_problems
 from swarmd.store import ReadTx, by
@@ -148,7 +149,9 @@ class Filter:
     def _about_service(self, message: Message, service_id: str) -> bool:
         return self._redact(message, {self._stack_of(service_id)}, [service_id])
 
-    def service_report(self, report: Alert | DomainStatus | JournalEntry | TaskChange) -> bool:
+    def service_report(
+        self, report: Alert | DomainStatus | JournalEntry | ServiceState | TaskChange
+    ) -> bool:
         return self._about_service(report, report.service_id)
 
     def deployment(self, deployment: Deployment) -> bool:
@@ -228,6 +231,7 @@ _HANDLERS: Final[dict[Any, Callable[[Filter, Any], bool]]] = {
     GetDeploymentResponse.Progress: Filter.progress,
     JournalEntry: Filter.journal_entry,
     Placement: Filter.placement,
+    ServiceState: Filter.service_report,
     SettingsResponse: Filter.settings,
     TaskChange: Filter.service_report,
 }

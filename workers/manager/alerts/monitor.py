@@ -1,6 +1,7 @@
 """The leader component that watches the store and queues alerts."""
 
 import asyncio
+import math
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from functools import partial
@@ -9,26 +10,31 @@ from typing import Any, Final
 
 from swarmd import api, ids
 from swarmd.api import times
+from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import restarts
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.api.protos.proxy_pb2 import Domain
 from swarmd.api.protos.settings_pb2 import Setting
+from swarmd.api.replicas import failures, slots
+from swarmd.api.replicas.summary import Summary
 from swarmd.api.scheduling import node_problems
 from swarmd.clock import Clock
-from swarmd.concurrency import first_of, iter_cooperatively, wait_event
+from swarmd.concurrency import first_of, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Committed, Deleted, Event, ReadTx, Select, Store, Updated, Watcher, WriteTx
 from workers.manager import cluster_settings
-from workers.manager.alerts import delivery, detection, grouping
+from workers.manager.alerts import delivery, detection, grouping, outages
 from workers.manager.alerts.detection import Observation
 from workers.manager.guard import Guard, SkippedError
+from workers.manager.orchestrators.loop import Deadlines
+from workers.manager.states.cache import StateCache
 
 log = get_logger(__name__)
 
-_POLL_SECONDS: Final = 2.0  # only while a service is failing or an alert is being grouped
+_POLL_SECONDS: Final = 2.0  # only while a service is recovering or an alert is being grouped
 _MIN_PAUSE_SECONDS: Final = 0.2
 _PAUSE_FACTOR: Final = 20  # limits the scans of large services to 5% of the leader's time
 _RETRY_SECONDS: Final = 10.0
@@ -45,6 +51,9 @@ class AlertMonitor:
         self._news: dict[str, list[Observation]] = defaultdict(list)
         self._services_to_check: set[str] = set()
         self._changed = asyncio.Event()
+        self._states = StateCache(store)
+        self._timers: dict[str, outages.Timers] = {}
+        self._rechecks = Deadlines()
 
     async def run(self) -> None:
         """Queue alerts until cancelled."""
@@ -59,8 +68,11 @@ class AlertMonitor:
                 )
                 await watcher.next()
                 continue
+            self._timers.clear()
             await first_of(
-                self._guard.follow(self._follow_cluster, *_SELECTS),
+                self._guard.follow(
+                    self._follow_cluster, Select(api.Task, where=self._is_relevant), *_SELECTS
+                ),
                 self._write_loop(),
                 self._wait_for_no_target(watcher),
             )
@@ -95,6 +107,9 @@ class AlertMonitor:
         self._observe([detection.observe_rescheduling(tx, self._clock.now())])
         self._changed.set()
 
+    def _is_relevant(self, event: Any) -> bool:
+        return event.object.service_id not in self._services_to_check or _is_crash(event)
+
     def _handle(self, event: Event) -> None:
         """Observe the event's own object, because the store may already have a later state."""
         if isinstance(event, Committed):
@@ -104,14 +119,29 @@ class AlertMonitor:
             self._observe([detection.observe_rescheduling(self._store.view(), self._clock.now())])
         elif isinstance(changed, api.Task):
             self._services_to_check.add(changed.service_id)
+            service = self._store.view().services.get(changed.service_id)
+            if (
+                service
+                and _is_crash(event)
+                and self._active_event(service.id) != "service.crash-loop"
+            ):
+                self._observe([outages.observe_exit(changed, service)])
         elif isinstance(changed, Domain):
             self._observe(detection.observe_domain(self._store.view(), changed))
         elif isinstance(changed, Breaker):
             self._services_to_check.add(changed.id)
-        elif isinstance(event, Updated) and isinstance(changed, api.Node):
-            self._observe(detection.observe_node(changed))
-        elif isinstance(event, Updated):
-            self._observe(detection.observe_status(changed))
+        elif isinstance(changed, api.Node):
+            self._services_to_check.update(item.id for item in self._store.view().services.find())
+            if isinstance(event, Updated):
+                self._observe(detection.observe_node(changed))
+        else:
+            self._services_to_check.add(changed.id)
+            if isinstance(event, Updated) and changed.update_status != event.old.update_status:
+                self._observe(detection.observe_status(changed))
+
+    def _active_event(self, service_id: str) -> str:
+        topic = self._store.view().alerts.get(f"{detection.HEALTH}/{service_id}")
+        return topic.latest.event if topic and not topic.latest.resolved else ""
 
     def _observe(self, observations: Iterable[Observation]) -> None:
         for observation in observations:
@@ -131,26 +161,45 @@ class AlertMonitor:
                 await self._clock.sleep(_RETRY_SECONDS)
                 self._scan()
             await self._clock.sleep(min(pause, _RETRY_SECONDS))
-            topics = self._store.view().alerts.find()
-            failing = {topic.latest.service_id for topic in topics if _awaits_recovery(topic)}
-            self._services_to_check |= failing
-            must_poll = failing or any(topic.unsent for topic in topics)
-            await wait_event(self._changed, self._clock, _POLL_SECONDS if must_poll else None)
+            seconds = (
+                None
+                if self._rechecks.first is None
+                else self._rechecks.first - self._clock.monotonic()
+            )
+            if any(topic.unsent for topic in self._store.view().alerts.find()):
+                seconds = _POLL_SECONDS
+            await wait_event(self._changed, self._clock, seconds and max(0.0, seconds))
 
     async def _check_services(self) -> None:
+        self._services_to_check.update(self._rechecks.take(self._clock.monotonic()))
         service_ids, self._services_to_check = sorted(self._services_to_check), set()
-        async for service_id in iter_cooperatively(service_ids, 10):
-            tx = self._store.view()
-            if (service := tx.services.get(service_id)) is not None:
-                stable = min(restarts.STABLE_SECONDS, cluster_settings.read(tx).alert_interval)
-                now = self._clock.now()
-                since = delivery.enabled_at(tx, now)
-                with self._guard:
-                    self._observe(
-                        detection.observe_tasks(
-                            tx, service, now, stable_seconds=stable, since=since
-                        )
-                    )
+        timers = {key: self._timers.pop(key, outages.Timers()) for key in service_ids}
+        for summary in await self._states.read(self._clock.now(), service_ids):
+            self._timers[summary.service.id] = timers[summary.service.id]
+            with self._guard:
+                self._check(summary)
+
+    def _check(self, summary: Summary) -> None:
+        tx, now, monotonic = self._store.view(), self._clock.now(), self._clock.monotonic()
+        service_id = summary.service.id
+        seconds, is_active = (
+            self._timers[service_id].update(summary, monotonic),
+            self._active_event(service_id),
+        )
+        stable = min(restarts.STABLE_SECONDS, cluster_settings.read(tx).alert_interval)
+        found = outages.observe_state(
+            summary, is_down=seconds <= 0 and not is_active, stable_at=now - stable
+        )
+        self._observe(
+            [*outages.observe_job(summary, delivery.enabled_at(tx, now)), *filter(None, [found])]
+        )
+        waits = [seconds, (runs.overdue_at(summary.service) or math.inf) - now]
+        if summary.is_recovering or (
+            is_active and not (found or summary.not_working) and seconds == math.inf
+        ):
+            waits.append(_POLL_SECONDS)
+        first = min((wait for wait in waits if 0 < wait < math.inf), default=None)
+        self._rechecks.set(service_id, first and monotonic + max(first, _MIN_PAUSE_SECONDS))
 
     async def _write(self) -> SwarmError | None:
         """Store the news and queue the alerts that are due. Return the first error."""
@@ -210,30 +259,24 @@ def _is_orphaned(tx: ReadTx, topic: AlertTopic) -> bool:
     return bool(object_id) and (tx.services.get(object_id) or tx.nodes.get(object_id)) is None
 
 
-def _awaits_recovery(topic: AlertTopic) -> bool:
-    return topic.id.startswith(f"{detection.HEALTH}/") and not topic.latest.resolved
-
-
-def _is_failure(event: Any) -> bool:
-    return detection.has_failed(event.object) or detection.is_withdrawn(event.object)
+def _is_crash(event: Any) -> bool:
+    """Return whether a task has just crashed. If it stays down, `service.failed` reports that."""
+    is_failure = isinstance(event, Updated) and failures.has_crashed(event.object)
+    return is_failure and not failures.has_failed(event.old) and slots.may_restart(event.object)
 
 
 def _changes_node_state(event: Any) -> bool:
     return (
         isinstance(event, Deleted)
-        or event.object.status.state != event.old.status.state
+        or event.object.status != event.old.status
+        or event.object.spec != event.old.spec
         or node_problems.of(event.object).keys() != node_problems.of(event.old).keys()
     )
 
 
-def _changes_update_state(event: Any) -> bool:
-    return isinstance(event, Deleted) or event.object.update_status != event.old.update_status
-
-
 _SELECTS: Final[Sequence[Select[Any]]] = (
-    Select(api.Task, actions={Updated}, where=_is_failure),
     Select(api.Node, actions={Updated, Deleted}, where=_changes_node_state),
-    Select(api.Service, actions={Updated, Deleted}, where=_changes_update_state),
+    Select(api.Service),
     Select(Breaker),
     Select(Pause),
     Select(Domain),

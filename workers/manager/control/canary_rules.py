@@ -4,7 +4,7 @@ from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.api.display.words import counted
 from swarmd.api.lifecycle.moves import slot_of, source_id
-from swarmd.api.releases import canaries, revisions
+from swarmd.api.releases import canaries, canary_health, revisions
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.placement.dirty import is_dirty
@@ -108,9 +108,9 @@ def promote(tx: ReadTx, service: api.Service, now: float, *, force: bool) -> Non
         )
     current = tx.tasks.find(by.service(service.id))
     if not force and (
-        not canaries.is_ready(service) or canaries.find_problem(service, current, now)
+        not canaries.is_ready(service) or canary_health.find_problem(service, current, now)
     ):
-        status = canaries.describe(service, current, now)
+        status = canary_health.describe(service, current, now)
         raise FailedPreconditionError(
             f"service {name} is not ready for promotion ({status}):"
             " use --force to promote it anyway"

@@ -16,7 +16,13 @@ from workers.manager.control import canary_rules, preview, restore, service_writ
 from workers.manager.control.handlers import Context, invalid_argument
 from workers.manager.control.service_checks import check_service_spec
 from workers.manager.control.service_writes import get_service
-from workers.manager.history import recording, retention, secret_rotation, service_history
+from workers.manager.history import (
+    recording,
+    retention,
+    secret_rotation,
+    service_history,
+    stack_history,
+)
 
 
 class ReleasesApi(ReleasesServicer):
@@ -32,7 +38,9 @@ class ReleasesApi(ReleasesServicer):
     ) -> messages.ListRevisionsResponse:
         tx = self._store.view()
         service = get_service(tx, request.service_id)
-        history = retention.select(tx, service_history.read(tx, service))
+        history = stack_history.with_undone(
+            tx, retention.select(tx, service_history.read(tx, service))
+        )
         secrets = secret_rotation.of_service(tx, service, self._clock.now())
         problems = {
             revision.number: restore.find_problem(tx, secret_rotation.keep(tx, revision, secrets))

@@ -162,18 +162,14 @@ def _check_update(config: api.UpdateConfig) -> None:
         )
 
 
-def check_dependencies(tx: ReadTx, spec: api.ServiceSpec, old: api.ServiceSpec | None) -> None:
-    """Reject unknown dependencies and cycles.
-
-    An unchanged label is always accepted, even if a dependency has been removed since.
-    """
-    label = spec.annotations.labels.get(labels.DEPENDS_ON)
-    if not label or (old is not None and old.annotations.labels.get(labels.DEPENDS_ON) == label):
-        return
-    name, required = spec.annotations.name, dependencies.read(spec)
-    for other in required:
-        if other != name and not tx.services.find(by.name(other)):
+def check_dependencies_exist(tx: ReadTx, spec: api.ServiceSpec) -> None:
+    for other in dependencies.read(spec):
+        if other != spec.annotations.name and not tx.services.find(by.name(other)):
             raise InvalidArgumentError(f"{labels.DEPENDS_ON}: service {other} not found")
+
+
+def check_no_cycle(tx: ReadTx, spec: api.ServiceSpec) -> None:
+    name, required = spec.annotations.name, dependencies.read(spec)
     graph, queue = {name: list(required)}, list(required)
     while queue:
         if (other := queue.pop()) not in graph:

@@ -1,4 +1,4 @@
-"""The transactions that create and update services, with the checks that need the store."""
+"""The transactions that create and update services."""
 
 import os
 from collections import defaultdict
@@ -6,14 +6,14 @@ from random import Random
 from typing import Final
 
 from swarmd import api, ids
-from swarmd.api import networks, services, times
+from swarmd.api import services, times
 from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import health_checks, moves, stopping
+from swarmd.api.lifecycle import moves, stopping
 from swarmd.api.networking import domains
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StartCanaryRequest
-from swarmd.api.releases import canaries, revisions
-from swarmd.api.runtime import confinement, images, replica_data
-from swarmd.api.settings import option_support, options
+from swarmd.api.releases import canaries, revisions, rollbacks
+from swarmd.api.runtime import confinement
+from swarmd.api.settings import options
 from swarmd.errors import (
     AlreadyExistsError,
     FailedPreconditionError,
@@ -21,7 +21,6 @@ from swarmd.errors import (
     NameConflictError,
     NotFoundError,
     OutOfSequenceError,
-    UnimplementedError,
 )
 from swarmd.rpc import origin
 from swarmd.rpc.sockets import user_name
@@ -31,22 +30,19 @@ from workers.manager.access import restores
 from workers.manager.access.permissions import Permissions
 from workers.manager.control import (
     canary_rules,
-    domain_checks,
-    port_checks,
-    references,
-    socket_checks,
+    spec_checks,
 )
 from workers.manager.control.handlers import Context
 from workers.manager.control.service_checks import (
-    check_dependencies,
-    check_host_process,
-    check_node_loss,
-    check_schedule,
     check_service_spec,
-    check_size,
 )
-from workers.manager.history import migrations, record_creation, record_update
-from workers.manager.ipam import drivers
+from workers.manager.history import (
+    migrations,
+    record_creation,
+    record_update,
+    service_history,
+    stack_history,
+)
 from workers.manager.placement import unfinished_updates
 
 _SERVICE_OVERHEAD_BYTES: Final = 1_024  # reserved for fields other than the specs
@@ -80,19 +76,10 @@ def new_note(
     return RevisionNote(cause=cause, time=times.timestamp(now), origin=get_origin(tx, context))
 
 
-def check_new_spec(spec: api.ServiceSpec, now: float) -> None:
-    """Complete the spec of a new service, and run the checks that do not need the store."""
+def new_service(spec: api.ServiceSpec, now: float, rng: Random) -> api.Service:
+    """Complete a spec, check its form, and build a service from it."""
     domains.mark(spec)
     check_service_spec(spec)
-    check_size(spec)
-    options.check_spec(spec)
-    health_checks.check_spec(spec)
-    socket_checks.check_spec(spec)
-    replica_data.check_spec(spec)
-    check_schedule(spec, now)
-
-
-def new_service(spec: api.ServiceSpec, now: float, rng: Random) -> api.Service:
     service = api.Service(id=ids.new_id(rng), spec=spec, spec_version=api.Version())
     confinement.mark(service.spec)
     if services.is_job(service):
@@ -102,20 +89,9 @@ def new_service(spec: api.ServiceSpec, now: float, rng: Random) -> api.Service:
     return service
 
 
-def create(tx: WriteTx, service: api.Service) -> api.Service:
+def create(tx: WriteTx, service: api.Service, now: float) -> api.Service:
     """Check a new service against the other objects, and store it."""
-    _check_domains(tx, service.spec, None, service.origin)
-    check_host_process(service.spec, networked=_has_networks(tx, service.spec))
-    references.check_no_ingress_attachment(tx, service.spec.task)
-    port_checks.check_conflicts(tx, service.spec.endpoint)
-    socket_checks.check_conflicts(tx, service.spec)
-    _check_ingress(tx, service.spec)
-    references.check_secrets_exist(tx, service.spec.task.container)
-    references.check_secret_variables(tx, service.spec)
-    references.check_configs_exist(tx, service.spec.task.container)
-    _check_managers(tx, service)
-    check_node_loss(tx, service, None)
-    check_dependencies(tx, service.spec, None)
+    spec_checks.check(spec_checks.Change(tx, service.spec, None, service.origin, now))
     return _create(tx, service)
 
 
@@ -128,12 +104,11 @@ def recreate(
 ) -> api.Service:
     """Create a service as part of a larger change to its stack."""
     now = times.seconds(note.time)
-    check_new_spec(spec, now)
     service = new_service(spec, now, rng)
     service.origin.CopyFrom(note.origin)
     if scale is not None:
         service.deployed_scale.CopyFrom(scale)
-    create(tx, service)
+    create(tx, service, now)
     record_creation(tx, service, note)
     return service
 
@@ -142,9 +117,7 @@ def update(tx: WriteTx, request: api.UpdateServiceRequest, note: RevisionNote) -
     """Replace a service's spec, or roll it back to the previous one."""
     rolls_back = request.rollback == api.UpdateServiceRequest.Rollback.PREVIOUS
     if rolls_back:
-        old, service = _begin_rollback(tx, request.service_id)
-        restores.check(tx, old.previous_spec, old.spec, note.origin)
-        _check_domains(tx, old.previous_spec, old.spec, note.origin)
+        old, service = _begin_rollback(tx, request.service_id, note)
     else:
         old, service = _begin_update(tx, request.service_id, request.spec, note)
     service.meta.version.CopyFrom(request.service_version)
@@ -205,7 +178,7 @@ def restore(
 ) -> api.Service:
     """Roll a service back to an earlier spec, which had the given spec version."""
     restores.check(tx, spec, get_service(tx, service_id).spec, note.origin)
-    old, service = _begin_update(tx, service_id, spec, note)
+    old, service = _begin_update(tx, service_id, spec, note, is_rollback=True)
     if (
         not canaries.is_active(old)
         and unfinished_updates.is_unfinished(tx, old, times.seconds(note.time))
@@ -223,31 +196,37 @@ def restore(
 
 
 def _begin_update(
-    tx: WriteTx, service_id: str, spec: api.ServiceSpec, note: RevisionNote
+    tx: WriteTx,
+    service_id: str,
+    spec: api.ServiceSpec,
+    note: RevisionNote,
+    *,
+    is_rollback: bool = False,
 ) -> tuple[api.Service, api.Service]:
     """Complete and validate a new spec, and return the stored service and a copy to modify."""
-    references.check_no_ingress_attachment(tx, spec.task)
     old = get_service(tx, service_id)
     confinement.mark(spec, old.spec)
     domains.mark(spec)
-    _check_domains(tx, spec, old.spec, note.origin)
-    _check_change(tx, old, spec)
-    check_schedule(spec, times.seconds(note.time), old.spec)
+    change = spec_checks.Change(tx, spec, old, note.origin, times.seconds(note.time))
+    spec_checks.check(change, is_rollback=is_rollback)
     return old, tx.services.copy(service_id)
 
 
-def _begin_rollback(tx: WriteTx, service_id: str) -> tuple[api.Service, api.Service]:
+def _begin_rollback(
+    tx: WriteTx, service_id: str, note: RevisionNote
+) -> tuple[api.Service, api.Service]:
     """Validate the previous spec, and return the stored service and a copy to modify.
 
     The spec in the request is irrelevant, and may be invalid if it is the reason for the rollback.
     """
     old = get_service(tx, service_id)
-    spec = old.previous_spec
+    if not old.HasField("previous_spec"):
+        raise FailedPreconditionError(f"service {old.id} does not have a previous spec")
+    restores.check(tx, old.previous_spec, old.spec, note.origin)
+    rollbacks.check_previous(old, stack_history.with_undone(tx, service_history.read(tx, old)))
+    change = spec_checks.Change(tx, old.previous_spec, old, note.origin, times.seconds(note.time))
     try:
-        references.check_secrets_exist(tx, spec.task.container)
-        references.check_configs_exist(tx, spec.task.container)
-        if spec.endpoint != old.spec.endpoint:
-            port_checks.check_conflicts(tx, spec.endpoint, service_id)
+        spec_checks.check(change, is_rollback=True)
     except InvalidArgumentError as error:
         name = old.spec.annotations.name
         raise FailedPreconditionError(
@@ -260,15 +239,12 @@ def _begin_rollback(tx: WriteTx, service_id: str) -> tuple[api.Service, api.Serv
 def _finish_update(
     tx: WriteTx, service: api.Service, old: api.Service, note: RevisionNote
 ) -> api.Service:
-    _check_managers(tx, service, old)
-    check_node_loss(tx, service, old)
     if runs.has_schedule(service):
         runs.apply_spec_change(service, old, times.seconds(note.time))
         _delete_waiting_tasks(tx, service, old)
     elif service.HasField("job_status"):
         service.job_status.job_iteration.index += 1
         service.job_status.last_execution.CopyFrom(note.time)
-    _check_ingress(tx, service.spec)
     if service.deployed_scale.held and not stopping.is_stopped(service.spec):
         service.deployed_scale.held = service.deployed_scale.stopped = False
     if service.spec_version != old.meta.version:
@@ -318,55 +294,6 @@ def _create(tx: WriteTx, service: api.Service) -> api.Service:
         raise AlreadyExistsError(message) from error
 
 
-def _has_networks(tx: ReadTx, spec: api.ServiceSpec) -> bool:
-    """Return whether overlay networks are available. This only matters for host processes."""
-    return not images.is_host(
-        spec.task.container.image
-    ) or networks.NODES in drivers.available_drivers(tx)
-
-
-def _check_change(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> None:
-    """Validate the change from the service's current spec to `spec`."""
-    old = service.spec
-    check_size(spec, old)
-    options.check_spec(spec, old)
-    health_checks.check_spec(spec)
-    socket_checks.check_spec(spec)
-    replica_data.check_spec(spec)
-    check_host_process(spec, old, networked=_has_networks(tx, spec))
-    check_dependencies(tx, spec, old)
-    if spec.HasField("endpoint") and spec.endpoint != old.endpoint:
-        port_checks.check_conflicts(tx, spec.endpoint, service.id)
-    socket_checks.check_conflicts(tx, spec, old)
-    networks_changed = list(spec.networks) != list(old.networks)
-    if networks_changed and list(spec.task.networks) == list(old.task.networks):
-        # The deprecated ServiceSpec.networks field may only change during a migration.
-        raise UnimplementedError("networks must be migrated to TaskSpec before being changed")
-    references.check_secrets_exist(tx, spec.task.container)
-    references.check_secret_variables(tx, spec)
-    references.check_configs_exist(tx, spec.task.container)
-    if spec.WhichOneof("mode") != old.WhichOneof("mode"):
-        raise UnimplementedError("service mode change is not allowed")
-    if spec.annotations.name != old.annotations.name:
-        raise UnimplementedError("renaming services is not supported")
-
-
-def _check_domains(
-    tx: ReadTx, spec: api.ServiceSpec, old: api.ServiceSpec | None, client: api.Service.Origin
-) -> None:
-    domain_checks.check(tx, [spec], client)
-    domain_checks.check_certificate(tx, spec, old)
-
-
-def _check_managers(tx: WriteTx, service: api.Service, old: api.Service | None = None) -> None:
-    """Reject a newly used option that an older manager would ignore if it became the leader."""
-    for option in option_support.required(service.spec, None if old is None else old.spec):
-        try:
-            tx.check_readable(option.feature)
-        except FailedPreconditionError as error:
-            raise FailedPreconditionError(f"{option.label}: {error}") from error
-
-
 def _force_update_for_options(service: api.Service, old: api.Service) -> None:
     """Replace the tasks if the update changes an option that is applied when a task starts.
 
@@ -383,13 +310,6 @@ def _force_update_for_options(service: api.Service, old: api.Service) -> None:
     ):
         return  # a client-side rollback keeps the tasks that were never updated
     task.force_update = max(task.force_update, (max(current, previous) + 1) % (1 << 64))
-
-
-def _check_ingress(tx: ReadTx, spec: api.ServiceSpec) -> None:
-    if port_checks.needs_ingress(spec) and not any(map(networks.is_ingress, tx.networks.find())):
-        raise FailedPreconditionError(
-            "service needs ingress network, but no ingress network is present"
-        )
 
 
 def _replace_spec(
@@ -451,8 +371,6 @@ def _only_stops_or_starts(old: api.ServiceSpec, new: api.ServiceSpec) -> bool:
 
 def _roll_back(service: api.Service) -> None:
     """Swap the current and previous specs, so that a second rollback undoes the first."""
-    if not service.HasField("previous_spec"):
-        raise FailedPreconditionError(f"service {service.id} does not have a previous spec")
     current = api.Service(spec=service.spec, spec_version=service.spec_version)
     keep_state = stopping.stopped if stopping.is_stopped(service.spec) else stopping.started
     service.spec.CopyFrom(keep_state(service.previous_spec))

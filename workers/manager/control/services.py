@@ -7,7 +7,7 @@ from swarmd import api
 from swarmd.api import defaults, nodes, services, tasks
 from swarmd.api.jobs import runs
 from swarmd.api.protos.revisions_pb2 import RevisionNote
-from swarmd.api.releases import canaries
+from swarmd.api.releases import canaries, canary_health
 from swarmd.store import ReadTx, by
 from workers.manager.control import filters, service_writes
 from workers.manager.control.handlers import Context, Handlers, invalid_argument
@@ -24,10 +24,11 @@ class Services(Handlers):
     ) -> api.CreateServiceResponse:
         if not request.HasField("spec"):
             raise invalid_argument()
-        service_writes.check_new_spec(request.spec, self._clock.now())
         service = service_writes.new_service(request.spec, self._clock.now(), self._rng)
         service.origin.CopyFrom(service_writes.get_origin(self._store.view(), context))
-        created = await self._store.update(partial(service_writes.create, service=service))
+        created = await self._store.update(
+            partial(service_writes.create, service=service, now=self._clock.now())
+        )
         return api.CreateServiceResponse(service=created)
 
     async def GetService(
@@ -66,7 +67,9 @@ class Services(Handlers):
         """Report a canary that stopped working. This is not stored, because it can recover."""
         if canaries.is_ready(service):
             current = self._store.view().tasks.find(by.service(service.id))
-            service.update_status.message = canaries.describe(service, current, self._clock.now())
+            service.update_status.message = canary_health.describe(
+                service, current, self._clock.now()
+            )
 
     async def UpdateService(
         self, request: api.UpdateServiceRequest, context: Context

@@ -23,7 +23,7 @@ from workers.manager import slots
 from workers.manager.control import restore, service_writes
 from workers.manager.deployments import changes
 from workers.manager.history import migrations, service_history
-from workers.manager.orchestrators import new_task, restarts
+from workers.manager.orchestrators import new_task, restarts, versions
 from workers.manager.placement import outages, unfinished_updates
 from workers.manager.placement.dirty import is_dirty
 from workers.manager.slots import Slot
@@ -141,14 +141,18 @@ class Halt:
         template = new_task.template(service, get_cluster(tx), self.now)
         template.node_id = node_id
         is_vacant = len(new) == len(wanted)
-        if is_vacant:
-            version = unfinished_updates.version_for_new_replica(tx, service, template)
-            if not self._is_old(service, new_task.template(version, None, self.now)):
-                return  # no previous version can run
+        old = [task for task in slot if self._is_old(service, task)]
+        previous = new_task.predecessor(tx, service, old)
+        choice = versions.choose(
+            versions.Situation(tx, service, template, versions.Purpose.FILL, previous)
+        )
+        if is_vacant and not self._is_old(
+            service, new_task.template(choice.version, None, self.now)
+        ):
+            return  # no previous version can run
         for task in new:
             restarts.shut_down(tx, task.id)
         if is_vacant:
-            old = [task for task in slot if self._is_old(service, task)]
             task_id = ids.new_id(self.rng)
             new_task.create(tx, template, task_id, new[0].slot, node_id, after=slot, history=old)
         yield new[0]

@@ -5,7 +5,7 @@ because agents may not have reported their latest failures to it yet.
 """
 
 import math
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -15,6 +15,7 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.api.releases import deployments, reports
 from swarmd.api.releases.verdicts import Verdict
+from swarmd.api.replicas import failures as task_failures
 from swarmd.store import ReadTx
 from workers.manager.deployments import changes
 from workers.manager.deployments.statuses import (
@@ -132,7 +133,9 @@ class Tracker:
             and (is_late or deployment.rollback_on_failure or _are_stuck(tx, waiting, failed))
             and (is_late or not _starts_despite(tx, pending, failed))
         ):
-            return _failure([_describe_failure(tx, status) for status in failed.values()])
+            return _failure(
+                [item for status in failed.values() for item in _describe_failures(tx, status)]
+            )
         if waiting or (pending and not _has_steps(deployment)):
             return (
                 _time_out(tx, deployment, waiting)
@@ -269,14 +272,19 @@ def _new_failure(name: str, text: str, task_id: str = "") -> Deployment.Failure:
     return Deployment.Failure(service=name, message=message, task_id=task_id)
 
 
-def _describe_failure(tx: ReadTx, status: Status) -> Deployment.Failure:
+def _describe_failures(tx: ReadTx, status: Status) -> Iterator[Deployment.Failure]:
     task, name = status.progress.failed_task, status.service.spec.annotations.name
     hostname = "" if task is None else hostname_of(tx, task.node_id)
     text = reports.describe_failure(status.service, status.progress, hostname)
-    task_id = task.id if task is not None and reports.has_output(task) else ""
+    task_id = task.id if task is not None and task_failures.has_output(task) else ""
     failure = _new_failure(name, text, task_id)
     failure.rolled_back = services.rollback_ended(status.service)
-    return failure
+    yield failure
+    if task and (
+        first := task_failures.first(task)
+    ):  # a retry may only fail on what that left behind
+        text = f"its first attempt{task_failures.describe(first.err)}"
+        yield _new_failure(name, text, first.task_id * first.has_output)
 
 
 def _describe_wait(tx: ReadTx, status: Status, delay: str) -> Deployment.Failure:

@@ -4,7 +4,8 @@ Whoever changes a service's spec records the change in the same transaction. Cre
 records nothing: its first revision is derived from the service until that changes.
 """
 
-from workers.manager.history.recording import record_creation, record_removal, record_update
+from workers.manager.history.migrations import record_removal
+from workers.manager.history.recording import record_creation, record_update
 from workers.manager.history.retention import retained_specs
 
 __all__ = ["record_creation", "record_removal", "record_update", "retained_specs"]

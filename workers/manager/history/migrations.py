@@ -2,9 +2,12 @@
 
 A change of a job discards the result of its last run. If that run had completed, the job therefore
 first records the revision with which each dependent works. Those revisions never wait for a later
-run. The record is stored in the job, because a write to a dependent would make a Docker client's
-next update of it fail.
+run. The numbers are stored in the dependents' records, which outlast the job, and also in the
+job for managers before 0.6.0.
 """
+
+from itertools import islice
+from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks, times
@@ -13,14 +16,17 @@ from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.lifecycle.dependencies import Condition
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackRevision
 from swarmd.api.releases import revisions
+from swarmd.api.replicas import releases
+from swarmd.api.replicas.releases import has_release
 from swarmd.api.settings import options
-from swarmd.store import ReadTx, by
-from workers.manager.history import recording, service_history, stack_history
-from workers.manager.placement import causes, exclusive, unfinished_updates
-from workers.manager.placement.dirty import is_dirty
+from swarmd.store import ReadTx, WriteTx, by
+from workers.manager.history import recording, records, service_history, stack_history
+from workers.manager.placement import exclusive, unfinished_updates
+
+_SAMPLE_SIZE: Final = 20  # bounds the work for each new replica of a large service
 
 
-def record_update(tx: ReadTx, old: api.Service, new: api.Service, note: RevisionNote) -> None:
+def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: RevisionNote) -> None:
     """Update the record in `new`. Call this before its revision is recorded."""
     if not runs_once(tx, new) or recording.outdated_managers(tx):
         new.ClearField("migration")
@@ -28,9 +34,7 @@ def record_update(tx: ReadTx, old: api.Service, new: api.Service, note: Revision
     if _is_complete(tx, old):
         new.migration.completed_revision = service_history.read(tx, old)[-1].number
         new.migration.dependents.clear()
-        for dependent in exclusive.awaiting(tx, old):
-            if number := _working_number(tx, dependent, old, note):
-                new.migration.dependents[dependent.id] = number
+        new.migration.dependents.update(_record_dependents(tx, old, note))
     if note.cause in recording.ROLLBACKS:
         is_restored = _has_completed_before(tx, old, new)
     else:
@@ -41,6 +45,36 @@ def record_update(tx: ReadTx, old: api.Service, new: api.Service, note: Revision
         mark_restored(new, skips=skips)
     elif new.migration.HasField("restored"):
         new.migration.ClearField("restored")
+
+
+def record_removal(tx: WriteTx, service: api.Service, note: RevisionNote) -> None:
+    """Delete a service. If it is a migration, keep what its result has shown."""
+    if exclusive.awaiting(tx, service) and _is_complete(tx, service):
+        _record_dependents(tx, service, note)
+    recording.record_removal(tx, service, note)
+
+
+def _record_dependents(tx: WriteTx, job: api.Service, note: RevisionNote) -> dict[str, int]:
+    numbers = {}
+    for dependent in exclusive.awaiting(tx, job):
+        if number := _working_number(tx, dependent, job, note):
+            numbers[dependent.id] = number
+            if _needs_only(tx, dependent, job):
+                records.write(
+                    tx, dependent.id, working=service_history.find(tx, dependent.id, number)
+                )
+    return numbers
+
+
+def _needs_only(tx: ReadTx, service: api.Service, job: api.Service) -> bool:
+    """Return whether a service that runs no task to prove its release has all its migrations."""
+    others = (
+        other
+        for name in dependencies.awaited([service])
+        for other in tx.services.find(by.name(name))
+    )
+    is_dormant = runs.has_schedule(service) or stopping.is_off(service.spec)
+    return is_dormant and all(other.id == job.id or _is_complete(tx, other) for other in others)
 
 
 def mark_restored(service: api.Service, *, skips: bool = False) -> None:
@@ -73,17 +107,23 @@ def _is_complete(tx: ReadTx, service: api.Service) -> bool:
 
 def working_revision(tx: ReadTx, service: api.Service, job: api.Service) -> Revision | None:
     """Return the revision of a dependent that does not need the job's current run, if any."""
-    # The job has no record if it is new, and an outdated one if an older manager has changed it.
-    known = [job.migration.dependents.get(service.id, 0), *_succeeded_numbers(tx, service)]
-    if number := max(known):
-        return service_history.find(tx, service.id, number)
-    name = job.spec.annotations.name
-    earlier = (
-        revision
-        for revision in reversed(service_history.stored(tx, service.id))
-        if not revision.failed and name not in dependencies.read(revision.spec)
-    )
-    return next(earlier, None)
+    history = service_history.read(tx, service)
+    number = _known_number(tx, service, job, history)
+    return next((revision for revision in history if revision.number == number), None)
+
+
+def _known_number(
+    tx: ReadTx, service: api.Service, job: api.Service, history: list[Revision]
+) -> int:
+    """Return the newest revision for which there is evidence, or 0. Older managers record less."""
+    known = {
+        *(item.number for item in history if records.is_working(tx, item)),
+        job.migration.dependents.get(service.id, 0),
+        _running_number(tx, service, history),
+        *_succeeded_numbers(tx, service),
+    } - {0}
+    known |= {item.number for item in history if item.note.restored in known and not item.failed}
+    return max(known, default=0)
 
 
 def _working_number(tx: ReadTx, service: api.Service, job: api.Service, note: RevisionNote) -> int:
@@ -93,26 +133,28 @@ def _working_number(tx: ReadTx, service: api.Service, job: api.Service, note: Re
     if last.note.cause in recording.ROLLBACKS:
         return last.number
     if unfinished_updates.is_unfinished(tx, service, now):
-        known = [job.migration.dependents.get(service.id, 0), *_succeeded_numbers(tx, service)]
-        return _outgoing_number(tx, service, history) or max(known)
+        return _known_number(tx, service, job, history)
     is_same_deployment = (
         last.note.origin == note.origin
         and now - times.seconds(last.note.time) <= stack_history.MAX_GAP_SECONDS
     )
     is_untried = is_same_deployment and not any(
-        tasks.has_started(task) and causes.has_release(task, service.spec)
+        tasks.has_started(task) and has_release(task, service.spec)
         for task in tx.tasks.find(by.service(service.id))
     )
     return last.number - is_untried
 
 
-def _outgoing_number(tx: ReadTx, service: api.Service, history: list[Revision]) -> int:
-    """Return the revision of a running task that an update has yet to replace, or 0."""
-    for task in filter(tasks.is_running, tx.tasks.find(by.service(service.id))):
-        if tasks.is_wanted(task) and is_dirty(service, task, tx.nodes.get(task.node_id)):
-            same = (item.number for item in history if causes.has_release(task, item.spec))
-            return max(same, default=0)
-    return 0
+def _running_number(tx: ReadTx, service: api.Service, history: list[Revision]) -> int:
+    """Return the oldest revision that a replica is running, unless it is still on trial, or 0."""
+    if services.is_job(service):
+        return 0
+    serving = filter(tasks.is_serving, tx.tasks.find(by.service(service.id)))
+    samples = {task.spec_version.index: task for task in islice(serving, _SAMPLE_SIZE)}
+    is_on_trial = services.update_in_progress(service) or services.update_paused(service)
+    proven = [item for item in (history[:-1] if is_on_trial else history) if not item.failed]
+    numbers = (releases.revision_of(task, proven) for task in samples.values())
+    return min(filter(None, numbers), default=0)
 
 
 def _succeeded_numbers(tx: ReadTx, service: api.Service) -> list[int]:

@@ -10,9 +10,9 @@ from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.protos.revisions_pb2 import Revision, StackRevision
 from swarmd.api.releases import revisions
+from swarmd.api.replicas import releases
 from swarmd.store import ReadTx, WriteTx, by
-from workers.manager.history import service_history, stack_history
-from workers.manager.placement import causes
+from workers.manager.history import records, service_history, stack_history
 
 
 def retained_specs(tx: ReadTx) -> Iterator[api.ServiceSpec]:
@@ -35,9 +35,8 @@ def select(tx: ReadTx, history: Sequence[Revision]) -> list[Revision]:
     current = tx.tasks.find(by.service(history[-1].service_id))
     # One task of each spec version is enough.
     running = {task.spec_version.index: task for task in current if tasks.is_running(task)}
-    for task in running.values():
-        matches = (item.number for item in newest_first if causes.has_release(task, item.spec))
-        kept.add(next(matches, 0))
+    kept.update(releases.revision_of(task, history) for task in running.values())
+    kept.update(item.number for item in history if records.is_working(tx, item))
     return [revision for revision in history if revision.number in kept]
 
 

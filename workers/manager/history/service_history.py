@@ -7,7 +7,11 @@ from swarmd.api import services
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote
 from swarmd.api.releases import canaries, revisions, verdicts
+from swarmd.api.replicas.slots import Facts
+from swarmd.api.replicas.state import State
+from swarmd.api.replicas.summary import Summary
 from swarmd.store import ReadTx, by
+from workers.manager.history import records
 from workers.manager.placement import unfinished_updates
 
 _PAUSED: Final = api.UpdateStatus.UpdateState.PAUSED
@@ -38,7 +42,7 @@ def find(tx: ReadTx, service_id: str, number: int) -> Revision | None:
 
 
 def has_failed(tx: ReadTx, service: api.Service, now: float) -> bool:
-    """Return whether the update to the current spec is paused by a failure, or its job failed."""
+    """Return whether the current spec has paused its update, or fails and has never worked."""
     if dependencies.is_restored(service):
         return False
     if services.is_job(service):
@@ -49,7 +53,13 @@ def has_failed(tx: ReadTx, service: api.Service, now: float) -> bool:
         )
         return progress.verdict is verdicts.Verdict.FAILED
     is_paused = canaries.as_update(service).update_status.state == _PAUSED
-    return is_paused and unfinished_updates.is_unfinished(tx, service, now)
+    if is_paused:
+        return unfinished_updates.is_unfinished(tx, service, now)
+    if not records.are_supported(tx) or records.is_working(tx, read(tx, service)[-1]):
+        return False
+    members = {node.id: node for node in tx.nodes.find()}
+    summary = Summary(Facts(service, tx.tasks.find(by.service(service.id)), members, now))
+    return summary.state in (State.FAILING, State.FAILED) and not summary.other_releases
 
 
 def following(last: Revision | None, service: api.Service, note: RevisionNote) -> Revision:

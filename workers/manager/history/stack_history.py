@@ -7,6 +7,7 @@ was last stored are added to it when it is read.
 
 import hashlib
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import Final
 
 from swarmd import api
@@ -124,6 +125,25 @@ def read_with_failures(tx: ReadTx, name: str, now: float) -> StackHistory:
         if service_history.has_failed(tx, service, now):
             mark_failed(history, service_history.read(tx, service)[-1])
     return history
+
+
+def with_undone(tx: ReadTx, history: Sequence[Revision]) -> list[Revision]:
+    """Return a service's revisions, with those of failed and undone deployments marked as failed.
+
+    Another service may have caused the failure, but this one cannot be assumed to work without it.
+    """
+    result = list(history)
+    stack = tx.stack_histories.get(history_id(stack_of(history[-1].spec))) or StackHistory()
+    for index, (revision, following) in enumerate(pairwise(history)):
+        member = StackRevision.Member(service_id=revision.service_id, revision=revision.number)
+        name = revision.spec.annotations.name
+        outcomes = {
+            has_failed(item) for item in stack.revisions if item.members.get(name) == member
+        }
+        if following.note.cause == RevisionNote.STACK_ROLLBACK and outcomes == {True}:
+            result[index] = Revision(failed=True)
+            result[index].MergeFrom(revision)
+    return result
 
 
 def has_failed(revision: StackRevision) -> bool:

@@ -5,6 +5,7 @@ start at zero when the manager starts, as Prometheus expects.
 """
 
 import asyncio
+import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
@@ -13,12 +14,13 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.registry import Collector
 
 from swarmd import api
-from swarmd.api import networks, services, tasks
+from swarmd.api import networks
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers
 from swarmd.api.networking import network_addresses
+from swarmd.api.replicas.failures import is_restart
+from swarmd.api.replicas.summary import Summary
 from swarmd.api.scheduling import node_problems
-from swarmd.api.task_labels import TaskLabel
 from swarmd.concurrency import iter_cooperatively
 from swarmd.store import Created, Deleted, ReadTx, Select, Store, Updated, Watcher, by
 from workers.common.metrics import TaskCollector, create_app
@@ -26,6 +28,7 @@ from workers.common.wsgi import App
 from workers.manager.guard import Guard
 from workers.manager.ipam import address_pool
 from workers.manager.monitoring.job_successes import last_success
+from workers.manager.states.cache import StateCache
 
 _KINDS: Final = ("services", "networks", "secrets", "configs")
 _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
@@ -57,7 +60,7 @@ class ServiceCounters:
         """Count until cancelled."""
         await self._store.follow(
             self._follow,
-            Select(api.Task, actions={Created}, where=_is_restart),
+            Select(api.Task, actions={Created}, where=lambda event: is_restart(event.object)),
             Select(api.Task, actions={Updated}, where=_has_failed),
             Select(api.Service, actions={Deleted}),
         )
@@ -92,6 +95,7 @@ class StoreCollector(Collector):
         self._store = store
         self._loop = loop
         self._counters = counters
+        self._states = StateCache(store)
 
     def describe(self) -> Iterable[Metric]:
         """Return nothing, so that registration does not trigger a collection."""
@@ -104,13 +108,9 @@ class StoreCollector(Collector):
 
     async def _collect(self) -> list[Metric]:
         tx = self._store.view()
-        states, running, desired_counts = Counter[int](), Counter[str](), Counter[str]()
+        states = Counter[int]()
         async for task in iter_cooperatively(tx.tasks.find(), _TASKS_PER_ITERATION):
             states[task.status.state] += 1
-            running[task.service_id] += tasks.is_serving(task, tx.nodes.get(task.node_id))
-            desired_counts[task.service_id] += tasks.is_wanted_job(task) and not tasks.is_terminal(
-                task
-            )
         guard = Guard("Metrics", self._store)
         metrics = [
             *self._cluster_metrics(tx, states),
@@ -119,7 +119,7 @@ class StoreCollector(Collector):
             *_network_metrics(tx, guard),
             *_job_metrics(tx),
         ]
-        return [*metrics, *self._service_metrics(tx, running, desired_counts)]
+        return [*metrics, *self._service_metrics(await self._states.read(time.time()))]
 
     def _cluster_metrics(self, tx: ReadTx, states: Counter[int]) -> Iterator[Metric]:
         for kind in _KINDS:
@@ -160,9 +160,7 @@ class StoreCollector(Collector):
             help_text = "0: normal; 1: user data cannot grow; 2: new tasks are rejected too."
             yield GaugeMetricFamily("swarm_store_full", help_text, usage.level)
 
-    def _service_metrics(
-        self, tx: ReadTx, running: Counter[str], desired_counts: Counter[str]
-    ) -> Iterator[Metric]:
+    def _service_metrics(self, summaries: list[Summary]) -> Iterator[Metric]:
         label_names = ["service"]
         desired = GaugeMetricFamily(
             "swarm_service_replicas_desired",
@@ -189,21 +187,23 @@ class StoreCollector(Collector):
             "Task failures since this manager started. exit_code is empty if the task never ran.",
             labels=[*label_names, "exit_code"],
         )
-        names = {service.id: service.spec.annotations.name for service in tx.services.find()}
-        for service in tx.services.find():
-            name = [names[service.id]]
-            replicated = services.is_replicated(service)
-            replicas = (
-                service.spec.replicated.replicas if replicated else desired_counts[service.id]
-            )
-            desired.add_metric(name, replicas)
-            running_gauge.add_metric(name, running[service.id])
-            suspended.add_metric(name, breakers.suspends(tx.breakers.get(service.id), service))
+        state = GaugeMetricFamily(
+            "swarm_service_state",
+            "1 for the service's current state.",
+            labels=[*label_names, "state"],
+        )
+        names = {summary.service.id: summary.name for summary in summaries}
+        for summary in summaries:
+            service, name = summary.service, [summary.name]
+            state.add_metric([*name, summary.state], 1)
+            desired.add_metric(name, summary.desired)
+            running_gauge.add_metric(name, summary.running)
+            suspended.add_metric(name, breakers.suspends(summary.facts.breaker, service))
             restarts.add_metric(name, self._counters.restarts[service.id])
         for (service_id, code), count in self._counters.failures.items():
             if service_id in names:
                 failures.add_metric([names[service_id], code], count)
-        yield from (desired, running_gauge, suspended, restarts, failures)
+        yield from (state, desired, running_gauge, suspended, restarts, failures)
 
 
 def _node_metrics(tx: ReadTx) -> Iterator[Metric]:
@@ -255,10 +255,6 @@ def _state_gauge(name: str, help_text: str, states: Any, counts: Counter[int]) -
         known = value in states.values()
         family.add_metric([states.Name(value).lower() if known else str(value)], counts[value])
     return family
-
-
-def _is_restart(event: Any) -> bool:
-    return TaskLabel.RESTART_ATTEMPT.is_set(event.object)
 
 
 def _has_failed(event: Any) -> bool:

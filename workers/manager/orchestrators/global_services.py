@@ -32,8 +32,8 @@ from workers.manager.orchestrators import (
     recovery,
     restart_policy,
     restarts,
-    start_order,
     updater,
+    versions,
 )
 from workers.manager.orchestrators.loop import Change, Loop
 from workers.manager.placement import fit, hosts
@@ -198,8 +198,7 @@ def _partition(
     dirty = [
         task
         for task in occupants
-        if is_dirty(service, task, node)
-        and not (is_paused or start_order.keeps_version(tx, service, task))
+        if is_dirty(service, task, node) and not (is_paused or versions.is_kept(tx, service, task))
     ]
     if (pair := find_pair(occupants)) and pair[1] not in dirty:
         return occupants, []  # the mover stops the old task

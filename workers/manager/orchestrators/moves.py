@@ -18,8 +18,8 @@ from swarmd.store import ReadTx, WriteTx
 from workers.manager import slots
 from workers.manager.orchestrators import new_task, restart_policy, restarts, update_plan
 from workers.manager.orchestrators.restarts import shut_down
+from workers.manager.orchestrators.versions import Purpose
 from workers.manager.placement import affinity
-from workers.manager.placement.dirty import is_dirty
 
 _MAX_ERROR_CHARS: Final = 500
 
@@ -126,10 +126,7 @@ def retry(
 
 
 def _build(tx: ReadTx, old: api.Task, service: api.Service, now: float, rng: Random) -> api.Task:
-    task = restarts.build_replacement(tx, old, service, now, rng)
-    node = tx.nodes.get(old.node_id)
-    if is_dirty(service, old, node):  # only an update changes the version of a slot
-        new_task.copy_version(task, old)
+    task = restarts.build_replacement(tx, old, service, now, rng, purpose=Purpose.MOVE)
     task.desired_state = api.TaskState.READY
     TaskLabel.MOVED_FROM.write(task, old.id)
     if not task.node_id and tasks.is_running(old) and not affinity.has_pins(service):

@@ -11,12 +11,14 @@ from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.api.lifecycle import breakers, dependencies
 from swarmd.api.networking import private_networks
-from swarmd.api.releases import canaries
+from swarmd.api.replicas import failures
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, WriteTx, get_cluster
 from workers.manager import slots
-from workers.manager.orchestrators import start_order
-from workers.manager.placement import affinity, fit, unfinished_updates
+from workers.manager.orchestrators import start_order, versions
+from workers.manager.orchestrators.versions import Purpose
+from workers.manager.placement import affinity
+from workers.manager.placement.dirty import is_dirty
 from workers.manager.task_order import MAX_SKEW_SECONDS
 
 CREATED: Final = "created"
@@ -80,10 +82,7 @@ def create(
     task = from_template(template, task_id, slot=slot, node_id=node_id)
     if tasks.is_terminal(task):
         return tx.tasks.create(task)
-    if services.update_paused(service):
-        task = _with_held_version(tx, task, service)
-    if history:
-        inherit(tx, task, _predecessor(tx, service, history), service)
+    inherit(versions.Situation(tx, service, task, Purpose.FILL, predecessor(tx, service, history)))
     # Read them again, because the scheduler may have assigned one since the caller saw it.
     waits = any(start_order.holds_slot(tx, tx.tasks.get(old.id)) for old in after)
     waits = waits or bool(start_order.removed_namesakes(tx, service, task))
@@ -92,41 +91,30 @@ def create(
     return put(tx, task, service)
 
 
-def _with_held_version(tx: ReadTx, task: api.Task, service: api.Service) -> api.Task:
-    """Rebuild a new task with the spec of the replicas that a canary or paused update spares."""
-    if not canaries.is_active(service):
-        version = unfinished_updates.version_for_new_replica(tx, service, task)
-    else:
-        version = canaries.as_before(service) if canaries.excludes(service, task) else service
-    if version is service:
-        return task
-    previous = template(version, get_cluster(tx), times.seconds(task.status.timestamp))
-    return from_template(previous, task.id, slot=task.slot, node_id=task.node_id)
-
-
-def _predecessor(tx: ReadTx, service: api.Service, history: Sequence[api.Task]) -> api.Task:
+def predecessor(tx: ReadTx, service: api.Service, history: Sequence[api.Task]) -> api.Task | None:
     """Return the slot's newest task, or the older one that kept running after a failed update."""
+    if not history:
+        return None
     last = max(history, key=lambda task: (tasks.is_running(task), tasks.since(task)))
-    return last if start_order.outlasts_failed_update(tx, service, last) else slots.newest(history)
+    is_kept = versions.outlasts_failed_update(service, last) and is_dirty(
+        service, last, tx.nodes.get(last.node_id)
+    )
+    return last if is_kept else slots.newest(history)
 
 
-def inherit(tx: ReadTx, task: api.Task, previous: api.Task, service: api.Service) -> None:
-    """Make a new task continue from the previous task of its slot."""
-    if start_order.keeps_version(tx, service, previous):
-        copy_version(task, previous)
-    affinity.inherit(task, previous)
-    start_order.mark_start_reason(task, previous, service)
-
-
-def copy_version(task: api.Task, previous: api.Task) -> None:
-    """Give a new task the spec of the previous task instead of the service's."""
-    for name in ("spec", "spec_version", "service_annotations", "log_driver"):
-        task.ClearField(name)
-        if previous.HasField(name):
-            getattr(task, name).CopyFrom(getattr(previous, name))
-    task.endpoint.ClearField("spec")
-    if previous.endpoint.HasField("spec"):
-        task.endpoint.spec.CopyFrom(previous.endpoint.spec)
+def inherit(case: versions.Situation) -> None:
+    """Give a new task its release, and make it continue from the previous task of its slot."""
+    task, (version, reason) = case.task, versions.choose(case)
+    if reason is not versions.Reason.CURRENT:
+        model = template(version, get_cluster(case.tx), case.now)
+        for name in ("spec", "spec_version", "service_annotations", "log_driver", "endpoint"):
+            task.ClearField(name)
+            if model.HasField(name):
+                getattr(task, name).CopyFrom(getattr(model, name))
+    if case.previous:
+        affinity.inherit(task, case.previous)
+        start_order.mark_start_reason(task, case.previous, case.service)
+        failures.inherit(task, case.previous)
 
 
 def put(tx: WriteTx, task: api.Task, service: api.Service) -> api.Task:
@@ -136,9 +124,7 @@ def put(tx: WriteTx, task: api.Task, service: api.Service) -> api.Task:
     dependencies gets desired state READY.
     """
     if start_order.blocking_dependencies(tx, service, task):
-        _use_working_version(tx, task, service)
-        if start_order.blocking_dependencies(tx, service, task):
-            task.desired_state = api.TaskState.READY
+        task.desired_state = api.TaskState.READY
     affinity.recall(tx, task)
     stored = tx.tasks.create(task)
     # A task that keeps an older version may have ports or networks that the service has dropped.
@@ -149,15 +135,6 @@ def put(tx: WriteTx, task: api.Task, service: api.Service) -> api.Task:
     pending.status.state = api.TaskState.PENDING
     pending.status.message = pending.status.message.replace(CREATED, PENDING_MESSAGE, 1)
     return tx.tasks.update(pending)
-
-
-def _use_working_version(tx: ReadTx, task: api.Task, service: api.Service) -> None:
-    """Give a task the release that has worked, if its own would wait for a migration."""
-    if TaskLabel.START_REASON.is_set(task) or TaskLabel.UPDATE.is_set(task):
-        return
-    version, node = start_order.working_version(tx, service), tx.nodes.get(task.node_id)
-    if version is not None and (node is None or fit.satisfies(version.spec.task, node)):
-        copy_version(task, template(version, get_cluster(tx), 0.0))
 
 
 def target_state(service: api.Service) -> api.TaskState.ValueType:

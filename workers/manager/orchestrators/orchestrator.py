@@ -16,6 +16,7 @@ from workers.manager.orchestrators.lost_tasks import LostTasks
 from workers.manager.orchestrators.memory_restarts import MemoryRestarts
 from workers.manager.orchestrators.mover import Mover
 from workers.manager.orchestrators.pins import Pins
+from workers.manager.orchestrators.recorder import Recorder
 from workers.manager.orchestrators.removals import Removals
 from workers.manager.orchestrators.replicated import Replicated
 from workers.manager.orchestrators.restart_governor import RestartGovernor
@@ -47,6 +48,7 @@ class Orchestrator:
             BootRuns(store, clock, rng),
             Schedules(store, clock, rng),
             CronJobs(store, clock, rng),
+            Recorder(store, clock, rng),
         ]
 
     async def run(self) -> None:

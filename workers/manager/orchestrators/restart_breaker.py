@@ -30,8 +30,6 @@ from workers.manager.slots import Key, key
 FAILURE_THRESHOLD: Final = 5
 WINDOW_SECONDS: Final = 900.0  # the failures must fall within this window
 FIRST_HOLD_SECONDS: Final = 20.0
-# A service has recovered once a task runs this long, and twice as long as the failed tasks.
-PROOF_SECONDS: Final = 5.0
 _MIN_FAILING_SLOTS: Final = 3
 _SLOTS_PER_FAILURE: Final = 10  # in a large service, one slot in ten must fail
 _VARYING: Final = re.compile(r"[0-9a-z]{12,}|\d+")  # IDs, ports and addresses in an error
@@ -128,7 +126,7 @@ class Streak:
     @property
     def proof_seconds(self) -> float:
         """The uptime after which a task shows that the service has recovered."""
-        return min(restarts.STABLE_SECONDS, max(PROOF_SECONDS, 2 * self.longest_seconds))
+        return restarts.proof_seconds(self.longest_seconds)
 
 
 def min_failing_slots(slot_count: int) -> int:

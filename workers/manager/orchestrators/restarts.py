@@ -37,8 +37,10 @@ from workers.manager.orchestrators import (
     restart_policy,
     start_order,
     update_plan,
+    versions,
 )
 from workers.manager.orchestrators.loop import Change, TimedLoop
+from workers.manager.orchestrators.versions import Purpose
 from workers.manager.placement import affinity, exclusive, hosts
 from workers.manager.placement.dirty import is_dirty
 
@@ -62,12 +64,14 @@ def shut_down(tx: WriteTx, task_id: str, successor_id: str = "") -> api.Task | N
 
 def replace(tx: WriteTx, task: api.Task, service: api.Service, now: float, rng: Random) -> None:
     """Shut down a task that has ended, and create its replacement."""
-    replacement = build_replacement(tx, task, service, now, rng)
+    is_update = tasks.was_skipped(task) and new_task.belongs_to_update(task, service)
+    purpose = Purpose.UPDATE if is_update else Purpose.RESTART
+    replacement = build_replacement(tx, task, service, now, rng, purpose=purpose)
     details = restart_policy.next_restart(task, replacement, tx.nodes.get(task.node_id), rng)
     breaker = tx.breakers.get(service.id)
     hold_reason = breaker.reason if breaker and breakers.suspends(breaker, service) else ""
     retire(tx, task, details, hold_reason)
-    if tasks.was_skipped(task) and new_task.belongs_to_update(task, service):
+    if is_update:
         new_task.mark_update(replacement, service)
     if (old := _still_to_replace(tx, task)) is not None:
         TaskLabel.REPLACES.write(replacement, old.id)
@@ -135,7 +139,7 @@ def retire(
 
 
 def build_replacement(
-    tx: ReadTx, task: api.Task, service: api.Service, now: float, rng: Random
+    tx: ReadTx, task: api.Task, service: api.Service, now: float, rng: Random, *, purpose: Purpose
 ) -> api.Task:
     """Build the next task for the given task's slot."""
     replacement = new_task.template(service, get_cluster(tx), now)
@@ -145,7 +149,7 @@ def build_replacement(
     replacement = new_task.from_template(
         replacement, ids.new_id(rng), slot=task.slot, node_id=node_id
     )
-    new_task.inherit(tx, replacement, task, service)
+    new_task.inherit(versions.Situation(tx, service, replacement, purpose, task))
     return replacement
 
 

@@ -1,7 +1,7 @@
 """The loop that starts the runs of scheduled jobs and records their results."""
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from random import Random
 from typing import Any
@@ -43,13 +43,8 @@ class Schedules(TimedLoop):
 
     async def reconcile(self) -> None:
         now = self.clock.now()
-        change: Callable[..., Any] = partial(advance, rng=self.rng)
-        due = self.take_due(now)
-        if self.clock_jump > runs.CLOCK_JUMP_SECONDS:
-            change = reset_schedule
-        else:
-            needs_change = partial(self._needs_change, now=now)
-            due = [service_id for service_id in due if self.guard.test(needs_change, service_id)]
+        change, needs_change = partial(advance, rng=self.rng), partial(self._needs_change, now=now)
+        due = [key for key in self.take_due(now) if self.guard.test(needs_change, key)]
         for service_id in due:
             self.deadlines.set(service_id, 0.0)  # check again after the change
         results = await self.commit([partial(change, service_id=key, now=now) for key in due])
@@ -92,15 +87,6 @@ def advance(tx: WriteTx, service_id: str, now: float, rng: Random) -> api.Servic
     if schedule.on_failure and runs.is_running(service) and runs.has_failed(changed):
         failure_hook.start(tx, changed, schedule.on_failure, now, rng)
     return tx.services.update(changed)
-
-
-def reset_schedule(tx: WriteTx, service_id: str, now: float) -> api.Service | None:
-    """Restart the schedule after a clock jump, skipping the runs in between."""
-    if not runs.has_schedule(tx.services.get(service_id)):
-        return None
-    service = tx.services.copy(service_id)
-    runs.reset_schedule(service, now)
-    return tx.services.update(service)
 
 
 def _next_step(

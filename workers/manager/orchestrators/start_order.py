@@ -7,11 +7,12 @@ from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.lifecycle.dependencies import Condition
-from swarmd.api.releases import canaries, revisions
+from swarmd.api.releases import revisions
+from swarmd.api.replicas.releases import has_release, release_of
 from swarmd.api.task_labels import StartReason, TaskLabel
 from swarmd.store import ReadTx, by
 from swarmd.store.tables import task_name
-from workers.manager.history import migrations
+from workers.manager.history import migrations, service_history
 from workers.manager.orchestrators import last_runs
 from workers.manager.placement import causes, dirty, exclusive, unfinished_updates
 
@@ -51,9 +52,12 @@ def _is_migrated(tx: ReadTx, service: api.Service, task: api.Task, other: api.Se
     """Return whether the task's release does not need the current run of a dependency."""
     if not _is_migration_of(tx, service, other):
         return False
+    same = [item for item in service_history.read(tx, service) if has_release(task, item.spec)]
+    if same and other.spec.annotations.name not in dependencies.read(same[-1].spec):
+        return True  # only a later release has this dependency
     revision = migrations.working_revision(tx, service, other)
     return dependencies.is_restored(other) or (
-        revision is not None and causes.has_release(task, revision.spec)
+        revision is not None and has_release(task, revision.spec)
     )
 
 
@@ -101,7 +105,7 @@ def _unmet_for(tx: ReadTx, service: api.Service, task: api.Task) -> list[str]:
     if not (unmet := _unmet(tx, service)):
         return []
     working = working_version(tx, service)
-    if working is not None and causes.has_release(task, working.spec):
+    if working is not None and has_release(task, working.spec):
         own = dependencies.read(working.spec)
         return [
             name
@@ -177,8 +181,8 @@ def mark_start_reason(task: api.Task, previous: api.Task, service: api.Service) 
         TaskLabel.START_REASON.write(task, StartReason.RESTART)
     elif (
         task.job_iteration == previous.job_iteration
-        and _is_proven(previous)
-        and causes.has_release(previous, causes.release_of(task))
+        and is_proven(previous)
+        and has_release(previous, release_of(task))
     ):
         exited = tasks.has_started(previous) and not (
             tasks.was_interrupted(previous) or tasks.exited_before_boot(previous)
@@ -194,41 +198,13 @@ def may_update(tx: ReadTx, service: api.Service, replaced: Iterable[api.Task]) -
     others = [other for name in names if (other := _find_service(tx, name)) is not None]
     if unmet_dependencies(tx, service):
         return all(
-            _is_proven(task) and causes.of_update(task, service) is causes.Cause.RESTART
+            is_proven(task) and causes.of_update(task, service) is causes.Cause.RESTART
             for task in replaced
         )
     return not any(_is_updating(tx, other) for other in others)
 
 
-def keeps_version(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
-    """Return whether the task restarts with its own spec because the newer one waits or failed."""
-    if canaries.excludes(service, task):
-        return dirty.is_dirty(service, task, tx.nodes.get(task.node_id))
-    if outlasts_failed_update(tx, service, task):
-        return True
-    if not dependencies.read(service.spec) or services.is_job(service) or not _is_proven(task):
-        return False
-    outdated = dirty.is_dirty(service, task, tx.nodes.get(task.node_id))
-    return outdated and not may_update(tx, service, [task])
-
-
-def outlasts_failed_update(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
-    """Return whether the task keeps its version, because a paused update has not replaced it.
-
-    As in Docker, a container does not, unless a stored deployment manages its service.
-    A version that is rejected, for example because its files were deleted, is not kept.
-    """
-    return (
-        services.update_paused(service)
-        and not canaries.is_healthy(service)
-        and not services.is_job(service)
-        and (tasks.is_host_process(task) or service.HasField("deployed_scale"))
-        and (task.status.state != api.TaskState.REJECTED or tasks.was_skipped(task))
-        and dirty.is_dirty(service, task, tx.nodes.get(task.node_id))
-    )
-
-
-def _is_proven(task: api.Task) -> bool:
+def is_proven(task: api.Task) -> bool:
     """Return whether the task, or an earlier one of the same version, has started."""
     return tasks.has_started(task) or TaskLabel.START_REASON.is_set(task)
 

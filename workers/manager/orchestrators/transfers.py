@@ -20,6 +20,7 @@ from swarmd.store import AnyChange, Deleted, ReadTx, Select, Updated, WriteTx, b
 from workers.manager import slots
 from workers.manager.orchestrators import manual_starts, new_task, restarts
 from workers.manager.orchestrators.loop import Change, Loop
+from workers.manager.orchestrators.versions import Purpose
 from workers.manager.placement import hosts
 from workers.manager.placement.dirty import is_dirty
 
@@ -162,12 +163,7 @@ def replace(
     )
     if any(map(tasks.is_wanted_job, others)):
         return None
-    new, node = restarts.build_replacement(tx, old, service, now, rng), tx.nodes.get(old.node_id)
-    same_networks = (
-        old.spec.networks == new.spec.networks and old.endpoint.spec == new.endpoint.spec
-    )
-    if same_networks and is_dirty(service, old, node):
-        new_task.copy_version(new, old)  # a paused update must not spread to this replica
+    new = restarts.build_replacement(tx, old, service, now, rng, purpose=Purpose.TRANSFER)
     if old.node_id and not new.node_id:
         TaskLabel.HOST.write(new, old.node_id)
     new.desired_state = api.TaskState.READY

@@ -25,10 +25,11 @@ from swarmd.store import AnyChange, ReadTx, Select, Store, WriteTx, by
 from workers.manager import slots
 from workers.manager.guard import SkippedError
 from workers.manager.history import record_update
-from workers.manager.orchestrators import new_task, reloads, start_order, update_plan
+from workers.manager.orchestrators import new_task, reloads, start_order, update_plan, versions
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.restarts import build_replacement, shut_down
 from workers.manager.orchestrators.update_plan import Rollout, Step, UpdateState, Verdict
+from workers.manager.orchestrators.versions import Purpose
 from workers.manager.placement import affinity, hosts, outages, unfinished_updates
 from workers.manager.slots import Key, Slot
 
@@ -230,11 +231,12 @@ def replace(
     if desired != {task.id for task in slots.desired(slots.of(tx, service, slot[0]))}:
         return None  # it was restarted, scaled away or updated meanwhile
     old = tx.tasks.get(_task_to_keep(slot)) or slot[0]
-    if start_order.keeps_version(tx, service, old):
+    if versions.is_kept(tx, service, old):
         return None  # a dependency changed meanwhile
     if len(desired) == 1 and (reloaded := reloads.reload(tx, service, old, now)):
         return reloaded
-    replacement = build_replacement(tx, old, service, now, rng)
+    purpose = Purpose.UPDATE if in_rollout else Purpose.RESTART
+    replacement = build_replacement(tx, old, service, now, rng, purpose=purpose)
     replacement.desired_state = api.TaskState.READY
     if in_rollout:
         new_task.mark_update(replacement, service)

@@ -7,8 +7,8 @@ from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import moves
-from swarmd.api.settings import options
-from workers.manager.placement.dirty import is_dirty, with_placement_of
+from swarmd.api.replicas.releases import has_release
+from workers.manager.placement.dirty import is_dirty
 
 
 class Cause(Enum):
@@ -78,20 +78,4 @@ def returns_to_older_version(service: api.Service) -> bool:
     return services.rolling_back(service) and (
         not service.HasField("previous_spec")
         or service.spec_version.index < service.previous_spec_version.index
-    )
-
-
-def has_release(task: api.Task, spec: api.ServiceSpec) -> bool:
-    """Return whether the task runs this spec, apart from its placement and from restarts."""
-    if options.task_settings(spec) != options.task_settings(release_of(task)):
-        return False
-    comparable = with_placement_of(spec.task, task.spec)
-    comparable.force_update = task.spec.force_update
-    return comparable == task.spec
-
-
-def release_of(task: api.Task) -> api.ServiceSpec:
-    """Return the parts of the service's spec that the task was created from."""
-    return api.ServiceSpec(
-        annotations=task.service_annotations, task=task.spec, endpoint=task.endpoint.spec
     )

@@ -1,6 +1,7 @@
 """Detection of tasks that no longer match their service's spec."""
 
 from swarmd import api
+from swarmd.api.replicas.releases import with_placement_of
 from workers.manager.placement import fit
 
 
@@ -20,16 +21,6 @@ def is_dirty(service: api.Service, task: api.Task, node: api.Node | None) -> boo
     if _has_pulled(task) and _both_have_container(desired, task.spec):
         _copy_pull_options(desired, task.spec)
     return desired != task.spec or _endpoint_differs(service, task)
-
-
-def with_placement_of(spec: api.TaskSpec, other: api.TaskSpec) -> api.TaskSpec:
-    """Return a copy of a spec that has the placement of another."""
-    copy = api.TaskSpec()
-    copy.CopyFrom(spec)
-    copy.ClearField("placement")
-    if other.HasField("placement"):
-        copy.placement.CopyFrom(other.placement)
-    return copy
 
 
 def _differs_only_in_placement(desired: api.TaskSpec, spec: api.TaskSpec) -> bool:

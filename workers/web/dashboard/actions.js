@@ -33,11 +33,7 @@ function availableActions(kind, target) {
       `Start a rolling restart of ${target.name}?`,
       () => `swarmctl service restart ${target.name}`,
     ],
-    [
-      "roll back",
-      `Roll back ${target.name} to its previous version?`,
-      () => `swarmctl service rollback ${target.name}`,
-    ],
+    ["roll back", `Roll back ${target.name}?`, () => `swarmctl service rollback ${target.name}`],
     target.stops && [
       "stop",
       `Stop all tasks of ${target.name}? You can start the service again later.`,
@@ -63,24 +59,44 @@ export function drawActions(container, kind, target) {
   );
 }
 
-function confirmAction(action, question, command, target) {
+export function createRollbackButton(name, revision) {
+  const element = createElement("button", "Roll back to this");
+  const command = () => `swarmctl stack rollback --to ${revision} ${name}`;
+  element.onclick = () =>
+    confirmAction("roll back stack", `Roll back ${name}?`, command, { id: name, name, revision });
+  return element;
+}
+
+async function confirmAction(action, question, command, target) {
+  const path = `/${action.replaceAll(" ", "-")}`;
+  const { id, revision } = target;
+  const preview = action.startsWith("roll back")
+    ? await send(`${path}/${encodeURIComponent(id)}?revision=${revision}`)
+    : {};
   const [count, confirm] = [$("count"), $("confirm")];
   const updateCommand = () => {
     $("command").textContent = command(count.value);
   };
-  $("question").textContent = question;
+  $("question").textContent = preview.target
+    ? `Roll back ${target.name} to ${preview.target}?`
+    : question;
+  $("changes").textContent = preview.changes?.join("\n") ?? "";
   $("count-field").hidden = action !== "scale";
-  $("action-error").textContent = "";
+  $("action-error").textContent = preview.error ?? "";
   count.value = target.wanted ?? 0;
   count.oninput = updateCommand;
   updateCommand();
   confirm.textContent = capitalize(action);
-  confirm.disabled = false;
+  confirm.disabled = Boolean(preview.error);
   $("action-form").onsubmit = async (event) => {
     if (event.submitter !== confirm) return;
     event.preventDefault();
     confirm.disabled = true;
-    const error = await send(action, { id: target.id, count: count.valueAsNumber });
+    const { error = "" } = await send(path, {
+      method: "POST",
+      headers: { "Content-Type": "application/json" },
+      body: JSON.stringify({ id, revision, count: count.valueAsNumber, target: preview.target }),
+    });
     confirm.disabled = false;
     $("action-error").textContent = error;
     if (!error) $("action-dialog").close();
@@ -88,17 +104,14 @@ function confirmAction(action, question, command, target) {
   $("action-dialog").showModal();
 }
 
-async function send(action, body) {
+async function send(path, options) {
   try {
-    const response = await request(`/${action.replace(" ", "-")}`, {
-      method: "POST",
-      headers: { "Content-Type": "application/json" },
-      body: JSON.stringify(body),
-    });
-    if (response.ok) return "";
+    const response = await request(path, options);
     const text = await response.text();
-    return response.headers.get("Content-Type")?.includes("json") ? JSON.parse(text).message : text;
+    if (response.ok) return JSON.parse(text);
+    const isJson = response.headers.get("Content-Type")?.includes("json");
+    return { error: isJson ? JSON.parse(text).message : text };
   } catch {
-    return "No response from the node. The change may not have been applied.";
+    return { error: "No response from the node. The change may not have been applied." };
   }
 }

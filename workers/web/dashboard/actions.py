@@ -8,6 +8,7 @@ from swarmd.api.lifecycle import stopping
 from swarmd.rpc import restarts
 from swarmd.rpc.updates import update_object
 from workers.web.cluster import Cluster
+from workers.web.dashboard import rollbacks
 from workers.web.http.messages import HttpError
 
 
@@ -55,16 +56,11 @@ async def _replace_spec(
         await update_object(cluster.call, service, api.UpdateServiceRequest(spec=spec))
 
 
-async def _roll_back(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> None:
-    previous = api.UpdateServiceRequest.Rollback.PREVIOUS
-    await _update(cluster, object_id, lambda _: None, rollback=previous)
-
-
 async def _update(
-    cluster: Cluster, service_id: str, change: Callable[[api.ServiceSpec], None], **options: Any
+    cluster: Cluster, service_id: str, change: Callable[[api.ServiceSpec], None]
 ) -> None:
     service = await cluster.find("service", service_id)
-    request = api.UpdateServiceRequest(spec=service.spec, **options)
+    request = api.UpdateServiceRequest(spec=service.spec)
     change(request.spec)
     await update_object(cluster.call, service, request)
 
@@ -91,7 +87,8 @@ ACTIONS: Final[Mapping[str, Callable[[Cluster, str, Mapping[str, Any]], Awaitabl
     "restart": _restart,
     "stop": _stop,
     "start": _start,
-    "roll back": _roll_back,
+    "roll back": rollbacks.roll_back_service,
+    "roll back stack": rollbacks.roll_back_stack,
     "drain": _drain,
     "activate": _activate,
 }

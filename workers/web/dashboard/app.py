@@ -21,7 +21,7 @@ from swarmd.errors import NotFoundError, SwarmError
 from swarmd.security.identity import UnixAccount
 from workers.web import users
 from workers.web.cluster import Cluster
-from workers.web.dashboard import details
+from workers.web.dashboard import details, rollbacks
 from workers.web.dashboard.actions import ACTIONS
 from workers.web.dashboard.feed import Feed
 from workers.web.dashboard.links import Links, Permissions, Session
@@ -139,21 +139,23 @@ class DashboardApp:
         cached_tasks = feed.tasks(object_id)
         match resource:
             case "service":
-                return json_response(
-                    await details.describe_service(cluster, channel, object_id, cached_tasks)
-                )
+                view = await details.describe_service(cluster, channel, object_id, cached_tasks)
             case "node":
-                return json_response(
-                    await details.describe_node(
-                        cluster, channel, object_id, cached_tasks, explain=host.sees_all_stacks
-                    )
+                view = await details.describe_node(
+                    cluster, channel, object_id, cached_tasks, explain=host.sees_all_stacks
                 )
+            case "roll-back":
+                view = await rollbacks.preview_service(cluster, object_id)
+            case "roll-back-stack":
+                number = request.query.get("revision", "")
+                view = await rollbacks.preview_stack(cluster, object_id, number)
             case "usage":
-                return json_response(feed.usage.view(object_id, time.time()))
+                view = feed.usage.view(object_id, time.time())
             case "logs":
                 return _stream_response(details.stream_logs(cluster, object_id), session)
             case _:
                 raise HttpError(404, "page not found")
+        return json_response(view)
 
     async def _run_action(self, request: Request, session: Session) -> Response:
         # Prevent CSRF: other sites can submit forms to this address, but cannot send JSON.

@@ -7,7 +7,7 @@ import { describeResources } from "./nodes.js";
 import {
   describeLastRun,
   describeNextRun,
-  displayState,
+  describeReleases,
   isUpdating,
   statusClass,
 } from "./services.js";
@@ -101,8 +101,11 @@ function summaryRows(kind, item, cluster) {
   if (kind === "service") {
     const update = isUpdating(item) ? `, ${item.new} updated` : "";
     return [
-      ["State", displayState(item), statusClass(item)],
-      ["Reason", item.why || (!item.schedule && item.error)],
+      ["State", item.state, statusClass(item)],
+      ["Reason", item.why],
+      ["Release", item.revision && `revision ${item.revision}`],
+      ["Also runs", describeReleases(item)],
+      ["Last failure", item.failure && `${formatTime(item.failure.at)}: ${item.failure.error}`],
       ["Last run", item.schedule && describeLastRun(item.schedule)],
       ["Next run", item.schedule && describeNextRun(item.schedule)],
       ["Running", item.wanted > 0 && `${item.running} of ${item.wanted}${update}`],

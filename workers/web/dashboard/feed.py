@@ -12,13 +12,13 @@ from swarmd import api, logs
 from swarmd.api.enums import ANY_ACTION
 from swarmd.api.protos.condition_pb2 import GetConditionRequest, GetConditionResponse
 from swarmd.api.protos.condition_pb2_grpc import ConditionStub
-from swarmd.api.protos.governor_pb2 import Breaker, ListBreakersRequest
-from swarmd.api.protos.governor_pb2_grpc import GovernorStub
 from swarmd.api.protos.journal_pb2 import WatchJournalRequest
 from swarmd.api.protos.journal_pb2_grpc import JournalStub
+from swarmd.api.protos.states_pb2 import ListStatesRequest, ServiceState
 from swarmd.concurrency import Changes, OwnedTasks, first_of
 from swarmd.errors import SwarmError
 from swarmd.rpc.lists import get_status_name
+from swarmd.rpc.states import read_states
 from workers.web.cluster import Cluster
 from workers.web.dashboard import details, stacks, views
 from workers.web.dashboard.usage import UsageHistory
@@ -56,7 +56,6 @@ class Feed:
         self._objects: dict[str, dict[str, Any]] = {kind: {} for kind in _KINDS}
         self._task_ids: dict[str, set[str]] = {}
         """Task IDs, indexed by both service ID and node ID."""
-        self._breakers: dict[str, Breaker] = {}
         self._condition = GetConditionResponse()
         self._dirty: set[str] = set()
         self._views: dict[str, dict[str, Any]] = {kind: {} for kind in _VIEW_KINDS}
@@ -131,7 +130,7 @@ class Feed:
             self._poll_deployments(channel),
             self._poll_domains(channel),
             self._sample_usage(channel),
-            self._publish(),
+            self._publish(channel),
         )
 
     async def _watch_objects(self, cluster: Cluster) -> None:
@@ -196,13 +195,8 @@ class Feed:
         self._entries.append((self._serial, entry))
 
     async def _poll_condition(self, channel: aio.Channel) -> None:
-        governor: Any = GovernorStub(channel)
         condition: Any = ConditionStub(channel)
         while True:
-            reply = await governor.ListBreakers(ListBreakersRequest())
-            breakers = {breaker.id: breaker for breaker in reply.breakers}
-            self._dirty |= breakers.keys() ^ self._breakers.keys()
-            self._breakers = breakers
             if current := await stacks.if_supported(condition.GetCondition(GetConditionRequest())):
                 self._condition = current
             await self._listed.wait()
@@ -226,25 +220,23 @@ class Feed:
         await self.usage.sample(channel, self._objects["task"].values)
 
     def _apply_condition(self) -> None:
-        nodes, services = self._objects["node"], self._views["service"]
+        nodes = self._objects["node"]
         for condition in self._condition.nodes:
             if condition.node_id in nodes:
                 memory = nodes[condition.node_id].description.resources.memory_bytes
                 self._set_view("vitals", condition.node_id, views.vitals_view(condition, memory))
-        # The "failing" state and the next run depend on the time, even if nothing has changed.
-        self._dirty |= {
-            service_id
-            for service_id, view in services.items()
-            if view["state"] == "failing" or view["schedule"]
-        }
+        # A state also depends on the time and on other services.
+        self._dirty |= self._objects["service"].keys()
 
-    async def _publish(self) -> None:
+    async def _publish(self, channel: aio.Channel) -> None:
         await self._listed.wait()
         published = 0
         while True:
             dirty, self._dirty = self._dirty, set()
             self._replace_views("usage", self.usage.latest)
-            self._rebuild_views(dirty)
+            request = ListStatesRequest(service_ids=dirty & self._objects["service"].keys())
+            states = await read_states(channel, self._list, request) if request.service_ids else []
+            self._rebuild_views(dirty, {state.service_id: state for state in states})
             if published != self._serial:
                 published = self._serial
                 self._changes.notify()
@@ -252,7 +244,10 @@ class Feed:
                 max(_MIN_PUBLISH_INTERVAL, _INTERVAL_PER_NODE * len(self._views["node"]))
             )
 
-    def _rebuild_views(self, dirty: set[str]) -> None:
+    async def _list(self, kind: str) -> list[Any]:
+        return list(self._objects[kind].values())
+
+    def _rebuild_views(self, dirty: set[str], states: Mapping[str, ServiceState]) -> None:
         for object_id in dirty:
             tasks = [
                 self._objects["task"][task_id] for task_id in self._task_ids.get(object_id, ())
@@ -260,10 +255,8 @@ class Feed:
             if node := self._objects["node"].get(object_id):
                 self._set_view("node", object_id, views.node_view(node, tasks))
             elif service := self._objects["service"].get(object_id):
-                breaker = self._breakers.get(object_id)
-                view = views.service_view(
-                    service, tasks, breaker, time.time(), self._objects["node"]
-                )
+                state = states.get(object_id, ServiceState())
+                view = views.service_view(service, state, tasks, time.time())
                 self._set_view("service", object_id, view)
             else:
                 for kind in ("node", "service", "vitals"):

@@ -3,7 +3,7 @@
 import { hide, isOpen, isShowing, journalItem, refresh, show } from "./details.js";
 import { enableArrowKeys } from "./keyboard.js";
 import { describeNode, layoutNodes, nodeTile } from "./nodes.js";
-import { displayState, serviceRow } from "./services.js";
+import { serviceRow } from "./services.js";
 import { drawStacks } from "./stacks.js";
 import {
   $,
@@ -126,7 +126,7 @@ function drawLists() {
   const query = $("search").value.trim().toLowerCase();
   const matches = (...texts) => texts.some((text) => text.toLowerCase().includes(query));
   const services = [...cluster.service.values()].filter((service) =>
-    matches(service.name, service.stack, service.image, displayState(service)),
+    matches(service.name, service.stack, service.image, service.state),
   );
   drawStacks(cluster, services, elements.service, Boolean(query));
   const nodes = [...cluster.node.values()].filter(

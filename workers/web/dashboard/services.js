@@ -7,12 +7,12 @@ import {
   formatPercent,
   formatTime,
   formatUptime,
+  pluralize,
   serviceColour,
   setText,
 } from "./helpers.js";
 
 export const COLUMNS = ["State", "Running", "Uptime", "Restarts", "CPU", "Memory"];
-const PROBLEMS = ["held", "failing", "failed", "paused", "waiting"]; // most severe first
 const TONES = {
   running: "good",
   complete: "good",
@@ -20,21 +20,20 @@ const TONES = {
   updating: "busy",
   "rolling back": "busy",
   waiting: "busy",
+  backoff: "busy",
+  terminating: "busy",
   scheduled: "quiet",
-  idle: "quiet",
+  exited: "quiet",
   stopped: "quiet",
 };
 
-// The manager stores a scheduled run as an update.
-export const displayState = ({ state, activity, schedule }) =>
-  state === "ok" || (schedule && state === "updating") ? activity : state;
-export const statusClass = (service) => TONES[displayState(service)] ?? "bad";
-export const hasProblem = (service) => PROBLEMS.includes(displayState(service));
-export const isUpdating = (service) => ["updating", "rolling back"].includes(displayState(service));
+export const statusClass = (service) => TONES[service.state] ?? "bad";
+export const hasProblem = (service) => service.problem;
+export const isUpdating = (service) => ["updating", "rolling back"].includes(service.state);
+export const bySeverity = (a, b) => a.severity - b.severity || collator.compare(a.name, b.name);
 
-const severity = (service) =>
-  hasProblem(service) ? PROBLEMS.indexOf(displayState(service)) : PROBLEMS.length;
-export const bySeverity = (a, b) => severity(a) - severity(b) || collator.compare(a.name, b.name);
+export const describeReleases = ({ releases }) =>
+  releases.map(([name, count]) => `${name} on ${pluralize(count, "replica")}`).join(", ");
 
 export function describeLastRun({ last }) {
   return last ? `${formatTime(last.at)} (${last.outcome})` : "none yet";
@@ -69,7 +68,7 @@ export function serviceRow(service, usage, existing) {
   const measured = isActive && usage;
   setText(name.firstChild, service.name);
   setText(name.lastChild, service.image === "host" ? service.command : service.image);
-  setText(state.firstChild, displayState(service), `status ${statusClass(service)}`);
+  setText(state.firstChild, service.state, `status ${statusClass(service)}`);
   const count = isJob ? service.running : `${service.running}/${service.wanted}`;
   setValue(running, isJob && !isActive ? null : count);
   running.classList.toggle("busy", !isJob && isActive && service.running < service.wanted);
@@ -89,9 +88,11 @@ function setValue(cell, value) {
 
 function describe(service) {
   const { schedule, why } = service;
-  const parts = [isUpdating(service) && `${service.new} of ${service.wanted} updated`, why];
+  const isExplained = service.state !== "stopped" && why !== schedule?.last?.outcome;
+  const parts = isUpdating(service)
+    ? [`${service.new} of ${service.wanted} updated`, why]
+    : [isExplained && why, describeReleases(service)];
   if (schedule)
     parts.push(`Last run: ${describeLastRun(schedule)}`, `Next run: ${describeNextRun(schedule)}`);
-  else if (displayState(service) === "failed") parts.push(service.error);
   return parts.filter(Boolean).join(" · ");
 }

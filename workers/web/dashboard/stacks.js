@@ -1,5 +1,6 @@
 // The card of each stack: its running deployment, services, domains and deployment history.
 
+import { createRollbackButton } from "./actions.js";
 import { COLUMNS, bySeverity, hasProblem } from "./services.js";
 import {
   $,
@@ -52,7 +53,7 @@ export function drawStacks(cluster, services, rows, isSearching) {
       part(".services tbody"),
       members.map((service) => rows.get(service.id)),
     );
-    drawDeployments(part, deployments.get(name) ?? []);
+    drawDeployments(part, deployments.get(name) ?? [], cluster.readOnly);
     drawDomains(part(".domains"), domains.get(name) ?? [], cluster);
   }
   const isHealthy = (name) => !stacks.get(name).some(hasProblem);
@@ -77,7 +78,7 @@ const describeCommand = ({ action, name }) =>
 const describeOrigin = ({ author, started }) =>
   [formatTime(started), author && `by ${author}`].filter(Boolean).join(" ");
 
-function drawDeployments(part, history) {
+function drawDeployments(part, history, readOnly) {
   const active = history.filter((deployment) => deployment.active);
   const ended = history.filter((deployment) => !deployment.active);
   const latest = active.length ? [] : ended.slice(0, 1);
@@ -90,7 +91,9 @@ function drawDeployments(part, history) {
   renderIfChanged(part(".active"), active, () => active.map(createActive));
   part(".history").hidden = !ended.length;
   setText(part("summary"), `Deployment history (${ended.length})`);
-  renderIfChanged(part(".history ol"), ended, () => ended.map(createHistoryItem));
+  renderIfChanged(part(".history ol"), [ended, readOnly], () =>
+    ended.map((deployment, index) => createHistoryItem(deployment, index > 0 && !readOnly)),
+  );
 }
 
 function createActive(deployment) {
@@ -118,9 +121,10 @@ function createActive(deployment) {
   );
 }
 
-function createHistoryItem(deployment) {
+function createHistoryItem(deployment, canRollBack) {
   const { restored, revision, started, finished, state } = deployment;
   const isRestored = restored && (state === "succeeded" || state === "rolled back");
+  const isTarget = revision && state === "succeeded" && deployment.action === "stack deploy";
   const facts = [
     describeOrigin(deployment),
     `took ${formatUptime(finished - started)}`,
@@ -133,6 +137,7 @@ function createHistoryItem(deployment) {
     createOutcome(deployment),
     createElement("span", describeCommand(deployment)),
     createElement("span", facts.filter(Boolean).join(" · "), "dim"),
+    ...(canRollBack && isTarget ? [createRollbackButton(deployment.name, revision)] : []),
     createElement("p", deployment.cause, state === "cancelled" ? "dim" : "bad"),
     createElement("pre", deployment.output.join("\n")),
   );

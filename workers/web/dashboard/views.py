@@ -7,27 +7,21 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import labels, nodes, services, tasks, times
+from swarmd.api.display.next_run import find_next_run
 from swarmd.api.enums import enum_name
 from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import stopping
 from swarmd.api.networking import listening
 from swarmd.api.protos.condition_pb2 import GetConditionResponse, NodeCondition
-from swarmd.api.protos.governor_pb2 import Breaker
-from swarmd.api.releases import canaries
+from swarmd.api.protos.states_pb2 import ServiceState
+from swarmd.api.replicas.state import SEVERITY
 from swarmd.api.scheduling import node_problems
 from swarmd.docker_json.enums import AVAILABILITIES, NODE_STATES
-from workers.web.dashboard.activity import FAILED_STATES, activity_view
 
 View = dict[str, Any]
-_FAILURE_WINDOW: Final = 300.0
-_FAILURE_THRESHOLD: Final = 3  # failures within the window that mark a service as failing
 _MAX_PROBLEMS: Final = 20
 _MAX_COMMAND_CHARS: Final = 2000
 _MAX_PORTS: Final = 20
-_Update = api.UpdateStatus.UpdateState
-_IN_PROGRESS: Final = {_Update.UPDATING: "updating", _Update.ROLLBACK_STARTED: "rolling back"}
-_PAUSED: Final = frozenset({_Update.PAUSED, _Update.ROLLBACK_PAUSED})
-_PROBLEM_STATES: Final = ("held", "failing", "paused", "waiting")  # most severe first
+_SEVERITY: Final = {str(state): rank for state, rank in SEVERITY.items()}
 
 
 def node_view(node: api.Node, all_tasks: Iterable[api.Task]) -> View:
@@ -52,21 +46,10 @@ def node_view(node: api.Node, all_tasks: Iterable[api.Task]) -> View:
 
 
 def service_view(
-    service: api.Service,
-    all_tasks: Sequence[api.Task],
-    breaker: Breaker | None,
-    now: float,
-    nodes_by_id: Mapping[str, api.Node],
+    service: api.Service, state: ServiceState, all_tasks: Sequence[api.Task], now: float
 ) -> View:
-    """Return the view of a service. `breaker` is its open circuit breaker, if any."""
-    desired = [
-        task for task in all_tasks if tasks.is_wanted_job(task) and not tasks.is_terminal(task)
-    ]
-    running = [task for task in desired if tasks.is_serving(task, nodes_by_id.get(task.node_id))]
-    count = service.spec.replicated.replicas if services.is_replicated(service) else len(desired)
-    state, reason = _service_state(service, all_tasks, desired, breaker, now)
-    restarts = [tasks.restart_count(task, task.status) for task in desired]
-    newest, container = service.spec_version.index, service.spec.task.container
+    container, next_run = service.spec.task.container, find_next_run(service, now)
+    last = state.last_failure
     return {
         "id": service.id,
         "name": service.spec.annotations.name,
@@ -77,16 +60,32 @@ def service_view(
         "mode": (service.spec.WhichOneof("mode") or "replicated").replace("_", " "),
         "scales": services.is_replicated(service),
         # Starting a finished job again would run it again.
-        "stops": bool(desired) or runs.has_schedule(service) or not services.is_job(service),
-        "running": len(running),
-        "wanted": count,
-        "state": state,
-        "why": reason,
-        "new": sum(task.spec_version.index == newest for task in running),
-        "version": newest,
-        "restarts": sum(restarts) if restarts else None,
-        **activity_view(service, all_tasks, desired, now),
+        "stops": bool(state.desired) or runs.has_schedule(service) or not services.is_job(service),
+        "running": state.running,
+        "wanted": state.desired,
+        "state": state.state,
+        "why": state.reason,
+        "problem": state.has_problem,
+        "severity": _SEVERITY.get(state.state, 0) if state.has_problem else len(_SEVERITY),
+        "new": state.updated,
+        "version": service.spec_version.index,
+        "revision": state.revision,
+        "releases": sorted(state.other_releases.items()),
+        "restarts": state.restarts if state.desired else None,
+        "failure": {"at": last.at, "error": last.err} if last.task_id else None,
+        "schedule": {"last": _last_run(service, all_tasks), "next": next_run} if next_run else None,
     }
+
+
+def _last_run(service: api.Service, all_tasks: Sequence[api.Task]) -> dict[str, Any] | None:
+    if runs.has_schedule(service):
+        outcome = runs.display_message(service.update_status.message)
+        return {"at": at, "outcome": outcome} if (at := runs.started_at(service)) else None
+    # A service with the labels of swarm-cronjob stores no run state.
+    if (task := max(all_tasks, key=tasks.created, default=None)) is None:
+        return None
+    outcome = ": ".join(filter(None, [tasks.display_state(task).lower(), task.status.err]))
+    return {"at": tasks.created(task), "outcome": outcome}
 
 
 def _describe_ports(service: api.Service) -> str:
@@ -113,36 +112,6 @@ def vitals_view(condition: NodeCondition, memory: int) -> View:
         "lag": round(condition.lag_seconds) if condition.HasField("lag_seconds") else None,
         "ends": times.seconds(condition.certificate_ends_at),
     }
-
-
-def _service_state(
-    service: api.Service,
-    all_tasks: Sequence[api.Task],
-    desired: Sequence[api.Task],
-    breaker: Breaker | None,
-    now: float,
-) -> tuple[str, str]:
-    if stopping.is_stopped(service.spec):
-        return "stopped", ""
-    if breaker is not None:
-        return "held", f"it keeps failing with the same error ({breaker.reason})"
-    failures = [
-        task
-        for task in all_tasks
-        if task.status.state in FAILED_STATES
-        and now - times.seconds(task.status.timestamp) < _FAILURE_WINDOW
-    ]
-    if len(failures) >= _FAILURE_THRESHOLD and not runs.has_schedule(service):
-        last = max(failures, key=lambda task: times.seconds(task.status.timestamp))
-        return "failing", f"{len(failures)} recent failures; last error: {last.status.err}"
-    update = service.update_status
-    if update.state in _PAUSED and not runs.has_schedule(service):
-        return "updating" if canaries.is_healthy(service) else "paused", update.message
-    error = next((task.status.err for task in desired if task.status.err), "")
-    if error and not all(map(tasks.is_serving, desired)):
-        is_unhealthy = tasks.Impairment.UNHEALTHY in map(tasks.impairment, desired)
-        return "failing" if is_unhealthy else "waiting", error
-    return _IN_PROGRESS.get(update.state, "ok"), ""
 
 
 def cluster_view(
@@ -176,14 +145,10 @@ def find_problems(
             "swarmd status",
         )
     yield from _node_problems(node for node in node_views.values() if node["degraded"])
-    for state in _PROBLEM_STATES:
-        for service in service_views.values():
-            if service["state"] == state:
-                message = f"{service['name']} is {state}: {service['why']}"
-                yield message, f"swarmctl explain {service['name']}"
-    for service in service_views.values():
-        if service["state"] == "ok" and service["activity"] == "failed":
-            yield f"{service['name']}: {service['error']}", f"swarmctl explain {service['name']}"
+    for service in sorted(service_views.values(), key=lambda view: view["severity"]):
+        if service["problem"]:
+            name = service["name"]
+            yield f"{name} is {service['state']}: {service['why']}", f"swarmctl explain {name}"
     if workers := [node["name"] for node in down if not node["manager"]]:
         yield f"{_format_subject(workers, 'node')} down", "swarmctl node ls"
     yield from _node_problems(node for node in node_views.values() if not node["degraded"])

@@ -42,11 +42,13 @@ from swarmd.ctl.commands.service.flags.service_mode import set_replicas
 from swarmd.ctl.commands.service.flags.service_spec import check_command, merge, new_spec
 from swarmd.ctl.commands.service.releases import restore_revision, start_canary
 from swarmd.ctl.completion import complete_names, name_arguments
+from swarmd.ctl.output.history import format_differences
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.advice import check_constraints, check_listen_addresses
 from swarmd.ctl.rollout.converge import converge
 from swarmd.ctl.rollout.scaling import Slots, find_failed_slots
 from swarmd.errors import FailedPreconditionError, SwarmError
+from swarmd.rpc import rollbacks
 
 
 @click.command(
@@ -222,7 +224,10 @@ async def _update_if_changed(
     an error if nothing else changes, and a warning otherwise.
     """
     name = service.spec.annotations.name
-    base = _require_previous_spec(service) if flags["rollback"] else service.spec
+    base = service.spec
+    if flags["rollback"]:
+        target = await rollbacks.find_target(control.releases, service)
+        base = target.spec if target.is_previous else revisions.restored_spec(target.spec, service)
     if stopping.is_stopped(service.spec):
         base = stopping.stopped(base)
     spec = await _apply_flags(control, base, flags)
@@ -272,13 +277,6 @@ async def _unmatched_removals(
     ]
 
 
-def _require_previous_spec(service: api.Service) -> api.ServiceSpec:
-    if not service.HasField("previous_spec"):
-        name = service.spec.annotations.name
-        raise FailedPreconditionError(f"service {name} has no previous spec to roll back to")
-    return service.previous_spec
-
-
 async def _update(control: Control, service: api.Service, spec: api.ServiceSpec) -> None:
     response = await update_service(control, service, api.UpdateServiceRequest(spec=spec))
     new, old = (
@@ -290,12 +288,16 @@ async def _update(control: Control, service: api.Service, spec: api.ServiceSpec)
 
 
 async def _roll_back(control: Control, service: api.Service) -> None:
-    _require_previous_spec(service)
-    _print_warnings(revisions.rollback_warnings(service))
-    previous = api.UpdateServiceRequest.Rollback.PREVIOUS
-    await update_service(
-        control, service, api.UpdateServiceRequest(spec=service.spec, rollback=previous)
+    target = await rollbacks.find_target(control.releases, service)
+    if target.nothing_to_undo:
+        _print_warnings([target.nothing_to_undo])
+        return
+    warnings = await rollbacks.roll_back(
+        control.call, control.releases.RestoreService, service, target
     )
+    headline = f"Rolling back {service.spec.annotations.name} to {target.name}"
+    click.echo("\n".join([headline, *format_differences(target.changes(service))]), err=True)
+    _print_warnings(warnings)
 
 
 @click.command(
@@ -324,7 +326,7 @@ async def rollback(
     quiet: bool,
     timeout_seconds: float | None,
 ) -> int:
-    """Roll back a service to its previous configuration"""
+    """Roll back a service to the last revision that did not fail"""
     service = await resolve(control, "service", service_name)
     if revision is None:
         await _roll_back(control, service)

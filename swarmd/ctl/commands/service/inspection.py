@@ -13,9 +13,9 @@ from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_tasks, resolve
 from swarmd.ctl.commands.service.listing import get_task_counts
-from swarmd.ctl.commands.service.resume import get_suspensions
 from swarmd.ctl.commands.task import show_task_summary
 from swarmd.ctl.completion import name_arguments
+from swarmd.ctl.output import states
 from swarmd.ctl.output.formats import inspect_format_option, show_objects
 from swarmd.ctl.output.render import color_state, format_age, format_size, show_details
 from swarmd.ctl.output.rows import format_replicas, protocol_name
@@ -45,12 +45,11 @@ async def inspect(
         show_objects(output_format, selected)
         return
     counts = await get_task_counts(control, [service.id for service in selected])
-    suspensions = await get_suspensions(control, [service.id for service in selected])
     for service in selected:
         show_details(
             {
                 **service_details(service, counts.get(service.id)),
-                "Held": suspensions.get(service.id, "").removeprefix("held: "),
+                "State": states.describe(await states.get_state(control, service.id)),
             }
         )
         tasks = await list_tasks(control, service_ids=[service.id])

@@ -10,8 +10,8 @@ from swarmd.api.display.next_run import format_next_run
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, list_tasks, resolve
-from swarmd.ctl.commands.service.resume import report_blocked_services
 from swarmd.ctl.completion import name_arguments
+from swarmd.ctl.output import states
 from swarmd.ctl.output.filtering import COMMON_FILTERS, apply_filters, filter_option, one_of
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import quiet_option
@@ -63,7 +63,7 @@ async def show_services(
         output_format, SERVICE_TITLES, rows, objects=services, default_columns=columns, quiet=quiet
     )
     if output_format == "table" and not quiet:
-        await report_blocked_services(control, services)
+        states.print_notes(await states.get_states(control, counts))
 
 
 async def get_task_counts(control: Control, service_ids: list[str]) -> dict[str, Any]:
@@ -90,9 +90,7 @@ async def ps(control: Control, names: tuple[str, ...], **flags: Any) -> int:
             exit_status = 1
     if services:
         tasks = await list_tasks(control, service_ids=[service.id for service in services])
-        await show_ps(control, tasks, **flags)
-        if not flags["quiet"]:
-            await report_blocked_services(control, services)
+        await show_ps(control, tasks, [service.id for service in services], **flags)
     return exit_status
 
 

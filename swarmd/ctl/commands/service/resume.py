@@ -1,11 +1,9 @@
 """The `swarmctl service resume` command, and circuit breaker status for other commands."""
 
-import time
 from collections.abc import Iterable
 
 import click
 
-from swarmd import api
 from swarmd.api.display.words import counted
 from swarmd.api.protos.governor_pb2 import (
     Breaker,
@@ -17,8 +15,6 @@ from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import resolve
 from swarmd.ctl.completion import name_arguments
-from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.waiting import get_dependency_waits
 from swarmd.rpc.lists import get_status_name
 
 
@@ -35,34 +31,6 @@ async def list_breakers(control: Control, service_ids: Iterable[str]) -> list[Br
             return []
         raise
     return list(response.breakers)
-
-
-async def get_suspensions(control: Control, service_ids: Iterable[str]) -> dict[str, str]:
-    """Fetch a status message for each service with an open circuit breaker, by service ID."""
-    return describe_breakers(await list_breakers(control, service_ids), time.time())
-
-
-def describe_breakers(states: Iterable[Breaker], now: float) -> dict[str, str]:
-    """Describe each open circuit breaker, by service ID."""
-    from swarmd.api.lifecycle import breakers  # noqa: PLC0415 - deferred for startup time
-
-    return {
-        breaker.id: breakers.describe(breaker, now)
-        for breaker in states
-        if breakers.is_open(breaker)
-    }
-
-
-async def report_blocked_services(control: Control, services: Iterable[api.Service]) -> None:
-    """Print a line to stderr for each service blocked by a circuit breaker or a dependency."""
-    selected = list(services)
-    names = {service.id: service.spec.annotations.name for service in selected}
-    for service_id, reason in (await get_dependency_waits(control, selected)).items():
-        click.echo(printable(f"{names[service_id]} {reason}"), err=True)
-    for service_id, reason in (await get_suspensions(control, names)).items():
-        name = names[service_id]
-        hint = f"`swarmctl service resume {name}` starts it now"
-        click.echo(printable(f"{name} is {reason}; {hint}"), err=True)
 
 
 @click.command(

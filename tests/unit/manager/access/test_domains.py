@@ -1,5 +1,7 @@
 """The domains, domain port and certificate that a deployer's service may have."""
 
+from random import Random
+
 import pytest
 
 from swarmd import api
@@ -64,7 +66,7 @@ def test_manager_replaces_a_port_with_the_reserved_name(names):
     spec = site(names).spec
     forged = {"published_port": 22, "target_port": 22, "publish_mode": api.PortConfig.HOST}
     spec.endpoint.ports.add(name=listening.DOMAIN_PORT_NAME, **forged)
-    service_writes.check_new_spec(spec, 0)
+    spec = service_writes.new_service(spec, 0, Random(1)).spec
     expected = api.PortConfig(name=listening.DOMAIN_PORT_NAME, target_port=80)
     assert list(spec.endpoint.ports) == [expected] * bool(names)
     assert not domains.own_ports(spec)

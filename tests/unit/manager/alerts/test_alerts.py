@@ -131,19 +131,19 @@ async def new_node(cluster: Cluster) -> api.Node:
 async def test_two_failures_are_not_a_crash_loop(cluster):
     await cluster.crash(await new_service(cluster), 2, uptime=10)
     await cluster.run_for(120)
-    assert cluster.events == []
+    assert cluster.events == ["service.exited"]
 
 
 async def test_crash_loop_is_reported_once_and_recovers_after_a_stable_minute(cluster):
     await cluster.crash(await new_service(cluster), 8, uptime=10)
-    assert cluster.events == ["service.crash-loop"]
+    assert cluster.events == ["service.exited", "service.crash-loop"]
     await cluster.elect()
     await cluster.run_for(40)
-    assert cluster.events == ["service.crash-loop"]
-    assert cluster.sent[0]["text"].endswith("exit status 3 ")
+    assert cluster.events == ["service.exited", "service.crash-loop"]
+    assert cluster.sent[1]["text"].endswith("exit status 3 ; see `swarmctl logs web`")
     await cluster.run_for(20)
-    assert cluster.events == ["service.crash-loop", "service.recovered"]
-    assert [alert["status"] for alert in cluster.sent] == ["firing", "resolved"]
+    assert cluster.events == ["service.exited", "service.crash-loop", "service.recovered"]
+    assert [alert["status"] for alert in cluster.sent] == ["firing", "firing", "resolved"]
 
 
 async def test_crash_loop_is_detected_without_task_history(cluster):
@@ -197,11 +197,14 @@ async def test_failed_runs_are_grouped_even_if_the_next_run_starts_at_once(clust
     await cluster.elect()
     await cluster.run_for(90)
     assert [alert["count"] for alert in cluster.sent] == [1, 3]
-    assert cluster.sent[1]["text"] == "job backup run 3 failed after 0s: exit code 1 (3 times)"
+    assert (
+        cluster.sent[1]["text"]
+        == "job backup run 3 failed after 0s: exit code 1; see `swarmctl logs backup` (3 times)"
+    )
 
 
 async def test_rollback_is_reported_once_and_not_if_it_predates_the_target(cluster):
-    service = await new_service(cluster)
+    service = await new_service(cluster, replicas=0)
     for state in (Update.ROLLBACK_STARTED, Update.ROLLBACK_COMPLETED):
         status = api.UpdateStatus(state=state, message="rollback")
         await edit(cluster.store, service, lambda s, new=status: s.update_status.CopyFrom(new))
@@ -329,7 +332,7 @@ async def test_stopping_resolves_a_crash_loop_and_does_not_fail_a_job(cluster):
     await edit(cluster.store, service, lambda new: new.spec.CopyFrom(stopping.stopped(new.spec)))
     await edit(cluster.store, job, lambda job: runs.end(job, 0, runs.STOPPED))
     await cluster.run_for(10)
-    assert cluster.events == ["service.crash-loop", "service.stopped"]
+    assert cluster.events == ["service.exited", "service.crash-loop", "service.stopped"]
 
 
 async def test_retry_waits_as_long_as_the_receiver_requests(cluster):
@@ -402,7 +405,7 @@ async def test_alertmanager_resolutions_match_their_own_problem(cluster):
         {json.dumps(alert["labels"]) for batch in cluster.sent for alert in batch if key in alert}
         for key in ("startsAt", "endsAt")
     )
-    assert len(firing) == 4
+    assert len(firing) == 5
     assert firing == resolved
 
 

@@ -22,9 +22,9 @@ def published(number, target, labels=None):
         (builders.service(labels={"swarmd.socket": "/a,/b", "swarmd.socket-stdin": "1"}), "one"),
     ],
 )
-def test_conflicting_settings_are_rejected(service, message):
+async def test_conflicting_settings_are_rejected(store, service, message):
     with pytest.raises(InvalidArgumentError, match=message):
-        service_writes.check_new_spec(service.spec, 0.0)
+        await store.update(lambda tx: service_writes.create(tx, service, 0.0))
 
 
 @pytest.mark.parametrize("order", [1, -1])

@@ -157,8 +157,8 @@ async def test_canary_that_fails_after_the_monitor_period_is_not_promoted(plane,
     await start(plane, **kind)
     plane.behaviour = fail_version_2
     await plane.wait(30)
-    assert " is not running after " in await status_message(plane)
-    with pytest.raises(FailedPreconditionError, match=r"\(canary not ready: web\.\w+ is not runn"):
+    assert " is failing: failed " in await status_message(plane)
+    with pytest.raises(FailedPreconditionError, match=r"\(canary not ready: web\.\w+ is failing"):
         await plane.promote()
     assert [1, 1] == plane.versions()
     await plane.promote(force=True)
@@ -171,7 +171,7 @@ async def test_canary_is_not_promoted_between_two_crashes(plane):
         await crash_canary(plane)
         await plane.wait(10)
     assert [2, 1, 1] == plane.versions()
-    with pytest.raises(FailedPreconditionError, match="less than 60 s after 3 restarts"):
+    with pytest.raises(FailedPreconditionError, match="is failing: failed 3 times"):
         await plane.promote()
     await plane.wait(60)
     assert "canary running on 1 replica, waiting for promotion" == await status_message(plane)

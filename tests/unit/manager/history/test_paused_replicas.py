@@ -30,8 +30,8 @@ async def test_added_replicas_get_the_version_that_still_runs(plane, image):
 
 async def test_scaling_searches_the_tasks_once_for_all_added_replicas(plane, monkeypatch):
     await pause(plane, replicas=3)
-    search = Mock(wraps=unfinished_updates._outdated)
-    monkeypatch.setattr(unfinished_updates, "_outdated", search)
+    search = Mock(wraps=unfinished_updates.outdated)
+    monkeypatch.setattr(unfinished_updates, "outdated", search)
     await edit(plane, lambda new: setattr(new.replicated, "replicas", 20))
     assert [1] * 19 == plane.versions()
     assert 2 == search.call_count  # the control API makes the other search

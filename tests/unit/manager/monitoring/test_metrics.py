@@ -58,7 +58,7 @@ async def test_service_replica_gauges(store: Store, app: Any) -> None:
     agents.spec.ClearField("replicated")
     getattr(agents.spec, "global").SetInParent()
     running = [builders.task(service, state=State.RUNNING) for service in (web, web, agents)]
-    starting = builders.task(agents, state=State.PREPARING)
+    starting = builders.task(agents, state=State.PREPARING, node_id="other")
     down, impaired = impaired_tasks(web)
     await store_helpers.add(store, web, agents, *running, starting, down, *impaired)
     samples = await metrics(app)

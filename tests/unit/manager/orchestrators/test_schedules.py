@@ -336,16 +336,21 @@ async def test_stopped_global_task_reruns_on_available_node():
         assert [node.id] * 2 == [task.node_id for task in cluster.tasks(tidy)]
 
 
-@pytest.mark.parametrize("hours", [-24, 24])
-async def test_large_clock_jump_resets_schedule(hours):
+@pytest.mark.parametrize(
+    ("hours", "missed", "expected"),
+    [(-24, "run", 0), (8, "run", 1), (8, "skip", 0), (2400, "run", 1)],
+)
+async def test_runs_missed_in_a_suspension_follow_the_policy(hours, missed, expected):
     async with Cluster() as cluster:
         cluster.behaviour = lambda task: State.COMPLETE
-        await begin(cluster, backup := job("*/10 * * * *"))
+        backup = job("*/10 * * * *")
+        backup.spec.annotations.labels["swarmd.cron.missed"] = missed
+        await begin(cluster, backup)
         cluster.clock.set(seconds=hours * HOUR)
         await cluster.advance(5 * MINUTE)
-        assert 0 == run_number(cluster, backup)
+        assert expected == run_number(cluster, backup)
         await cluster.advance(5 * MINUTE)
-        assert 1 == run_number(cluster, backup)
+        assert expected + 1 == run_number(cluster, backup)
 
 
 async def test_new_leader_with_earlier_clock_does_not_wait():

@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import conditions, tasks, times
-from swarmd.api.conditions import StopReason
+from swarmd.api.conditions import StopReason, TaskCondition
 from swarmd.api.lifecycle import node_loss, reloads
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.replicas import traits
@@ -281,10 +281,13 @@ class SupervisorController:
         was_interrupted = status.state == "STOPPED"
         if was_interrupted and await self._link.is_shutting_down():
             raise _gone_error(self._task.id)
-        if error := exit_error(status, options.of_task(self._task).exit_codes):
+        error = exit_error(status, options.of_task(self._task).exit_codes)
+        if was_interrupted and not status.failure:
+            raise ExitError(
+                status.exit_code, TaskCondition.STOPPED_EXTERNALLY.text(error or "task")
+            )
+        if error:
             raise error
-        if was_interrupted:
-            raise ExitError(status.exit_code, "task: stopped through supervisord")
 
     async def _probe(self, check: HealthCheck) -> health.Result:
         try:

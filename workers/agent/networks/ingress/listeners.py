@@ -11,7 +11,7 @@ import psutil
 
 from swarmd import api
 from swarmd.system.proc_sockets import bound_sockets, open_files
-from workers.common.task_usage import UsageReader
+from swarmd.system.task_usage import UsageReader
 
 _PROC: Final = Path("/proc")
 ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104  not used for binding

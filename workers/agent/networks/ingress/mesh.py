@@ -5,18 +5,20 @@ An error affects neither open connections nor the last installed rules.
 
 import asyncio
 import contextlib
+import math
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from swarmd import api
-from swarmd.api import conditions, networks
+from swarmd.api import conditions, networks, tasks
 from swarmd.clock import Clock
-from swarmd.concurrency import cancel_and_wait, time_limit
+from swarmd.concurrency import Watched, cancel_and_wait, time_limit
 from swarmd.logs import fields, get_logger
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress import (
     loopback,
     plan,
+    port_conflicts,
     readiness,
     ruleset,
 )
@@ -44,6 +46,8 @@ from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
 _RESYNC_INTERVAL: Final = 5.0
+_SCAN_INTERVAL: Final = 1.0
+_STARTUP_SECONDS: Final = 10.0  # a new task's conflicts must be found within its monitor period
 _DRAIN_TIMEOUT: Final = 3.0
 _UNRESPONSIVE: Final = (conditions.StopReason.UNHEALTHY, conditions.StopReason.WATCHDOG)
 _DEVICE_POLL_INTERVAL: Final = 0.2
@@ -74,6 +78,9 @@ class RoutingMesh(TrafficRouter):
         self._is_installed = False
         self._peers: tuple[Peer, ...] = ()
         self._conflicts = Conflicts()
+        self._port_errors = Watched[Mapping[str, str]]({})
+        self._forwarded = Watched(frozenset[str]())
+        self._scanned_at = self._last_start = -math.inf
 
     @property
     def unavailable_reason(self) -> str:
@@ -107,8 +114,46 @@ class RoutingMesh(TrafficRouter):
     async def wait_listening(self, task: api.Task) -> None:
         await readiness.wait_listening(task, self._view, self._host, self._clock)
 
+    def forwards_to(self, task: api.Task) -> bool:
+        is_published = any(
+            port.publish_mode == port.INGRESS and port.published_port
+            for port in task.endpoint.ports
+        )
+        return (
+            is_published
+            and not tasks.belongs_to_job(task)
+            and any(
+                networks.is_ingress(item.network)
+                and item.network.driver_state.name == networks.NODES
+                for item in task.networks
+            )
+        )
+
+    async def wait_forwarding(self, task: api.Task) -> None:
+        address = _ingress_address(task)
+        async for _ in self._forwarded:
+            if address in self._forwarded.value:
+                return
+
     async def watch_ports(self, task: api.Task, report: Callable[[str], None]) -> None:
-        await loopback.watch(task, self._view, report, self._host, self._clock)
+        loopback_error = ""
+
+        def update(error: str) -> None:
+            nonlocal loopback_error
+            loopback_error = error
+            report(self._port_errors.value.get(task.id) or error)
+
+        if self._ports and not self._has_new_task():
+            self._loop.wake()
+        self._last_start = self._clock.monotonic()
+        async with asyncio.TaskGroup() as group:
+            if task.endpoint.ports:
+                group.create_task(loopback.watch(task, self._view, update, self._host, self._clock))
+            async for _ in self._port_errors:
+                update(loopback_error)
+
+    def _has_new_task(self) -> bool:
+        return self._clock.monotonic() < self._last_start + _STARTUP_SECONDS
 
     async def drain(self, task: api.Task) -> None:
         """Wait until a stopping task gets no new connections and has accepted the pending ones.
@@ -147,11 +192,12 @@ class RoutingMesh(TrafficRouter):
             await self._attach(plan.find_attachment(node, self._addresses) if node else None)
         if self._attachment is not None:
             await self._install(self._attachment, is_resync=is_resync)
-            return _RESYNC_INTERVAL
+            return _SCAN_INTERVAL if self._has_new_task() else _RESYNC_INTERVAL
         if self._is_installed:
             await self._table.apply(None)
             await self._host.set_mesh_routes(None)
             self._ports, self._is_installed = (), False
+            self._publish_results()
         # The overlay driver may be about to create the ingress bridge.
         return _DEVICE_POLL_INTERVAL if is_expected else None
 
@@ -186,6 +232,7 @@ class RoutingMesh(TrafficRouter):
         self._ipv6_proxy.update(desired)
         self._is_installed = True
         old_ports, self._ports = self._ports, ports
+        self._publish_results()
         dead = {
             Backend("tcp", node=node, is_dead=True) for node in self._find_newly_dead(view, peers)
         }
@@ -194,11 +241,22 @@ class RoutingMesh(TrafficRouter):
             [port for protocol, port in _served(ports) - _served(old_ports) if protocol == "udp"],
         )
 
+    def _publish_results(self) -> None:
+        rivals = self._conflicts.rivals
+        local = (task for task, _ in (self._routing.task_pids() if rivals else ()))
+        self._port_errors.set(port_conflicts.find_errors(rivals, self._ports, local))
+        self._forwarded.set(
+            frozenset(address for port in self._ports for address, _ in port.local_tasks)
+        )
+
     async def _list_ports(self, view: RoutingView, *, is_resync: bool) -> tuple[PublishedPort, ...]:
         """Return the ports that need rules. Scan for conflicts if one has opened or closed."""
         ports = plan.list_published_ports(view, self._addresses, self._conflicts.contested)
-        if not is_resync and _served(ports) == _served(self._ports):
+        now = self._clock.monotonic()
+        is_due = is_resync or (self._has_new_task() and now >= self._scanned_at + _SCAN_INTERVAL)
+        if not is_due and _served(ports) == _served(self._ports):
             return ports
+        self._scanned_at = now
         self._conflicts = await self._host.find_conflicts(
             plan.port_owners(view), self._routing.task_pids()
         )

@@ -86,6 +86,17 @@ class Attachment:
     node: Peer
 
 
+@dataclass(frozen=True, slots=True, order=True)
+class Rival:
+    """A listener on a published port that does not belong to the port's service."""
+
+    key: PortKey
+    address: str
+    program: str
+    task_id: str = ""
+    """Empty for one of the host's own programs."""
+
+
 @dataclass(frozen=True, slots=True)
 class Conflicts:
     """The local listeners on published ports."""
@@ -100,6 +111,7 @@ class Conflicts:
     """The ports on which another service's task listens."""
     summary: str = ""
     """A description of the `foreign` ports and their programs."""
+    rivals: tuple[Rival, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,10 +7,18 @@ never gets another service's port.
 from collections.abc import Iterable, Mapping, Sequence
 
 from swarmd import api
-from swarmd.api.networking import endpoints
+from swarmd.api.conditions import TaskCondition
+from swarmd.api.networking import endpoints, listening
 from swarmd.logs import fields, get_logger
-from workers.agent.networks.ingress.listeners import Listener, Owner, find_owners, list_listeners
-from workers.agent.networks.ingress.plan import Conflicts, PortKey
+from workers.agent.executors.supervisor.isolation import is_isolated
+from workers.agent.networks.ingress.listeners import (
+    ANY_ADDRESS,
+    Listener,
+    Owner,
+    find_owners,
+    list_listeners,
+)
+from workers.agent.networks.ingress.plan import Conflicts, PortKey, PublishedPort, Rival
 
 log = get_logger(__name__)
 
@@ -35,10 +43,13 @@ class ConflictDetector:
         direct: set[PortKey] = set()
         contested: set[PortKey] = set()
         programs: dict[PortKey, str] = {}
+        rivals: set[Rival] = set()
         for listener, owner in self._owners.items():
             key = listener.protocol, listener.port
             task, pid = _find_task(owner, tasks)
             is_own = task.service_annotations.name == published[key]
+            if listener.address and not is_own:
+                rivals.add(Rival(key, listener.address, str(owner), task.id or owner.program_id))
             if (task.id or owner.program_id) and not is_own:
                 contested.add(key)
                 # The task stays reachable on its own networks.
@@ -57,6 +68,7 @@ class ConflictDetector:
             frozenset(direct - (contested - programs.keys())),
             frozenset(contested),
             ", ".join(f"{port}/{protocol}: {name}" for (protocol, port), name in programs.items()),
+            tuple(sorted(rivals)),
         )
 
     def _update_owners(self, published: Iterable[PortKey]) -> None:
@@ -91,6 +103,50 @@ class ConflictDetector:
                 extra=fields(port=f"{port}/{protocol}", service=names[protocol, port]),
             )
         self._reported, self._contested = programs, contested
+
+
+def find_errors(
+    rivals: Sequence[Rival], ports: Iterable[PublishedPort], tasks: Iterable[api.Task]
+) -> dict[str, str]:
+    """Return an error for each task that loses its clients to another program, by task ID."""
+    clashes = [(port, rival) for port in ports for rival in rivals if _overlap(port, rival)]
+    errors = {}
+    for task in tasks if clashes else ():
+        for port, rival in clashes:
+            name = f"{port.port}/{port.protocol}"
+            if not rival.task_id and port.service == task.service_annotations.name:
+                text = (
+                    f"{rival.program} listens on published port {name}: stop it, or publish"
+                    " another port"
+                )
+            elif rival.task_id == task.id and not _has_other_route(task, rival):
+                text = (
+                    f"service {port.service} publishes port {name}, and gets its clients: listen on"
+                    " another port, or set isolate if only overlay networks need this one"
+                )
+            else:
+                continue
+            errors[task.id] = TaskCondition.PORT_CONFLICT.text(text)
+    return errors
+
+
+def _overlap(port: PublishedPort, rival: Rival) -> bool:
+    if port.key != rival.key:
+        return False
+    if port.listen is not None:
+        return any(rival.address in (ANY_ADDRESS, address) for address in port.listen)
+    # No client expects a service at an address such as systemd-resolved's 127.0.0.53.
+    return rival.address == listening.LOOPBACK or not rival.address.startswith("127.")
+
+
+def _has_other_route(task: api.Task, rival: Rival) -> bool:
+    """Return whether the task's clients use its own published port or its overlay address."""
+    is_target = any(port.target_port == rival.key[1] for port in task.endpoint.ports)
+    return (
+        is_target
+        or is_isolated(task)
+        or rival.address in endpoints.addresses(task.networks).values()
+    )
 
 
 def _find_task(owner: Owner, tasks: Iterable[tuple[api.Task, int]]) -> tuple[api.Task, int]:

@@ -45,7 +45,7 @@ class Sample(Usage):
     """The usage of one task."""
 
     restarts: int
-    """How often the replica has restarted since the service was last updated."""
+    """How often the replica has restarted with its current release."""
 
 
 def has_process(status: api.TaskStatus) -> bool:
@@ -84,18 +84,27 @@ class UsageReader:
     def __init__(self, proc: Path = Path("/proc")) -> None:
         self._proc = proc
 
-    def read(self, pid: int, owner: str, *, require_cgroup: bool = False) -> Usage | None:
+    def read(
+        self, pid: int, owner: str, *, require_cgroup: bool = False, alone: bool = False
+    ) -> Usage | None:
         """Return the usage of a task, or None if its main process does not exist.
 
         `owner` is the task or container ID in the name of the task's cgroups. `require_cgroup`
         guards against a PID from another PID namespace, which belongs to an unrelated process here.
+        `alone` leaves out the descendants of a process that has no owner.
         """
         try:
             main = self._process(pid)
-            cgroups = self._cgroups(pid, owner)
+            cgroups = self._cgroups(pid, owner) if owner else {}
             if require_cgroup and not cgroups:
                 return None
-            pids = _members(next(iter(cgroups.values()))) if cgroups else self._tree(pid)
+            pids = (
+                _members(next(iter(cgroups.values())))
+                if cgroups
+                else [pid]
+                if alone
+                else self._tree(pid)
+            )
             cpu, memory = _cgroup_cpu(cgroups), _cgroup_memory(cgroups)
         except OSError:  # The task has exited.
             return None

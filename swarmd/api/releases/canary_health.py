@@ -1,0 +1,43 @@
+"""Check that the replicas of a canary update still work."""
+
+from collections.abc import Iterable
+
+from swarmd import api
+from swarmd.api import defaults, tasks
+from swarmd.api.display.words import counted
+from swarmd.api.lifecycle import stopping
+from swarmd.api.releases.canaries import is_ready
+from swarmd.api.replicas.slots import Facts
+from swarmd.api.replicas.state import WORKING, Replica
+from swarmd.api.replicas.summary import Summary
+
+
+def find_problem(service: api.Service, service_tasks: Iterable[api.Task], now: float) -> str:
+    """Return why a canary that has passed its monitor period is not running now, or ""."""
+    if not is_ready(service):
+        return ""
+    if stopping.is_stopped(service.spec):
+        return "the service is stopped"
+    keys: list[int | str] = [*service.canary.slots, *service.canary.node_ids]
+    own = [task for task in service_tasks if task.spec_version == service.spec_version]
+    facts = Facts(service, own, dict.fromkeys(service.canary.node_ids, api.Node()), now)
+    replicas = {item.slot.key: item for item in Summary(facts).replicas}
+    for key in keys:
+        if problem := _describe(replicas[key], service, now) if key in replicas else "has no task":
+            return f"{service.spec.annotations.name}.{key} {problem}"
+    return ""
+
+
+def _describe(replica: Replica, service: api.Service, now: float) -> str:
+    if replica.state not in WORKING:
+        return f"is {replica.state}: {replica.reason}"
+    seconds = defaults.monitor(service.spec.update)
+    if replica.is_serving and replica.restarts and abs(now - tasks.since(replica.task)) < seconds:
+        return f"has run for less than {seconds:g} s after {counted(replica.restarts, 'restart')}"
+    return ""
+
+
+def describe(service: api.Service, service_tasks: Iterable[api.Task], now: float) -> str:
+    """Return the update status message, corrected for the present state of the canary replicas."""
+    problem = find_problem(service, service_tasks, now)
+    return f"canary not ready: {problem}" if problem else service.update_status.message

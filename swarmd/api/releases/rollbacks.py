@@ -1,0 +1,83 @@
+"""Choose the target of a service's rollback."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from swarmd import api
+from swarmd.api.lifecycle import stopping
+from swarmd.api.protos.revisions_pb2 import Revision
+from swarmd.api.releases import revisions, spec_diff
+from swarmd.errors import FailedPreconditionError
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """What a rollback returns to."""
+
+    spec: api.ServiceSpec
+    number: int = 0
+    """The revision, or 0 if there is no history."""
+    is_previous: bool = True
+    """Whether it is the previous spec, which Docker's rollback restores with its replica count."""
+    nothing_to_undo: str = ""
+    """The explanation, if a failed release has already been rolled back."""
+
+    @property
+    def name(self) -> str:
+        return f"revision {self.number}" if self.number else "its previous spec"
+
+    def changes(self, service: api.Service) -> list[spec_diff.Difference]:
+        if self.is_previous:
+            return spec_diff.compare(stopping.started(service.spec), stopping.started(self.spec))
+        return revisions.changes(service.spec, self.spec)
+
+
+def choose(service: api.Service, history: Sequence[Revision]) -> Target:
+    """Return the last revision before the current one that is not known to have failed."""
+    name, has_previous = service.spec.annotations.name, service.HasField("previous_spec")
+    previous = _previous_revision(service, history)
+    if len(history) <= 1 or (has_previous and previous is None):  # the last change was not recorded
+        if not has_previous:
+            raise FailedPreconditionError(f"service {name} has no previous spec to roll back to")
+        return Target(service.previous_spec)
+    candidates = [item for item in history[:-1] if not item.failed]
+    if not candidates:
+        raise FailedPreconditionError(
+            f"service {name} has no earlier revision that worked: {_advice(name)}"
+        )
+    target = candidates[-1]
+    if revisions.is_same(target.spec, service.spec):
+        older = [
+            item.number for item in candidates if not revisions.is_same(item.spec, target.spec)
+        ]
+        text = (
+            f"the last failed release has already been rolled back, so {name} keeps revision"
+            f" {target.number}; to go further back, {_advice(name, *older[-1:])}"
+        )
+        return Target(service.spec, target.number, nothing_to_undo=text)
+    is_previous = previous is target
+    return Target(service.previous_spec if is_previous else target.spec, target.number, is_previous)
+
+
+def check_previous(service: api.Service, history: Sequence[Revision]) -> None:
+    """Raise if Docker's rollback, which names no revision, would return to one that has failed."""
+    previous, name = _previous_revision(service, history), service.spec.annotations.name
+    if previous and previous.failed and previous is not history[-1]:
+        raise FailedPreconditionError(
+            f"cannot roll back service {name}: its previous spec is revision {previous.number},"
+            f" which has failed; {_advice(name)}"
+        )
+
+
+def _previous_revision(service: api.Service, history: Sequence[Revision]) -> Revision | None:
+    return next(
+        (item for item in reversed(history) if revisions.is_same(item.spec, service.previous_spec)),
+        None,
+    )
+
+
+def _advice(name: str, number: object = "REVISION") -> str:
+    return (
+        f"see `swarmctl service history {name}` and run"
+        f" `swarmctl service rollback --to {number} {name}`"
+    )

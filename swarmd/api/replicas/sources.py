@@ -1,0 +1,61 @@
+"""Collect the facts of services from lists of objects, for readers that have no store."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+
+from swarmd import api
+from swarmd.api import tasks, times
+from swarmd.api.lifecycle import dependencies
+from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.api.replicas.releases import release_of
+from swarmd.api.replicas.slots import Facts
+
+
+def of_cluster(
+    members: Iterable[api.Service],
+    all_tasks: Iterable[api.Task],
+    nodes: Mapping[str, api.Node],
+    breakers: Mapping[str, Breaker],
+    now: float,
+) -> Iterator[Facts]:
+    """Yield the facts of each service. Only dependencies among the `members` count."""
+    by_name = {service.spec.annotations.name: service for service in members}
+    grouped = _by_service(all_tasks)
+    for service in by_name.values():
+        unmet = {
+            name: condition
+            for name, condition in dependencies.read(service.spec).items()
+            if (other := by_name.get(name))
+            and not dependencies.is_met(condition, other, grouped[other.id])
+        }
+        wait = dependencies.describe_unmet(unmet)
+        yield Facts(
+            service, grouped[service.id], nodes, now, breaker=breakers.get(service.id), wait=wait
+        )
+
+
+def of_node(assigned: Iterable[api.Task], now: float) -> Iterator[Facts]:
+    """Yield the facts of each service that a node can infer from its own tasks."""
+    for own in _by_service(assigned).values():
+        newest = max(own, key=lambda task: (task.job_iteration.index, tasks.created(task)))
+        service = api.Service(
+            id=newest.service_id, spec=release_of(newest), spec_version=newest.spec_version
+        )
+        if tasks.belongs_to_job(newest):
+            service.spec.replicated_job.SetInParent()
+            service.job_status.job_iteration.CopyFrom(newest.job_iteration)
+            service.update_status.state = (
+                api.UpdateStatus.UPDATING
+            )  # its tasks show if it has ended
+            service.job_status.last_execution.CopyFrom(
+                newest.meta.created_at if tasks.is_assigned(newest) else times.timestamp(now)
+            )
+        wait = dependencies.describe_unmet(dependencies.read(service.spec))
+        yield Facts(service, own, now=now, wait=wait, is_local=True)
+
+
+def _by_service(all_tasks: Iterable[api.Task]) -> defaultdict[str, list[api.Task]]:
+    grouped = defaultdict(list)
+    for task in filter(tasks.belongs_to_service, all_tasks):
+        grouped[task.service_id].append(task)
+    return grouped

@@ -1,0 +1,36 @@
+"""Roll back a service, for `swarmctl` and the dashboard."""
+
+from typing import Any
+
+from swarmd import api
+from swarmd.api.protos.revisions_pb2 import ListRevisionsRequest, RestoreServiceRequest
+from swarmd.api.releases import revisions, rollbacks
+from swarmd.rpc.lists import get_status_name
+from swarmd.rpc.updates import Call, update_object
+
+
+async def find_target(releases: Any, service: api.Service) -> rollbacks.Target:
+    """Choose the target from the history, using a ReleasesStub."""
+    try:
+        history = (
+            await releases.ListRevisions(ListRevisionsRequest(service_id=service.id))
+        ).revisions
+    except Exception as error:
+        if get_status_name(error) != "UNIMPLEMENTED":
+            raise
+        history = []
+    return rollbacks.choose(service, list(history))
+
+
+async def roll_back(
+    call: Call, restore: Any, service: api.Service, target: rollbacks.Target
+) -> list[str]:
+    """Start the rollback, and return its warnings. `restore` calls RestoreService."""
+    if not target.is_previous:
+        response = await restore(RestoreServiceRequest(service_id=service.id, number=target.number))
+        return list(response.warnings)
+    previous = api.UpdateServiceRequest.Rollback.PREVIOUS
+    await update_object(
+        call, service, api.UpdateServiceRequest(spec=service.spec, rollback=previous)
+    )
+    return revisions.rollback_warnings(service)

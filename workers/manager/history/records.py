@@ -1,0 +1,50 @@
+"""Read and write the record of a service, which outlasts its tasks."""
+
+from typing import Final
+
+from swarmd import api
+from swarmd.api.protos.revisions_pb2 import Revision
+from swarmd.api.protos.states_pb2 import ServiceRecord
+from swarmd.api.releases import revisions
+from swarmd.api.replicas import failures
+from swarmd.api.settings import kinds
+from swarmd.store import ReadTx, WriteTx, by
+
+_FORMAT: Final = 1
+
+
+def is_working(tx: ReadTx, revision: Revision) -> bool:
+    """Return whether this is the last revision that is recorded to have worked."""
+    record = tx.records.get(revision.service_id) or ServiceRecord()
+    return record.working_revision == revision.number and record.working_digest == revisions.digest(
+        revision.spec
+    )
+
+
+def are_supported(tx: ReadTx) -> bool:
+    return not kinds.unaware("record", tx.nodes.find(by.role(api.NodeRole.MANAGER)))
+
+
+def write(
+    tx: WriteTx,
+    service_id: str,
+    *,
+    working: Revision | None = None,
+    failure: failures.Failure | None = None,
+) -> None:
+    """Add to a service's record, or delete it if the service is gone."""
+    old = tx.records.get(service_id)
+    if tx.services.get(service_id) is None:
+        if old is not None:
+            tx.records.delete(service_id)
+        return
+    record = tx.records.copy(service_id) if old else ServiceRecord(id=service_id, format=_FORMAT)
+    if working and working.number >= record.working_revision:
+        record.working_revision, record.working_digest = (
+            working.number,
+            revisions.digest(working.spec),
+        )
+    if failure and failure.at > record.last_failure.at:
+        record.last_failure.CopyFrom(failure)
+    if record != old and are_supported(tx):
+        (tx.records.update if old else tx.records.create)(record)

@@ -1,0 +1,130 @@
+"""The loop that records the last revision of each service that has worked."""
+
+from collections.abc import Sequence
+from functools import partial
+from random import Random
+from typing import Any, Final
+
+from swarmd import api
+from swarmd.api import defaults, services, tasks
+from swarmd.api.replicas import failures, releases
+from swarmd.api.replicas.slots import Facts
+from swarmd.api.replicas.state import WORKING, State
+from swarmd.api.replicas.summary import Summary
+from swarmd.clock import Clock
+from swarmd.concurrency import iter_cooperatively
+from swarmd.store import AnyChange, ReadTx, Select, Store, Updated, by
+from workers.manager.history import records, service_history
+from workers.manager.orchestrators.loop import Change, MonotonicLoop
+
+_PAUSE_SECONDS: Final = 1.0
+_SECONDS_PER_TASK: Final = 0.001  # keeps a large service from occupying the leader
+
+
+class Recorder(MonotonicLoop):
+    """Follows a service's tasks only until its current revision has worked."""
+
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
+        super().__init__(store, clock, rng)
+        self._unproven: set[str] = set()
+        self._changes: list[Change] = []
+
+    def selects(self) -> Sequence[Select[Any]]:
+        return (
+            Select(api.Service),
+            Select(api.Task, {Updated}, self._is_relevant),
+            Select(api.Node, where=_may_add_support),
+        )
+
+    def _is_relevant(self, event: Any) -> bool:
+        task = event.object
+        if task.desired_state == api.TaskState.REMOVE:
+            return failures.last(task) is not None
+        return task.service_id in self._unproven and task.service_id not in self.deadlines
+
+    async def resync(self) -> None:
+        tx = self.store.view()
+        self.queue(
+            *(item.id for item in tx.services.find()), *(item.id for item in tx.records.find())
+        )
+
+    def handle_event(self, event: AnyChange) -> None:
+        changed = event.object
+        if isinstance(changed, api.Service):
+            self.queue(changed.id)
+        elif isinstance(changed, api.Node):
+            self.queue(*sorted(self._unproven))
+        elif changed.desired_state == api.TaskState.REMOVE:
+            self._changes.append(
+                partial(
+                    records.write, service_id=changed.service_id, failure=failures.last(changed)
+                )
+            )
+        elif changed.service_id not in self.deadlines:
+            self._check_later(changed.service_id, _PAUSE_SECONDS)
+
+    async def reconcile(self) -> None:
+        self.queue(*self.deadlines.take(self.clock.monotonic()))
+        async for service_id in iter_cooperatively(self.take_queued(), 10):
+            with self.guard:
+                self._check(self.store.view(), service_id)
+        changes, self._changes = self._changes, []
+        await self.commit(changes)
+
+    def _check(self, tx: ReadTx, service_id: str) -> None:
+        self._unproven.discard(service_id)
+        write = partial(records.write, service_id=service_id)
+        if (service := tx.services.get(service_id)) is None:
+            self._changes += [write] if tx.records.get(service_id) else []
+            return
+        revision = service_history.read(tx, service)[-1]
+        if records.is_working(tx, revision):
+            return
+        seconds = (
+            _seconds_to_proof(tx, service, self.clock.now()) if records.are_supported(tx) else None
+        )
+        if seconds == 0:
+            self._changes.append(partial(write, working=revision))
+            return
+        self._unproven.add(service_id)
+        if seconds is not None:
+            self._check_later(service_id, seconds)
+
+    def _check_later(self, service_id: str, seconds: float) -> None:
+        pause = len(self.store.view().tasks.find(by.service(service_id))) * _SECONDS_PER_TASK
+        self.deadlines.set(service_id, self.clock.monotonic() + max(seconds, pause))
+
+
+def _may_add_support(event: Any) -> bool:
+    """Return whether a manager may have been upgraded, demoted or removed."""
+    node, old = event.object, getattr(event, "old", None)
+    is_changed = old is None or (old.role, old.description) != (node.role, node.description)
+    return is_changed and (old or node).role == api.NodeRole.MANAGER
+
+
+def _seconds_to_proof(tx: ReadTx, service: api.Service, now: float) -> float | None:
+    """Return how soon the current spec counts as working, or None if that needs another event.
+
+    Replicas that wait for a node are ignored, because they show nothing about the release.
+    """
+    own = tx.tasks.find(by.service(service.id))
+    if services.is_job(service):
+        completed = filter(tasks.has_completed, own)
+        has_run = any(releases.has_release(task, service.spec) for task in completed)
+        return 0 if has_run else None
+    if services.update_in_progress(service) or services.update_paused(service):
+        return None
+    members = {node.id: node for node in tx.nodes.find()}
+    summary = Summary(Facts(service, own, members, now, breaker=tx.breakers.get(service.id)))
+    if summary.is_recovering:
+        return _PAUSE_SECONDS
+    monitor, waits = defaults.monitor(service.spec.update), []
+    for replica in summary.replicas:
+        if replica.state is State.PENDING or replica.impairment is tasks.Impairment.UNREACHABLE:
+            continue
+        is_working = replica.state in WORKING or replica.recycles
+        if not is_working or releases.is_outdated(replica.task, service):
+            return None
+        is_new = replica.is_serving and not replica.recycles
+        waits.append(max(0.0, monitor - abs(now - tasks.since(replica.task))) if is_new else 0.0)
+    return max(waits, default=None)

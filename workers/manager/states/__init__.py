@@ -1,0 +1,1 @@
+"""Read, serve and record the states of services. See `swarmd.api.replicas`."""

@@ -1,0 +1,71 @@
+"""Compute the states of the stored services."""
+
+import operator
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from swarmd import api
+from swarmd.api.lifecycle import dependencies
+from swarmd.api.replicas.slots import Facts
+from swarmd.api.replicas.summary import Summary
+from swarmd.concurrency import iter_cooperatively
+from swarmd.store import ReadTx, Store, by
+from workers.manager.guard import Guard
+from workers.manager.history import service_history
+from workers.manager.orchestrators import start_order
+
+_SERVICES_PER_STEP: Final = 10
+
+
+class StateCache:
+    """Computes a service's state again only if one of its objects has been replaced."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._guard = Guard("States", store)
+        self._nodes: Mapping[str, api.Node] = {}
+        self._summaries: dict[str, Summary] = {}
+
+    async def read(self, now: float, service_ids: Iterable[str] | None = None) -> list[Summary]:
+        """Return the states of all or some services, without those that are removed or damaged."""
+        tx = self._store.view()
+        if not _are_same(members := tx.nodes.find(), list(self._nodes.values())):
+            self._nodes = {node.id: node for node in members}
+        for service_id in [key for key in self._summaries if tx.services.get(key) is None]:
+            del self._summaries[service_id]
+        if service_ids is None:
+            service_ids = [service.id for service in tx.services.find()]
+        summaries = []
+        async for service_id in iter_cooperatively(service_ids, _SERVICES_PER_STEP):
+            if service := tx.services.get(service_id):
+                with self._guard:
+                    summaries.append(self._get(tx, service, now))
+        return summaries
+
+    def _get(self, tx: ReadTx, service: api.Service, now: float) -> Summary:
+        known = self._summaries.get(service.id)
+        is_same = known and known.service is service
+        facts = Facts(
+            service,
+            tx.tasks.find(by.service(service.id)),
+            self._nodes,
+            now,
+            breaker=tx.breakers.get(service.id),
+            wait=dependencies.describe_unmet(start_order.unmet_dependencies(tx, service)),
+            history=known.facts.history if known and is_same else service_history.read(tx, service),
+            record=tx.records.get(service.id),
+        )
+        if not known or known.depends_on_time or _has_changed(known.facts, facts):
+            known = self._summaries[service.id] = Summary(facts)
+        return known
+
+
+def _has_changed(old: Facts, new: Facts) -> bool:
+    before, after = (
+        (item.service, item.nodes, item.breaker, item.record, *item.tasks) for item in (old, new)
+    )
+    return old.wait != new.wait or not _are_same(before, after)
+
+
+def _are_same(first: Sequence[object], second: Sequence[object]) -> bool:
+    return len(first) == len(second) and all(map(operator.is_, first, second))
