@@ -64,6 +64,7 @@ class FakeClock:
         # Allow for floating-point error: 0.1 + 0.2 > 0.3.
         while self._sleepers and self._sleepers[0].deadline <= self._elapsed + 1e-9:
             sleeper = heapq.heappop(self._sleepers)
+            self._elapsed = max(self._elapsed, sleeper.deadline)
             if not sleeper.woken.done():
                 sleeper.woken.set_result(None)
 

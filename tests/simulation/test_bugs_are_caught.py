@@ -30,6 +30,7 @@ from workers.agent.networks.ingress.mesh import RoutingMesh
 from workers.agent.tasks.local_restarts import LocalRestarts
 from workers.agent.tasks.task_manager import TaskManager
 from workers.agent.tasks.task_record import TaskRecord
+from workers.manager.alerts import outages as alert_outages
 from workers.manager.control import restore, service_writes, services
 from workers.manager.data import inventory, move_steps
 from workers.manager.deployments import changes, halting, outcomes, plans, statuses, tracking
@@ -49,6 +50,7 @@ from workers.manager.orchestrators import (
     run_plan,
     start_order,
     update_plan,
+    versions,
 )
 from workers.manager.placement import (
     affinity,
@@ -58,6 +60,7 @@ from workers.manager.placement import (
     unfinished_updates,
 )
 from workers.manager.scheduler import filters
+from workers.manager.states import cache
 from workers.simulation import node_loss as simulated
 from workers.simulation import specs
 from workers.simulation.guard import SimulatedGuard
@@ -84,7 +87,9 @@ def caught_by(invariant, *faults, seed, **plan):
     """Register a function that injects an error."""
 
     def register(inject):
-        BUGS.append(Bug(invariant, inject, Plan(faults=faults, **plan), seed))
+        BUGS.append(
+            Bug(invariant, inject, Plan(faults=faults, **{"nodes": 3, "services": 3, **plan}), seed)
+        )
         return BUGS[-1]
 
     return register
@@ -392,8 +397,8 @@ def updater_that_does_not_monitor_the_first_batch(patch):
 
 @caught_by("canary", "releases", "node-crash", seed=5)
 def restart_that_gives_every_replica_the_canary_spec(patch):
-    patch.setattr(start_order, "keeps_version", lambda tx, service, task: False)
-    patch.setattr(new_task, "_with_held_version", lambda tx, task, service: task)
+    rules = [rule for rule in versions.RULES if rule.reason is not versions.Reason.CANARY]
+    patch.setattr(versions, "RULES", rules)
 
 
 @caught_by("stays-paused", "bad-release", seed=1)
@@ -403,7 +408,7 @@ def scaling_that_resumes_a_paused_update(patch):
 
 @caught_by("stays-paused", "bad-release", seed=30)
 def scaling_that_adds_replicas_of_a_paused_update(patch):
-    patch.setattr(unfinished_updates, "version_for_new_replica", lambda tx, service, *_: service)
+    patch.setattr(versions, "_of_unreached", lambda case: None)
 
 
 @caught_by("waits", seed=7)
@@ -610,6 +615,21 @@ def move_that_deletes_its_source(patch):
 @caught_by("converged", "data", seed=0, seconds=20, services=1)
 def replica_that_does_not_return_after_a_rejoin(patch):
     patch.setattr(inventory, "_succeeds_home", lambda *_: False)
+
+
+@caught_by("old-release", "migration", seed=0, seconds=20, services=1)
+def working_release_that_is_guessed_from_the_history(patch):
+    patch.setattr(migrations, "_known_number", lambda *_: 1)
+
+
+@caught_by("state", "tasks", seed=0)
+def state_that_is_not_computed_again(patch):
+    patch.setattr(cache, "_has_changed", lambda old, new: old.service is not new.service)
+
+
+@caught_by("alerts", seed=0)
+def waiting_replica_that_sends_no_alert(patch):
+    patch.setattr(alert_outages, "_delays", lambda summary: ())
 
 
 def test_every_invariant_has_a_deliberate_error():

@@ -78,16 +78,12 @@ class _Faults(click.ParamType["tuple[str, ...]"]):
 @click.option(
     "--nodes",
     type=click.IntRange(1, 50),
-    default=_DEFAULTS.nodes,
-    show_default=True,
-    help="Number of simulated nodes.",
+    help="Number of simulated nodes.  [default: chosen by the seed]",
 )
 @click.option(
     "--services",
     type=click.IntRange(1, 50),
-    default=_DEFAULTS.services,
-    show_default=True,
-    help="Maximum number of services.",
+    help="Maximum number of services.  [default: chosen by the seed]",
 )
 @click.option(
     "--faults",
@@ -107,8 +103,8 @@ def main(
     real: float | None,
     jobs: int | None,
     duration: float,
-    nodes: int,
-    services: int,
+    nodes: int | None,
+    services: int | None,
     faults: tuple[str, ...],
     trace: bool,
     coverage: bool,

@@ -22,7 +22,7 @@ from workers.simulation import coverage, deployment_checks, invariants, maintena
 from workers.simulation.disk import Disk
 from workers.simulation.engine import GRACE_SECONDS, Process
 from workers.simulation.invariants import Violations, describe_task
-from workers.simulation.model import READY, ClusterModel, addresses
+from workers.simulation.model import READY, ClusterModel, addresses, release_of
 
 NO_TASK: Final = -1
 _EXIT_STATES: Final = frozenset(
@@ -176,6 +176,7 @@ class Checker:
 
     def _apply_service(self, event: Any, service: api.Service, actor: str) -> None:
         if isinstance(event, Deleted):
+            self.cluster.note_cleared()
             self.cluster.services.pop(service.id, None)
             return
         self.cluster.runs.mark_unstable(self._disk.last_full_at, _WRITE_RETRY_SECONDS)
@@ -246,9 +247,10 @@ class Checker:
         ):
             self._starts[task.id] = None
             if actor != "unknown":
-                self._report_all(invariants.check_dependencies(cluster, task))
+                self._report_all(release_checks.check_dependencies(cluster, task))
                 self._report_all(release_checks.check_start(cluster, task))
-            cluster.allow_release(task)
+            release = release_of(task)
+            cluster.cleared.update((name, release) for name in cluster.needs.get(release, ()))
 
     def _check_move(self, task: api.Task | None, old: api.Task | None, actor: str) -> None:
         if task is not None and actor != "unknown":  # otherwise, several commits may be merged

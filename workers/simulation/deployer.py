@@ -74,7 +74,8 @@ class Deployer:
             await self._user.create_secret(_SECRET)
         else:
             action = rng.choice(_ACTIONS) if members else Deployment.DEPLOY
-            if action == Deployment.ROLLBACK and self._flip(0.4):  # as in `deploy || rollback`
+            if members and not active and self._flip(0.25):  # as in `deploy || rollback`
+                action = Deployment.ROLLBACK
                 await server.RejectDeployment(RejectDeploymentRequest(name=STACK), None)
                 for history in store.view().stack_histories.find():
                     checker = self._manager.deployment_checker.outcomes

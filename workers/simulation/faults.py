@@ -12,8 +12,10 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks
+from swarmd.api.releases import canaries
 from swarmd.api.settings import options
 from workers.common.program import SHARED_THREADS
+from workers.simulation import migrator
 from workers.simulation.data_operator import DataOperator
 from workers.simulation.deployer import Deployer
 from workers.simulation.disk import Disk
@@ -365,8 +367,15 @@ async def releases(faults: Faults) -> None:
     manager, rng = faults.manager, faults.rng
     for _ in range(rng.randint(1, 6)):
         if manager.store is not None:
+            tx = manager.store.view()
             await Releaser(manager.store, manager.clock, rng, faults.trace).act()
+            for service in filter(canaries.is_active, tx.services.find()):
+                await faults.user.edit(service.id, migrator.add_replica)
         await asyncio.sleep(rng.uniform(*_SHORT))
+
+
+async def migration(faults: Faults) -> None:
+    await migrator.release_twice(faults.user, faults.rng)
 
 
 async def deployments(faults: Faults) -> None:
@@ -436,4 +445,5 @@ KINDS: Final[Mapping[str, Fault]] = {
     "slow-disk": slow_disk,
     "deployments": deployments,
     "data": data,
+    "migration": migration,
 }

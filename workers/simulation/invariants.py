@@ -11,7 +11,6 @@ from swarmd import api
 from swarmd.api import defaults, nodes, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import dependencies
 from swarmd.api.networking import network_addresses
 from swarmd.api.releases import canaries
 from swarmd.api.task_labels import TaskLabel
@@ -60,6 +59,10 @@ DESCRIPTIONS: Final[Mapping[str, str]] = {
     "stays-paused": "a paused update replaces no further task and keeps its rollback target, until"
     " a change that replaces tasks",
     "new-release": "no task of a new release starts before its dependencies are met",
+    "old-release": "no task gets a release older than the last one that worked,"
+    " except in a rollback",
+    "state": "a replica's state matches its process",
+    "alerts": "a service that stays down has an alert, and one that keeps running has none",
     "run-spec": "a scheduled run that had to wait starts with the job's current spec",
     "moves": "a drain, rebalance or restart keeps a slot's version and follows the update order"
     " and parallelism",
@@ -185,29 +188,6 @@ def check_breaker(cluster: ClusterModel, task: api.Task) -> Violations:
     }
     if coverage.applies("held", exemptions) and breaker.state and task.id != breaker.probe_task_id:
         yield "held", f"{describe_task(task)} starts despite an open breaker: {breaker.reason}"
-
-
-def check_dependencies(cluster: ClusterModel, task: api.Task) -> Violations:
-    """Check that a starting task's dependencies are met."""
-    service = cluster.services.get(task.service_id)
-    if service is None or not dependencies.read(service.spec):
-        return
-    # The first invariant trusts the manager's label, and the second one checks that label.
-    is_restart = TaskLabel.START_REASON.is_set(task)
-    has_run = model.release_of(task) in cluster.allowed_releases
-    checks = {"waits": {"restart or rollback": is_restart}, "new-release": {"has run": has_run}}
-    for name, condition in dependencies.read(service.spec).items():
-        other, other_tasks = cluster.find_service(name)
-        is_migrated = condition is dependencies.Condition.COMPLETED and (
-            has_run
-            or (other is not None and dependencies.is_restored(other))
-            or cluster.was_migrated(task, name)
-        )
-        common = {"migrated": is_migrated, "older release": cluster.predates_dependency(task, name)}
-        for invariant, exemptions in checks.items():
-            applies = coverage.applies(invariant, exemptions | common)
-            if applies and not dependencies.is_met(condition, other, other_tasks):
-                yield invariant, f"{describe_task(task)} starts before {name} is {condition}"
 
 
 def check_network(cluster: ClusterModel, network: api.Network) -> Violations:

@@ -12,6 +12,7 @@ from swarmd.concurrency import OwnedTasks
 from swarmd.errors import SwarmError
 from swarmd.store import Store, WriteTx
 from swarmd.store.faults import Faults
+from workers.manager.alerts.monitor import AlertMonitor
 from workers.manager.components import leader_components
 from workers.manager.control.server import ControlServicer
 from workers.manager.data.node_client import NodeClient
@@ -207,4 +208,5 @@ class SimulatedManager:
     ) -> Sequence[Component]:
         parts = self.components(store, self.clock, self._rng, dispatcher)
         runner = DeploymentRunner(store, self.clock, self._rng)
-        return [NamedComponent(part) for part in (*parts, runner, data.mover)]
+        alerts = AlertMonitor(store, self.clock, self._rng)
+        return [NamedComponent(part) for part in (*parts, runner, data.mover, alerts)]

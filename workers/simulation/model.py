@@ -25,7 +25,7 @@ from swarmd.api.task_labels import TaskLabel
 from workers.simulation.run_tracker import RunTracker
 
 SlotKey = tuple[str, int, str]  # service ID, slot number, and node ID for a global service
-Release = tuple[str, int, bytes, str]  # service ID, job iteration, task spec and options
+Release = tuple[str, bytes, str]  # service ID, task spec and options
 ASSIGNED: Final = api.TaskState.ASSIGNED
 RUNNING: Final = api.TaskState.RUNNING
 COMPLETE: Final = api.TaskState.COMPLETE
@@ -67,11 +67,14 @@ class ClusterModel:
     """The tasks that were deleted from each slot since it last got a new one."""
     resized_runs: set[tuple[str, int]] = field(default_factory=set)
     """The job runs during which the number of completions or the concurrency changed."""
-    _migrated: set[tuple[str, str, object]] = field(default_factory=set)
-    _dependencies: dict[tuple[str, object], set[str]] = field(default_factory=dict)
-    """The dependencies that each release of a service had when it was last current."""
-    allowed_releases: set[Release] = field(default_factory=set)
-    """The releases of which a task was allowed to start, or was created by a rollback."""
+    cleared: set[tuple[str, Release]] = field(default_factory=set)
+    """Each dependency with the releases that it has let start, or that a rollback has restored."""
+    releases: dict[str, list[Release]] = field(default_factory=lambda: defaultdict(list))
+    """The releases of each service in order. A rollback adds an earlier one again."""
+    worked: dict[str, int] = field(default_factory=dict)
+    """The position in `releases` of the last one whose processes have worked."""
+    needs: dict[Release, dict[str, dependencies.Condition]] = field(default_factory=dict)
+    """The dependencies that each release has had for as long as it was current."""
     max_parallelism: dict[str, float] = field(default_factory=lambda: defaultdict(float))
     """The highest update or rollback parallelism that each service has had."""
     created_at: dict[str, float] = field(default_factory=dict)
@@ -106,28 +109,33 @@ class ClusterModel:
         ]
         return next(iter(matches), None), service_tasks
 
-    def was_migrated(self, task: api.Task, job_name: str) -> bool:
-        """Return whether the task's release has been current while the job was complete."""
-        return (job_name, task.service_id, release_of(task)[2:]) in self._migrated
+    def is_met(self, name: str, condition: dependencies.Condition) -> bool:
+        other, other_tasks = self.find_service(name)
+        is_restored = other is not None and dependencies.is_restored(other)
+        return is_restored or dependencies.is_met(condition, other, other_tasks)
 
-    def predates_dependency(self, task: api.Task, name: str) -> bool:
-        """Return whether only a later release than the task's has this dependency."""
-        own = self._dependencies.get((task.service_id, release_of(task)[2:]))
-        return own is not None and name not in own
-
-    def _note_migrated(self) -> None:
+    def note_cleared(self) -> None:
+        """Record the dependencies that are met now. Call this before a change can undo that."""
         for service in self.services.values():
-            for name in dependencies.awaited([service]):
-                job, job_tasks = self.find_service(name)
-                is_complete = dependencies.is_met(dependencies.Condition.COMPLETED, job, job_tasks)
-                if is_complete or (job is not None and dependencies.is_restored(job)):
-                    self._migrated.add((name, service.id, _current_release(service)))
+            for name, condition in dependencies.read(service.spec).items():
+                if self.is_met(name, condition):
+                    self.cleared.add((name, self.releases[service.id][-1]))
 
     def put_service(self, service: api.Service) -> None:
-        self._note_migrated()
+        self.note_cleared()
         old, spec = self.services.get(service.id, service), service.spec
         self.services[service.id] = service
-        self._dependencies[service.id, _current_release(service)] = set(dependencies.read(spec))
+        release = release_of(
+            api.Task(service_id=service.id, spec=spec.task, service_annotations=spec.annotations)
+        )
+        if self.releases[service.id][-1:] != [release]:
+            self.releases[service.id].append(release)
+        needs = dependencies.read(spec)
+        self.needs[release] = {
+            name: needs[name] for name in self.needs.get(release, needs) if name in needs
+        }
+        if service.update_status.state == api.UpdateStatus.ROLLBACK_STARTED:
+            self.cleared.update((name, release) for name in needs)
         if old.spec.replicated_job != spec.replicated_job:
             self.resized_runs.add((service.id, service.job_status.job_iteration.index))
         if spec.WhichOneof("mode") in ("global", "global_job"):
@@ -152,9 +160,6 @@ class ClusterModel:
     def _record_creation(self, task: api.Task) -> None:
         self.reaped.pop(self.slot_key(task), None)
         service = self.services.get(task.service_id, api.Service())
-        is_rollback = service.update_status.state == api.UpdateStatus.UpdateState.ROLLBACK_STARTED
-        if is_rollback:
-            self.allow_release(task)
         starts_first = _START_FIRST in (service.spec.update.order, service.spec.rollback.order)
         if starts_first or self.may_overlap(filter(is_desired, self.slot_peers(task))):
             self.overlapping.add(task.id)
@@ -162,9 +167,6 @@ class ClusterModel:
     def may_overlap(self, slot: Iterable[api.Task]) -> bool:
         """Return whether start-first order allows two of a slot's tasks to run."""
         return any(task.id in self.overlapping for task in slot)
-
-    def allow_release(self, task: api.Task) -> None:
-        self.allowed_releases.add(release_of(task))
 
     def drop_task(self, task: api.Task) -> None:
         self.reaped[self.slot_key(task)].append(task)
@@ -238,12 +240,7 @@ def release_of(task: api.Task) -> Release:
     spec.ClearField("placement")
     settings = fixed_options(task.service_annotations, Scope.PROCESS)
     data = spec.SerializeToString(deterministic=True)
-    return task.service_id, task.job_iteration.index, data, settings
-
-
-def _current_release(service: api.Service) -> tuple[bytes, str]:
-    task = api.Task(spec=service.spec.task, service_annotations=service.spec.annotations)
-    return release_of(task)[2:]
+    return task.service_id, data, settings
 
 
 def fixed_options(annotations: api.Annotations, *scopes: Scope) -> str:

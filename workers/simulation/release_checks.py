@@ -1,9 +1,10 @@
-"""The invariants of canary updates, paused updates and waiting runs."""
+"""The invariants of the release that a task gets, and of when it starts."""
 
 from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies, stopping
+from swarmd.api.lifecycle.dependencies import Condition
 from swarmd.api.releases import canaries
 from swarmd.api.settings.options import Scope
 from swarmd.api.task_labels import TaskLabel
@@ -14,10 +15,14 @@ from workers.simulation.model import ClusterModel
 
 
 def check_new_task(cluster: ClusterModel, task: api.Task) -> Violations:
-    """Check that a canary or a paused update gives its spec to no further replica."""
+    """Check that the release is not too old, nor that of a canary or a paused update."""
     service = cluster.services.get(task.service_id)
     if service is None:
         return
+    if (worked := cluster.worked.get(service.id)) is not None and not runs.is_failure_hook(task):
+        coverage.evaluate("old-release")
+        if model.release_of(task) not in cluster.releases[service.id][worked:]:
+            yield "old-release", f"{describe_task(task)} gets a release that was replaced"
     if canaries.excludes(service, task):
         coverage.evaluate("canary")
         if task.spec == service.spec.task:
@@ -73,6 +78,23 @@ def check_user_change(cluster: ClusterModel, new: api.Service, old: api.Service)
         yield "stays-paused", f"{name} has another rollback target"
 
 
+def check_dependencies(cluster: ClusterModel, task: api.Task) -> Violations:
+    """Check that a starting task's release has had its dependencies, and a new replica has them."""
+    release, service = model.release_of(task), cluster.services.get(task.service_id, api.Service())
+    current = dependencies.read(service.spec)
+    for name in filter(current.__contains__, cluster.needs.get(release, ())):
+        is_met = cluster.is_met(name, current[name])
+        message = f"{describe_task(task)} starts before {name} is {current[name]}"
+        is_new_replica = not TaskLabel.START_REASON.is_set(task)
+        if is_new_replica and current[name] is not Condition.COMPLETED:
+            coverage.evaluate("waits")
+            if not is_met:
+                yield "waits", message
+        coverage.evaluate("new-release")
+        if not (is_met or (name, release) in cluster.cleared):
+            yield "new-release", message
+
+
 def check_start(cluster: ClusterModel, task: api.Task) -> Violations:
     """Check that the first task in a slot of a scheduled run starts with the job's spec."""
     service = cluster.services.get(task.service_id)
@@ -83,15 +105,12 @@ def check_start(cluster: ClusterModel, task: api.Task) -> Violations:
     started = api.ServiceSpec(annotations=task.service_annotations, task=task.spec)
     current = api.ServiceSpec(annotations=service.spec.annotations, task=service.spec.task)
     is_stale = _definition(started, Scope.PROCESS) != _definition(current, Scope.PROCESS)
-    newest = api.Task(
-        service_id=service.id, spec=current.task, service_annotations=current.annotations
-    )
-    is_fallback = any(
-        cluster.was_migrated(task, name) and not cluster.was_migrated(newest, name)
-        for name in dependencies.awaited([service])
+    # `old-release` and `new-release` check the spec that it gets meanwhile.
+    is_migrating = not all(
+        cluster.is_met(name, Condition.COMPLETED) for name in dependencies.awaited([service])
     )
     if (
-        coverage.applies("run-spec", {"retry": is_retry, "spec is not migrated": is_fallback})
+        coverage.applies("run-spec", {"retry": is_retry, "during a migration": is_migrating})
         and is_stale
     ):
         yield "run-spec", f"{describe_task(task)} starts with an earlier spec"

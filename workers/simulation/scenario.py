@@ -13,6 +13,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.concurrency import background, first_of
 from swarmd.store import Row
 from workers.simulation import (
@@ -36,10 +37,14 @@ from workers.simulation.loop import StuckError, VirtualLoop
 from workers.simulation.monitor import Monitor
 from workers.simulation.network import Network, NetworkConditions
 from workers.simulation.process_checks import ProcessChecks
+from workers.simulation.state_checks import StateChecks
 from workers.simulation.traffic_checks import TrafficChecks
 from workers.simulation.user import User
 
 CONVERGENCE_TIMEOUT: Final = 1500.0  # a deployment and its rollback can each be blocked for 600 s
+_NODE_COUNTS: Final = (1, 2, 2, 3, 3, 4)
+_SERVICE_COUNTS: Final = (1, 2, 3, 3, 6)
+_ALERT_SEEDS: Final = 4  # one in this many, because each has to outlast the delay of an alert
 _POLL_SECONDS: Final = 1.0
 _MEAN_ACTION_INTERVAL: Final = 8.0
 _MEAN_FAULT_INTERVAL: Final = 8.0
@@ -47,11 +52,11 @@ _MEAN_FAULT_INTERVAL: Final = 8.0
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The size and duration of a scenario, and the faults to inject."""
+    """The size and duration of a scenario, and its faults. The seed chooses a size of None."""
 
     seconds: float = 60.0
-    nodes: int = 3
-    services: int = 3
+    nodes: int | None = None
+    services: int | None = None
     faults: Sequence[str] = tuple(KINDS)
 
 
@@ -92,6 +97,9 @@ class Scenario:
     ) -> None:
         self.seed = seed
         self.plan = plan
+        rng = self._make_rng("size")
+        nodes, services = rng.choice(_NODE_COUNTS), rng.choice(_SERVICE_COUNTS)
+        self._nodes, self._services = plan.nodes or nodes, plan.services or services
         self._write_trace = trace
         self._components = components
         self._log = _ExceptionLog()
@@ -188,7 +196,11 @@ class Scenario:
         self._monitor = monitor = Monitor(faults)
         checks = TrafficChecks(monitor, checker.cluster).poll, ProcessChecks(monitor, checker).poll
         async with background(
-            monitor.run(*checks, partial(migration_checks.find_blocked, monitor))
+            monitor.run(
+                *checks,
+                partial(migration_checks.find_blocked, monitor),
+                StateChecks(monitor, checker.cluster).poll,
+            )
         ):
             violation = await first_of(checker.violated, self._run_script(faults, checker))
         outcome.commits, outcome.manager_starts = checker.commits, manager.starts
@@ -202,11 +214,13 @@ class Scenario:
     def _bootstrap(self, disk: Disk) -> list[api.Node]:
         """Write the initial cluster, network and nodes to the disk, and return the nodes."""
         rng = self._make_rng("specs")
-        nodes = [specs.node(rng, number) for number in range(1, self.plan.nodes + 1)]
+        nodes = [specs.node(rng, number) for number in range(1, self._nodes + 1)]
         initial: list[tuple[str, Any]] = [
             ("cluster", specs.cluster(rng)),
             *(("network", network) for network in specs.networks()),
         ]
+        if self.seed % _ALERT_SEEDS == 0:  # alerts are queued, but never sent
+            initial.append(("setting", Setting(id="alert_command", value="/bin/true")))
         for kind, obj in [*initial, *(("node", node) for node in nodes)]:
             obj.meta.version.index = 1
             disk.rows[kind, obj.id] = Row(kind, obj.id, 1, obj.SerializeToString())
@@ -229,7 +243,7 @@ class Scenario:
         rng, loop = self._make_rng("pace"), self._loop
         await asyncio.sleep(0.5)
         while loop.time() < self.plan.seconds:
-            await user.act(self.plan.services)
+            await user.act(self._services)
             await asyncio.sleep(rng.expovariate(1 / _MEAN_ACTION_INTERVAL))
 
     async def _inject_faults(self, faults: Faults) -> None:

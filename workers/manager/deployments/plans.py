@@ -230,7 +230,9 @@ class Plan:
             return None
         last = earlier[-1]
         is_current = last.revision == history.revisions[-1].number
-        return last if last.checkpoint.revision and is_current else None
+        # The checkpoint may have turned out to be a failure since the deployment began.
+        usable = (item.number for item in history.revisions if not stack_history.has_failed(item))
+        return last if is_current and last.checkpoint.revision in usable else None
 
     def _before_rotations(self, history: StackHistory) -> int:
         """Return the default target of a rollback, which does not undo a successful rotation."""

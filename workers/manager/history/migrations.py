@@ -138,9 +138,15 @@ def _working_number(tx: ReadTx, service: api.Service, job: api.Service, note: Re
         last.note.origin == note.origin
         and now - times.seconds(last.note.time) <= stack_history.MAX_GAP_SECONDS
     )
-    is_untried = is_same_deployment and not any(
-        tasks.has_started(task) and has_release(task, service.spec)
-        for task in tx.tasks.find(by.service(service.id))
+    completions = filter(tasks.has_completed, tx.tasks.find(by.service(job.id)))
+    has_waited = any(tasks.since(task) > times.seconds(last.note.time) for task in completions)
+    is_untried = (
+        is_same_deployment
+        and not has_waited
+        and not any(
+            tasks.has_started(task) and has_release(task, service.spec)
+            for task in tx.tasks.find(by.service(service.id))
+        )
     )
     return last.number - is_untried
 

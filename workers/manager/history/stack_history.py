@@ -163,7 +163,8 @@ def _continues(last: StackRevision, service_name: str, note: RevisionNote) -> bo
     if note.origin.deploys_stack or note.cause == RevisionNote.UNKNOWN:
         return True
     gap = times.seconds(note.time) - times.seconds(last.note.time)
-    return service_name not in last.changes and gap <= MAX_GAP_SECONDS
+    is_open = last.outcome != StackRevision.SUCCEEDED and service_name not in last.changes
+    return is_open and gap <= MAX_GAP_SECONDS
 
 
 def before_last_deployment(history: Sequence[StackRevision]) -> StackRevision | None:
