@@ -14,6 +14,7 @@ from prometheus_client.core import Metric
 
 from docs import stack_schema
 from swarmd.api import labels
+from swarmd.api.replicas import overlap, state, summary
 from swarmd.api.settings import kinds
 from swarmd.api.settings.options import OPTIONS, Option, Scope
 from swarmd.cli.chaos import chaos
@@ -26,6 +27,7 @@ from swarmd.store.memory import MemoryBackend
 from swarmd.store.quota import QuotaUsage
 from workers.common.metrics import task_metrics
 from workers.manager.monitoring.metrics import ServiceCounters, StoreCollector
+from workers.manager.orchestrators import versions
 from workers.simulation.__main__ import main as simulation
 
 REFERENCE_DIR: Final = Path(__file__).parent / "reference"
@@ -144,9 +146,44 @@ def _metrics() -> Iterator[str]:
     yield _table(["Metric", "Type", "Labels", "Description"], sorted(rows))
 
 
+def _replicas() -> Iterator[str]:
+    yield "## States"
+    tables = state.RULES, summary.RULES
+    rows = (
+        [
+            f"`{name}`",
+            *(
+                ". ".join(rule.description for rule in rules if rule.state is name)
+                for rules in tables
+            ),
+        ]
+        for name in state.State
+    )
+    yield _table(["State", "A replica", "Also a service"], rows)
+    yield "## Releases"
+    yield _table(
+        ["Case", "Release of a new task"],
+        ([rule.description, rule.source.description] for rule in versions.RULES),
+    )
+    yield "## Overlap"
+    titles = {
+        overlap.Occasion.PREPARE: "The new task is prepared",
+        overlap.Occasion.START_FIRST: "`start-first`",
+        overlap.Occasion.BY_DEFAULT: "[`start-first` by default](https.md#update-order)",
+        overlap.Occasion.HUNG: "[A hung task](health-checks.md#hung-tasks)",
+        overlap.Occasion.CHILDREN: "[Children](host-processes.md#if-the-main-process-exits)",
+    }
+    rows = (
+        [title, ". ".join(rule.description for rule in overlap.RULES if occasion in rule.forbids)]
+        for occasion, title in titles.items()
+    )
+    yield _table(["Overlap", "Not allowed for a task if"], rows)
+
+
 GENERATORS: Final[dict[str, Callable[[], Iterator[str]]]] = {
     "configuration.md": _configuration,
     "metrics.md": _metrics,
+    "replicas.md": _replicas,
     "service-options.md": _service_options,
     "swarmctl.md": lambda: _commands(swarmctl, "swarmctl"),
     "swarmd.md": lambda: _commands(swarmd, "swarmd"),

@@ -102,6 +102,25 @@ def test_running_deployment_shows_progress_and_then_joins_the_history(node, page
     wait_text(page, row("shop_migrate"), ".state", "^failed$")
 
 
+def test_rollback_buttons_name_their_target_and_skip_a_failed_release(node, page, tmp_path):
+    for version in (1, 2):
+        ctl(node, f"{write_release(tmp_path, version)} shop")
+    ctl(node, f"{write_release(tmp_path, 3, 'exit 3')} --rollback-on-failure shop", 1)
+    wait_text(page, card("shop"), ".latest", "rolled back$")
+    page.run(f"{row('shop_web')}.querySelector('button').click()")
+    wait_text(page, "document", "#actions", "Roll back")
+    page.run("[...document.querySelectorAll('#actions button')].at(-2).click()")
+    wait_text(page, "document", "#action-error", "already been rolled back")
+    assert page.run("document.querySelector('#confirm').disabled")
+    page.run("document.querySelector('#action-dialog').close()")
+
+    page.run("[...document.querySelectorAll('.history button')].at(-1).click()")
+    wait_text(page, "document", "#action-form", r"^Roll back shop to revision 1\? .*undo shop_web")
+    page.run("document.querySelector('#confirm').click()")
+    wait_text(page, card("shop"), ".latest", r"\(?dashboard.* succeeded$")
+    assert "rollback to 1" in ctl(node, "stack history shop").stdout
+
+
 def test_scheduled_job_shows_its_last_and_next_run(node, page, tmp_path):
     flags = ("--mode=replicated-job", "--restart-condition=none", "--schedule=0 0 29 2 *")
     create(
@@ -118,7 +137,12 @@ def test_scheduled_job_shows_its_last_and_next_run(node, page, tmp_path):
     ctl(node, "service run report", 1)
     wait_text(page, row("report"), ".note", r"^Last run: [\d:]+ \(run \d failed after .*Next run")
     wait_text(page, row("report"), ".state", "^failed$")
-    wait_text(page, "document", "#problems", r"^report: run \d failed .* swarmctl explain report")
+    wait_text(
+        page,
+        "document",
+        "#problems",
+        r"^report is failed: run \d failed .* swarmctl explain report",
+    )
 
     (tmp_path / "ok").touch()
     ctl(node, "service run --detach report")

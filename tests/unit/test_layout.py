@@ -6,6 +6,7 @@ import gc
 import re
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -143,3 +144,16 @@ def test_parent_imports_no_heavy_dependencies():
         [sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True
     )
     assert "[]" == result.stdout.splitlines()[-1]
+
+
+def test_every_api_module_has_a_layer():
+    contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"][
+        "contracts"
+    ]
+    (layers,) = (item["layers"] for item in contracts if item.get("containers") == ["swarmd.api"])
+    listed = {name for layer in layers for name in layer.split(" : ")} | {"protos", "generate"}
+    package = ROOT / "swarmd/api"
+    modules = [
+        path.relative_to(package).with_suffix("").parts for path in package.rglob("[!_]*.py")
+    ]
+    assert [] == [parts for parts in modules if listed.isdisjoint((parts[0], ".".join(parts)))]

@@ -43,11 +43,11 @@ def _rows(service: ServiceState) -> Iterator[tuple[Absence, bool]]:
     if state is State.STOPPED:
         if service.reason:
             yield Absence(name, 0, state, service.reason), False
-    elif state is State.OVERDUE or (
-        service.has_problem and not (service.desired or service.replicas)
-    ):
-        yield Absence(name, 0, state, clean(service.reason)), False
-    else:
+        return
+    is_about_service = service.has_problem and not (service.desired or service.replicas)
+    if is_about_service or state in (State.OVERDUE, State.PAUSED):
+        yield Absence(name, 0, state, clean(service.reason)), state is State.PAUSED
+    if state is not State.OVERDUE:
         for item in service.replicas:
             if item.state != State.RUNNING:
                 yield (

@@ -9,7 +9,7 @@ from swarmd.api import conditions, defaults, services, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import moves, restarts
 from swarmd.api.replicas import failures, loops
-from swarmd.api.replicas.slots import Slot
+from swarmd.api.replicas.slots import Slot, may_restart
 from swarmd.api.task_labels import StartReason, TaskLabel
 from swarmd.api.tasks import Impairment
 
@@ -170,7 +170,7 @@ RULES: Final[tuple[Rule, ...]] = (
     ),
     Rule(
         "It has failed, and is not restarted",
-        lambda r: not r.slot.active and failures.has_failed(r.task),
+        lambda r: not r.slot.active and failures.has_failed(r.task) and not may_restart(r.task),
         State.FAILED,
         lambda r: f"{_exit(r)}; not restarted",
         Cause.NOT_RESTARTED,

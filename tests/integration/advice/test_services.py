@@ -107,7 +107,7 @@ def test_suspended_restarts(node, tmp_path):
     create(
         node, "held", "--detach --replicas=3 --restart-delay=10ms --restart-max-delay=1h", script
     )
-    listing = wait_output(node, "service ps held", "held is held")
+    listing = wait_output(node, "service ps held", "service resume held")
     (tmp_path / "fixed").touch()
     follow(node, listing, "swarmctl service resume")
     wait_replicas(node, "held", "3/3")

@@ -104,14 +104,14 @@ def test_crash_loop_is_reported_across_a_manager_crash(manager, receiver, tmp_pa
     os.kill(pid, signal.SIGKILL)
     manager.wait_ready(without=pid)
     receiver.status = 200
-    wait(lambda: receiver.events("flaky"), "the alert", 60)
+    wait(lambda: "service.crash-loop" in receiver.events("flaky"), "the alert", 60)
     (tmp_path / "fixed").touch()
     wait(lambda: "service.recovered" in receiver.events("flaky"), "the recovery", 120)
 
     first = next(alert for alert in receiver.accepted if alert["service"] == "flaky")
     assert first in receiver.rejected
-    assert first["event"] == "service.crash-loop"
-    assert "service flaky is crash-looping: " in first["text"]
+    assert first["event"] == "service.exited"
+    assert "exited with 3; see `swarmctl logs flaky`" in first["text"]
     ctl(manager, "service", "rm", "flaky")
 
 

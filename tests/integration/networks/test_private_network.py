@@ -1,7 +1,9 @@
 """Host processes with a private network, on two real nodes without Docker Engine."""
 
 import contextlib
+import json
 import os
+import re
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -337,3 +339,29 @@ def test_tasks_return_after_a_reboot_without_a_manager(cluster):
         sh(worker.host, f"nft flush ruleset; for name in {bridges}; do ip link del $name; done")
         worker.spawn()
         wait(lambda: ask(worker.host, address, 80)[:1] == [task.id], "the restart")
+
+
+def test_deployment_fails_if_another_program_has_its_port(cluster, tmp_path):
+    node, file = cluster.nodes[0], tmp_path / "compose.json"
+
+    def deploy(name, port, **fields):
+        command = [PYTHON, "-Sc", f"import time; time.sleep(1){SERVER}", port]
+        placement = {"placement": {"constraints": [f"node.id=={node.id}"]}}
+        service = {"image": "host", "command": command, "deploy": placement, **fields}
+        file.write_text(json.dumps({"services": {"web": service}}))
+        return node.ctl("stack", "deploy", "-c", str(file), name)
+
+    with serving(node.host, "8100"):
+        result = deploy("first", "8101", ports=["8100:8101"])
+        assert result.returncode == 1
+        assert re.search(
+            r"python3 \(process \d+\) listens on published port 8100/tcp", result.stderr
+        )
+        assert "first_web is unreachable: port conflict" in node.ctl("service", "ls").stderr
+    wait(lambda: "first_web" not in node.ctl("service", "ls").stderr, "the end of the conflict")
+    assert ask(cluster.outsider, node.host.address, 8100)[0] == cluster.task("first_web").id
+
+    result = deploy("second", "8100")
+    assert result.returncode == 1
+    assert "service first_web publishes port 8100/tcp" in result.stderr
+    cluster.ctl("stack", "rm", "first", "second")

@@ -3,6 +3,7 @@
 import itertools
 import json
 import os
+import re
 import signal
 
 import pytest
@@ -12,7 +13,7 @@ from tests.support import builders
 from tests.support.cluster import RealNode, wait
 
 NUMBERS = itertools.count(1)  # for unique service names
-HELD = "tasks in 3 slots on 1 node failed in the same way (exit code 3)"
+FAILING = r"failing: failed \d+ times: task: non-zero exit \(3\)"
 
 
 @pytest.fixture(scope="module")
@@ -43,15 +44,20 @@ def ctl_output(node: RealNode, *args: str) -> str:
 
 
 def is_held(node: RealNode, name: str) -> bool:
-    return f"{name} is held" in ctl_output(node, "service", "ls")
+    return bool(explain(node, name)["held"])
 
 
 def test_tripped_breaker_is_reported_survives_restart_and_resets_on_update(node: RealNode):
     bad = f"bad{next(NUMBERS)}"
     service_id = create(node, bad, "sh", "-c", "exit 3")
     wait(lambda: is_held(node, bad), "held")
-    for args in (("service", "ps", bad), ("service", "inspect", bad), ("explain", bad)):
-        assert HELD in ctl_output(node, *args), args
+    for args in (
+        ("service", "ls"),
+        ("service", "ps", bad),
+        ("service", "inspect", bad),
+        ("explain", bad),
+    ):
+        assert re.search(FAILING, ctl_output(node, *args)), args
     status = json.loads(node.swarmd("status", "--json").stdout)
     assert any(line.startswith(f"{bad} is held") for line in status["node"]["held"])
 

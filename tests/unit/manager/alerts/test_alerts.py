@@ -1,6 +1,5 @@
 """Tests for the detection, grouping and queueing of alerts, with a fake clock."""
 
-import asyncio
 import itertools
 import json
 from collections.abc import AsyncIterator
@@ -18,90 +17,15 @@ from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.api.releases import canaries
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.store import MemoryBackend, Store, WriteTx
+from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders
 from tests.support.store_helpers import add, edit
-from workers.manager import cluster_settings
+from tests.unit.manager.alerts.cluster import Cluster
 from workers.manager.alerts import delivery, grouping, targets
 from workers.manager.alerts.detection import Observation
-from workers.manager.alerts.server import AlertsApi
 
 State, NodeState, Update = api.TaskState, api.NodeStatus.State, api.UpdateStatus.UpdateState
-
-
-def replace(task_id: str, successor: api.Task, tx: WriteTx) -> api.Task:
-    """Restart a task in one transaction, as the orchestrator does."""
-    task = tx.tasks.copy(task_id)
-    task.desired_state = State.SHUTDOWN
-    tx.tasks.update(task)
-    return tx.tasks.create(successor)
-
-
-class Cluster:
-    """A store with a leader whose webhook is replaced by a list."""
-
-    def __init__(self, store: Store, clock: FakeClock) -> None:
-        self.store, self.clock = store, clock
-        self.sent: list[dict] = []
-        self.error: targets.DeliveryError | None = None
-        self.attempts = 0
-        self._rng = Random(1)
-        self._leader: asyncio.Task[None] | None = None
-
-    async def post(self, _: str, message: targets.Message) -> None:
-        self.attempts += 1
-        if self.error:
-            raise self.error
-        self.sent.append(json.loads(message.body))
-
-    @property
-    def events(self) -> list[str]:
-        return [alert["event"] for alert in self.sent]
-
-    async def configure(self, **values: str) -> None:
-        await self.store.update(partial(cluster_settings.write, values=values))
-
-    async def elect(self) -> None:
-        await self.depose()
-        self._leader = asyncio.create_task(AlertsApi(self.store, self.clock, self._rng).run())
-        await self.run_for(1)
-
-    async def depose(self) -> None:
-        if self._leader:
-            assert not self._leader.done(), self._leader.exception()
-            self._leader.cancel()
-            await asyncio.wait([self._leader])
-            self._leader = None
-
-    async def run_for(self, seconds: float, steps: int = 5) -> None:
-        for _ in range(steps):
-            self.clock.advance(seconds=seconds / steps)
-            for _ in range(100):
-                await asyncio.sleep(0)
-
-    async def set_state(self, node: api.Node, state: api.NodeStatus.State.ValueType) -> None:
-        await edit(self.store, node, lambda node: setattr(node.status, "state", state))
-        await self.run_for(1)
-
-    async def report(self, task: api.Task, state: api.TaskState.ValueType) -> None:
-        def change(task: api.Task) -> None:
-            task.status.CopyFrom(api.TaskStatus(state=state, err="exit status 3\0"))
-            task.status.timestamp.CopyFrom(times.timestamp(self.clock.now()))
-
-        await edit(self.store, task, change)
-
-    async def crash(self, service: api.Service, count: int, uptime: float) -> None:
-        """Let a replica fail `count` times, and leave its last task running."""
-        task = builders.task(service)
-        await add(self.store, task)
-        for _ in range(count):
-            await self.report(task, State.RUNNING)
-            await self.run_for(uptime)
-            await self.report(task, State.FAILED)
-            task = await self.store.update(partial(replace, task.id, builders.task(service)))
-        await self.report(task, State.RUNNING)
-        await self.run_for(uptime)
 
 
 @pytest.fixture
@@ -435,3 +359,73 @@ async def test_withdrawn_task_is_reported_until_it_recovers(cluster):
     await cluster.report(task, State.RUNNING)
     await cluster.run_for(600)
     assert ["service.unhealthy", "service.recovered"] == cluster.events
+
+
+async def test_hourly_crashes_are_warnings_without_output(cluster):
+    service = await new_service(cluster)
+    await cluster.crash(service, 3, uptime=3600)
+    assert cluster.events == ["service.exited"] * 3
+    assert cluster.sent[0]["text"].endswith("exit status 3 ; see `swarmctl logs web`")
+
+
+@pytest.mark.parametrize(
+    ("status", "desired", "expected"),
+    [
+        (
+            {"state": State.FAILED, "err": "task: non-zero exit (3); output: s3cret"},
+            State.RUNNING,
+            1,
+        ),
+        ({"state": State.FAILED, "err": "task: non-zero exit (143)"}, State.SHUTDOWN, 0),
+        ({"state": State.FAILED, "err": "task: stopped through supervisord"}, State.RUNNING, 0),
+        ({"state": State.FAILED, "err": tasks.engine_lost_message("t")}, State.RUNNING, 0),
+        ({"state": State.COMPLETE}, State.RUNNING, 0),
+    ],
+)
+async def test_only_an_unexpected_exit_is_reported(cluster, status, desired, expected):
+    task = builders.task(await new_service(cluster), state=State.RUNNING, desired_state=desired)
+    await add(cluster.store, task)
+    await edit(cluster.store, task, lambda task: task.status.CopyFrom(api.TaskStatus(**status)))
+    await cluster.run_for(10)
+    text = f"task {tasks.name(task)} exited with 3; see `swarmctl logs web`"
+    assert [alert["text"] for alert in cluster.sent] == [text] * expected
+
+
+@pytest.mark.parametrize(("availability", "delay"), [("ACTIVE", 60), ("DRAIN", 300)])
+async def test_waiting_replica_is_reported_after_a_delay_and_recovers(cluster, availability, delay):
+    node, task = builders.node(), builders.task(await new_service(cluster), state=State.PENDING)
+    node.spec.availability = api.NodeSpec.Availability.Value(availability)
+    task.status.err = "pinned to db1"
+    await add(cluster.store, node, task)
+    await cluster.run_for(1)
+    await cluster.run_for(delay - 5)
+    assert cluster.events == []
+    await cluster.run_for(10)
+    assert (
+        cluster.sent[0]["text"]
+        == "service web is pending: web.1: pinned to db1; see `swarmctl explain web`"
+    )
+    await cluster.elect()
+    await cluster.report(task, State.RUNNING)
+    await cluster.run_for(50)
+    assert cluster.events == ["service.down"]
+    await cluster.run_for(20)
+    assert cluster.events == ["service.down", "service.recovered"]
+    assert cluster.clock.next_deadline is None, "a healthy cluster needs no timer"
+
+
+async def test_run_that_hangs_is_reported_until_a_run_succeeds(cluster):
+    job = await new_job(cluster)
+    await edit(
+        cluster.store, job, lambda job: runs.begin(job, cluster.clock.now(), runs.BY_SCHEDULE)
+    )
+    task = builders.task(job, state=State.RUNNING, desired_state=State.COMPLETE)
+    task.job_iteration.index = 1
+    await add(cluster.store, task)
+    await cluster.run_for(3600)
+    assert cluster.events == []
+    await cluster.run_for(7200)
+    assert "backup is overdue: " in cluster.sent[0]["text"]
+    await edit(cluster.store, job, lambda job: runs.end(job, cluster.clock.now()))
+    await cluster.run_for(5)
+    assert cluster.events == ["service.down", "service.recovered"]

@@ -1,0 +1,3 @@
+from tests.unit.manager.deployments.conftest import plane
+
+__all__ = ["plane"]
