@@ -153,7 +153,7 @@ def _replicas() -> Iterator[str]:
         [
             f"`{name}`",
             *(
-                ". ".join(rule.description for rule in rules if rule.state is name)
+                "<br>".join(rule.description for rule in rules if rule.state is name)
                 for rules in tables
             ),
         ]
@@ -174,7 +174,7 @@ def _replicas() -> Iterator[str]:
         overlap.Occasion.CHILDREN: "[Children](host-processes.md#if-the-main-process-exits)",
     }
     rows = (
-        [title, ". ".join(rule.description for rule in overlap.RULES if occasion in rule.forbids)]
+        [title, "<br>".join(rule.description for rule in overlap.RULES if occasion in rule.forbids)]
         for occasion, title in titles.items()
     )
     yield _table(["Overlap", "Not allowed for a task if"], rows)

@@ -52,6 +52,7 @@ _SERVED_PROTOS: Final = (
     "exec",
     "explain",
     "governor",
+    "states",
     "health",
     "journal",
     "logbroker",

@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import json
+import math
 import time
 from collections import Counter
 from collections.abc import AsyncIterator
@@ -17,6 +18,7 @@ from swarmd.api.protos.states_pb2 import ListStatesRequest, ListStatesResponse
 from swarmd.api.replicas import messages, sources
 from swarmd.api.replicas.summary import Summary
 from swarmd.clock import Clock
+from swarmd.concurrency import wait_event
 from swarmd.ipc.messages import Status
 from swarmd.ipc.parent_link import ParentLink
 from workers.agent.agent import Agent
@@ -54,7 +56,7 @@ class StatusReporter:
         self._mesh = mesh
         self._problems = problems
         self._reported: dict[str, str] = {}
-        self._depends_on_time = False
+        self._expires_at = math.inf
         self._changed = asyncio.Event()
 
     async def run(self, clock: Clock) -> None:
@@ -71,7 +73,8 @@ class StatusReporter:
                 self.report()
                 await clock.sleep(_INTERVAL_SECONDS)
                 if self._is_settled():
-                    await self._changed.wait()
+                    seconds = max(0.0, self._expires_at - time.time())
+                    await wait_event(self._changed, clock, seconds if seconds < math.inf else None)
 
     def report(self) -> None:
         """Send the status if it has changed."""
@@ -84,7 +87,7 @@ class StatusReporter:
         problems = self._problems.details
         snapshots = self._tasks.restarts.snapshots()
         summaries = list(map(Summary, sources.of_node(snapshots, time.time())))
-        self._depends_on_time = any(summary.depends_on_time for summary in summaries)
+        self._expires_at = min((summary.expires_at for summary in summaries), default=math.inf)
         status = {
             "tasks": str(states.total()),
             "task_states": ", ".join(sorted(by_state)),
@@ -110,15 +113,11 @@ class StatusReporter:
 
     def _is_settled(self) -> bool:
         """Return False during an outage or a pending restart, which change without events."""
-        return (
-            bool(self._reported["manager"])
-            and not self._depends_on_time
-            and not any(
-                manager.should_run
-                and manager.has_exited
-                and not task_helpers.belongs_to_job(manager.task)
-                for manager in self._tasks.managers()
-            )
+        return bool(self._reported["manager"]) and not any(
+            manager.should_run
+            and manager.has_exited
+            and not task_helpers.belongs_to_job(manager.task)
+            for manager in self._tasks.managers()
         )
 
     async def _follow(self, changes: AsyncIterator[None]) -> None:

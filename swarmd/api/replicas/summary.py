@@ -1,5 +1,6 @@
 """The state of a service, from those of its replicas. The manual's table comes from RULES."""
 
+import math
 from collections.abc import Callable
 from functools import cached_property
 from typing import Final, NamedTuple
@@ -12,6 +13,8 @@ from swarmd.api.replicas import failures, releases, slots
 from swarmd.api.replicas.failures import Failure
 from swarmd.api.replicas.slots import Facts
 from swarmd.api.replicas.state import PROBLEMS, SEVERITY, WORKING, Replica, State
+
+_RECOVERY_SECONDS: Final = 1.0  # between the checks of a task that may outlast its crash loop
 
 
 class Summary:
@@ -94,15 +97,13 @@ class Summary:
         return tasks.start_time(_worst(self).task) if self.state is State.FAILING else 0.0
 
     @cached_property
-    def is_recovering(self) -> bool:
-        """Whether a failing replica has a running task, which may outlast its crash loop."""
+    def expires_at(self) -> float:
+        """When the state can change although no object does."""
+        now, due = self.facts.now or 0.0, runs.overdue_at(self.service)
         failing = (item for item in self.not_working if item.state is State.FAILING)
-        return any(tasks.is_running(item.slot.newest) for item in failing)
-
-    @cached_property
-    def depends_on_time(self) -> bool:
-        """Whether the state can change although no object does."""
-        return self.is_recovering or runs.overdue_at(self.service) is not None
+        if any(tasks.is_running(item.slot.newest) for item in failing):
+            return now + _RECOVERY_SECONDS
+        return due if due and due > now and self.desired else math.inf
 
     @property
     def has_schedule(self) -> bool:

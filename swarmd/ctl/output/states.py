@@ -33,7 +33,7 @@ async def get_state(control: Control, service_id: str, max_replicas: int = 0) ->
 def describe(state: ServiceState) -> str:
     """Return text such as "failing: failed 3 times: ...; next start in 8 s"."""
     text = ": ".join(filter(None, (state.state, state.reason)))
-    if (seconds := state.next_start_at - time.time()) > 0:
+    if (seconds := state.next_start_at - time.time()) > 1:
         text += f"; next start in {seconds:.0f} s, or run `swarmctl service resume {state.name}`"
     return text
 

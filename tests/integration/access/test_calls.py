@@ -69,7 +69,7 @@ async def test_objects_of_another_stack_cannot_be_named(admin):
     values |= {"removed_service_ids": [service.id]}
     for name, method in METHODS.items():
         for field in values.keys() & method.input_type.fields_by_name.keys():
-            if name != "Governor.ListBreakers":  # its response is filtered instead
+            if name not in ("Governor.ListBreakers", "States.ListStates"):  # they are filtered
                 await deployer.refusal(name, **{field: values[field]})
     for selector in ({"service_ids": [service.id]}, {"task_ids": [task.id]}, {"node_ids": ["n"]}):
         await deployer.refusal("Logs.SubscribeLogs", selector=selector)

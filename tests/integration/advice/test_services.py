@@ -92,13 +92,14 @@ def test_failed_update(node, tmp_path, retry):
     wait_replicas(node, name, "1/1")
 
 
-def test_rollback_after_a_restart(node):
+def test_rollback_after_an_automatic_rollback(node):
     create(node, "undo", "--env=V=1")
     ctl(node, "service update --env-add=V=2 undo")
-    ctl(node, "service update --force undo")
+    flags = "--update-failure-action=rollback", "--workdir=/no/such/directory"
+    assert node.ctl("service", "update", *flags, "undo").returncode == 1
     warning = ctl(node, "service rollback undo")
     assert "\n1 " in follow(node, warning, "swarmctl service history")
-    follow(node, warning, "swarmctl service rollback --to", REVISION=1)
+    follow(node, warning, "swarmctl service rollback --to")
     assert variables(node, "undo") == '["V=1"]'
 
 

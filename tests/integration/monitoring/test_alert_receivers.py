@@ -128,12 +128,16 @@ def test_crash_loop_survives_a_restart_of_alertmanager_and_is_resolved(node, ale
     assert (firing["labels"]["service"], firing["labels"]["severity"]) == ("web", "critical")
     assert firing["annotations"]["summary"].startswith("service web is crash-looping: ")
 
+    def lasting():
+        active = [alert["labels"] for alert in alertmanager.active() or ()]
+        return [labels for labels in active if labels["alertname"] != "SwarmdServiceExited"]
+
     with alertmanager.running():  # It keeps alerts only in memory.
-        wait(alertmanager.active, "the alert to be sent again", 120)
-        assert [alert["labels"] for alert in alertmanager.active()] == [firing["labels"]]
+        wait(lasting, "the alert to be sent again", 120)
+        assert lasting() == [firing["labels"]]
         ctl(node, "service", "rm", "web")
         wait(lambda: alertmanager.notified("SwarmdServiceFailing", "resolved"), "the end", 60)
-        assert alertmanager.active() == []
+        assert lasting() == []
 
 
 @needs("curl")

@@ -72,6 +72,7 @@ def test_restarts_keep_the_crash_and_memory_is_measured_once(node):
     output = ctl(node, "explain app")
     assert "Last failure: app.1 exited with 137" in output
     assert "  | up" in output
+    assert ": revision 1\n" in output
 
     ctl(node, "service update --env-add=V=2 app")
     ctl(node, "service restart app")

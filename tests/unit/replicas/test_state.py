@@ -1,8 +1,13 @@
 """The limits of the state rules, and the figures that come with a state."""
 
+import math
+from dataclasses import replace
+
 import pytest
 
+from swarmd import api
 from swarmd.api import labels
+from swarmd.api.protos.states_pb2 import ServiceRecord
 from swarmd.api.replicas import sources
 from swarmd.api.replicas.summary import Summary
 from tests.unit.replicas.cases import (
@@ -84,6 +89,8 @@ def summarize(service, history, **fields):
         ),
         (web(0, options={labels.CRONJOB: "true"}), [], "scheduled"),
         (job(3), [up()], "running"),
+        (job(2, restart=NEVER), [*exits(9, slot=0), up()], "failed: web: "),
+        (scheduled(9, ""), [up()], "scheduled"),
         (job(3), [Run(S.COMPLETE)], "starting"),
         (job(update=Update.ROLLBACK_STARTED), [up()], "running"),
         (scheduled(9), [Run(S.STARTING)], "starting"),
@@ -124,9 +131,13 @@ def test_docker_counts_both_tasks_of_a_start_first_update():
 
 
 def test_state_expires_only_if_time_can_change_it():
-    expiring = {name for name, case in CASES.items() if case.summarize().depends_on_time}
-    assert expiring == {"run misses one time", "run hangs", "run waits"}
-    assert summarize(web(), [*exits(6, 4, 2), up(1)]).depends_on_time
+    expiring = {name: case.summarize().expires_at - NOW for name, case in CASES.items()}
+    assert {item for item in expiring.items() if item[1] < math.inf} == {
+        ("run misses one time", 3500)
+    }
+    assert summarize(web(), [*exits(6, 4, 2), up(1)]).expires_at == NOW + 1
+    finished = sources.of_node(CASES["between runs"].tasks, NOW)
+    assert [Summary(facts).expires_at for facts in finished] == [math.inf]
 
 
 @pytest.mark.parametrize(
@@ -135,6 +146,7 @@ def test_state_expires_only_if_time_can_change_it():
         ([*clean_exits(2), held()], True),
         ([*clean_exits(9, uptime=0), *clean_exits(6, uptime=0), *clean_exits(2), held()], True),
         ([held()], False),
+        ([*exits(2), held()], False),
         ([*clean_exits(2), up(0)], False),
         ([*clean_exits(2, uptime=0), held()], False),
         ([*clean_exits(2, version=0), held()], False),
@@ -153,3 +165,42 @@ def test_node_knows_a_final_exit_without_a_manager():
 
 def test_policy_is_blamed_only_if_it_forbids_a_restart():
     assert summarize(web(), exits(9)).reason == EXIT
+
+
+@pytest.mark.parametrize(
+    ("node", "expected"),
+    [
+        ({}, False),
+        ({"spec": {"availability": "DRAIN"}}, True),
+        ({"status": {"message": "node was shut down"}}, True),
+    ],
+)
+def test_maintenance(node, expected):
+    facts = replace(CASES["no room"].summarize().facts, nodes={"a": api.Node(**node)})
+    assert Summary(facts).is_in_maintenance is expected
+
+
+@pytest.mark.parametrize("state", ["CLOSED", "PROBING"])
+def test_only_an_open_breaker_delays_the_next_start(state):
+    case = Case(web(), [*exits(6, 4, 2), held(3)], "", is_held=True)
+    breaker = case.breakers[case.service.id]
+    breaker.state = breaker.State.Value(state)
+    assert case.summarize().next_start_at == (NOW + 5 if state == "CLOSED" else 0)
+
+
+def test_worst_replica_comes_first():
+    summary = summarize(web(2, NEVER), [Run(S.STARTING), *exits(9, slot=2)])
+    assert [item.name for item in summary.not_working] == ["web.2", "web.1"]
+
+
+def test_stopped_service_has_its_recorded_failure():
+    record = ServiceRecord(last_failure={"task_id": "gone"})
+    summary = Summary(replace(CASES["stopped"].summarize().facts, record=record))
+    assert summary.known_failures == [record.last_failure]
+
+
+def test_release_is_marked_without_a_history():
+    case = Case(web(2), [up(version=0), up(slot=2, version=0)], "")
+    assert case.summarize().other_releases == {}
+    case.service.spec.task.container.dir = "/new"
+    assert list(case.summarize().other_releases.values()) == ["another release"] * 2

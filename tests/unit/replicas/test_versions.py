@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import labels, times
+from swarmd.api import labels, tasks, times
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import MemoryBackend, Store
@@ -92,6 +92,8 @@ async def build_situation(store, clock, purpose, facts):
             2,
             S.REJECTED if "rejected" in facts else S.FAILED,
         )
+        if "rebooted" in facts:
+            previous.status.err = tasks.engine_lost_message(previous.id)
         if "skipped" in facts:
             TaskLabel.SKIPPED.write(previous, True)
     return versions.Situation(store.view(), service, task, versions.Purpose[purpose], previous)
@@ -108,6 +110,7 @@ async def build_situation(store, clock, purpose, facts):
         ("FILL migration elsewhere unassigned", 1, "PENDING"),
         ("FILL migration job hook", 3, "CURRENT"),
         ("RESTART migration", OWN, "PENDING"),
+        ("RESTART migration rebooted", OWN, "PENDING"),
         ("RESTART migration job", 1, "PENDING"),
         ("RESTART migration rejected", 1, "PENDING"),
         ("RESTART migration updated", 3, "CURRENT"),

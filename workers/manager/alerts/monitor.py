@@ -10,7 +10,6 @@ from typing import Any, Final
 
 from swarmd import api, ids
 from swarmd.api import times
-from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import restarts
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.governor_pb2 import Breaker
@@ -193,13 +192,11 @@ class AlertMonitor:
         self._observe(
             [*outages.observe_job(summary, delivery.enabled_at(tx, now)), *filter(None, [found])]
         )
-        waits = [seconds, (runs.overdue_at(summary.service) or math.inf) - now]
-        if summary.is_recovering or (
-            is_active and not (found or summary.not_working) and seconds == math.inf
-        ):
+        waits = [seconds if seconds > 0 else math.inf, summary.expires_at - now]
+        if is_active and not found and seconds == math.inf and summary.running:
             waits.append(_POLL_SECONDS)
-        first = min((wait for wait in waits if 0 < wait < math.inf), default=None)
-        self._rechecks.set(service_id, first and monotonic + max(first, _MIN_PAUSE_SECONDS))
+        first = max(min(waits), _MIN_PAUSE_SECONDS)
+        self._rechecks.set(service_id, monotonic + first if first < math.inf else None)
 
     async def _write(self) -> SwarmError | None:
         """Store the news and queue the alerts that are due. Return the first error."""

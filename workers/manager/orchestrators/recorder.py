@@ -1,5 +1,6 @@
 """The loop that records the last revision of each service that has worked."""
 
+import math
 from collections.abc import Sequence
 from functools import partial
 from random import Random
@@ -116,8 +117,8 @@ def _seconds_to_proof(tx: ReadTx, service: api.Service, now: float) -> float | N
         return None
     members = {node.id: node for node in tx.nodes.find()}
     summary = Summary(Facts(service, own, members, now, breaker=tx.breakers.get(service.id)))
-    if summary.is_recovering:
-        return _PAUSE_SECONDS
+    if summary.expires_at < math.inf:
+        return summary.expires_at - now
     monitor, waits = defaults.monitor(service.spec.update), []
     for replica in summary.replicas:
         if replica.state is State.PENDING or replica.impairment is tasks.Impairment.UNREACHABLE:

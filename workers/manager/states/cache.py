@@ -55,7 +55,8 @@ class StateCache:
             history=known.facts.history if known and is_same else service_history.read(tx, service),
             record=tx.records.get(service.id),
         )
-        if not known or known.depends_on_time or _has_changed(known.facts, facts):
+        is_fresh = known and (known.facts.now or 0.0) <= now < known.expires_at
+        if not (known and is_fresh) or _has_changed(known.facts, facts):
             known = self._summaries[service.id] = Summary(facts)
         return known
 
