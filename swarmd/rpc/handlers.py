@@ -52,7 +52,6 @@ _SERVED_PROTOS: Final = (
     "exec",
     "explain",
     "governor",
-    "states",
     "health",
     "journal",
     "logbroker",
@@ -67,6 +66,7 @@ _SERVED_PROTOS: Final = (
     "resource",
     "revisions",
     "settings",
+    "states",
     "watch",
 )
 

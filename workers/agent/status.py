@@ -14,7 +14,7 @@ from swarmd import api
 from swarmd.api import conditions
 from swarmd.api import tasks as task_helpers
 from swarmd.api.display import absences
-from swarmd.api.protos.states_pb2 import ListStatesRequest, ListStatesResponse
+from swarmd.api.protos.states_pb2 import ListStatesRequest, ListStatesResponse, ServiceState
 from swarmd.api.replicas import messages, sources
 from swarmd.api.replicas.summary import Summary
 from swarmd.clock import Clock
@@ -32,6 +32,28 @@ _INTERVAL_SECONDS: Final = 1.0
 _MAX_LISTED_TASKS: Final = 10
 _MAX_ABSENCES: Final = 200  # The status must fit in one message.
 _MAX_STATE_BYTES: Final = 200 << 10
+
+
+class _LocalStates:
+    """The states of this node's services. Only those with a changed task are computed again."""
+
+    def __init__(self) -> None:
+        self._known: dict[str, tuple[Summary, ServiceState]] = {}
+
+    @property
+    def expires_at(self) -> float:
+        return min((summary.expires_at for summary, _ in self._known.values()), default=math.inf)
+
+    def update(self, snapshots: list[api.Task]) -> list[ServiceState]:
+        now, known, self._known = time.time(), self._known, {}
+        for service_id, own in sources.by_service(snapshots).items():
+            entry = known.get(service_id)
+            if entry is None or entry[0].facts.tasks != own or now >= entry[0].expires_at:
+                summary = Summary(next(sources.of_node(own, now)))
+                request = ListStatesRequest(max_replicas=_MAX_ABSENCES)
+                entry = summary, next(messages.select([summary], request))
+            self._known[service_id] = entry
+        return [state for _, state in self._known.values()]
 
 
 class StatusReporter:
@@ -56,7 +78,7 @@ class StatusReporter:
         self._mesh = mesh
         self._problems = problems
         self._reported: dict[str, str] = {}
-        self._expires_at = math.inf
+        self._states = _LocalStates()
         self._changed = asyncio.Event()
 
     async def run(self, clock: Clock) -> None:
@@ -73,7 +95,7 @@ class StatusReporter:
                 self.report()
                 await clock.sleep(_INTERVAL_SECONDS)
                 if self._is_settled():
-                    seconds = max(0.0, self._expires_at - time.time())
+                    seconds = max(0.0, self._states.expires_at - time.time())
                     await wait_event(self._changed, clock, seconds if seconds < math.inf else None)
 
     def report(self) -> None:
@@ -86,13 +108,11 @@ class StatusReporter:
         by_state = [f"{count} {state}" for state, count in states.items()]
         problems = self._problems.details
         snapshots = self._tasks.restarts.snapshots()
-        summaries = list(map(Summary, sources.of_node(snapshots, time.time())))
-        self._expires_at = min((summary.expires_at for summary in summaries), default=math.inf)
         status = {
             "tasks": str(states.total()),
             "task_states": ", ".join(sorted(by_state)),
             "replicas": json.dumps(_host_replicas(self._tasks), sort_keys=True),
-            **_replica_status(snapshots, summaries),
+            **_replica_status(snapshots, self._states.update(snapshots)),
             "engines": ", ".join(self._engines.names),
             "networks": networks.unavailable_reason or "carried",
             "ports": mesh.unavailable_reason or mesh.port_conflicts or networks.ingress_error,
@@ -138,9 +158,8 @@ def _host_replicas(tasks: TaskSet) -> Counter[str]:
     return Counter(service for service, _ in slots)
 
 
-def _replica_status(snapshots: list[api.Task], summaries: list[Summary]) -> dict[str, str]:
+def _replica_status(snapshots: list[api.Task], states: list[ServiceState]) -> dict[str, str]:
     """Return the typed states, and the keys that `swarmd status` of 0.5.0 reads."""
-    states = list(messages.select(summaries, ListStatesRequest(max_replicas=_MAX_ABSENCES)))
     notable = (
         state
         for state in states
@@ -151,7 +170,7 @@ def _replica_status(snapshots: list[api.Task], summaries: list[Summary]) -> dict
         if size + state.ByteSize() <= _MAX_STATE_BYTES:
             size += state.ByteSize()
             response.states.append(state)
-    missing = absences.not_running(states)[:_MAX_ABSENCES]
+    missing = absences.not_running(response.states)[:_MAX_ABSENCES]
     return {
         "states": base64.b64encode(response.SerializeToString(deterministic=True)).decode(),
         "restarts": json.dumps(

@@ -20,7 +20,7 @@ def of_cluster(
 ) -> Iterator[Facts]:
     """Yield the facts of each service. Only dependencies among the `members` count."""
     by_name = {service.spec.annotations.name: service for service in members}
-    grouped = _by_service(all_tasks)
+    grouped = by_service(all_tasks)
     for service in by_name.values():
         unmet = {
             name: condition
@@ -36,7 +36,7 @@ def of_cluster(
 
 def of_node(assigned: Iterable[api.Task], now: float) -> Iterator[Facts]:
     """Yield the facts of each service that a node can infer from its own tasks."""
-    for own in _by_service(assigned).values():
+    for own in by_service(assigned).values():
         newest = max(own, key=lambda task: (task.job_iteration.index, tasks.created(task)))
         service = api.Service(
             id=newest.service_id, spec=release_of(newest), spec_version=newest.spec_version
@@ -54,7 +54,7 @@ def of_node(assigned: Iterable[api.Task], now: float) -> Iterator[Facts]:
         yield Facts(service, own, now=now, wait=wait, is_local=True)
 
 
-def _by_service(all_tasks: Iterable[api.Task]) -> defaultdict[str, list[api.Task]]:
+def by_service(all_tasks: Iterable[api.Task]) -> defaultdict[str, list[api.Task]]:
     grouped = defaultdict(list)
     for task in filter(tasks.belongs_to_service, all_tasks):
         grouped[task.service_id].append(task)
