@@ -3,7 +3,7 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import services
+from swarmd.api import services, tasks
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote
 from swarmd.api.releases import canaries, revisions, verdicts
@@ -57,8 +57,10 @@ def has_failed(tx: ReadTx, service: api.Service, now: float) -> bool:
         return unfinished_updates.is_unfinished(tx, service, now)
     if not records.are_supported(tx) or records.is_working(tx, read(tx, service)[-1]):
         return False
+    if not any(map(tasks.has_outcome, own := tx.tasks.find(by.service(service.id)))):
+        return False
     members = {node.id: node for node in tx.nodes.find()}
-    summary = Summary(Facts(service, tx.tasks.find(by.service(service.id)), members, now))
+    summary = Summary(Facts(service, own, members, now))
     return summary.state in (State.FAILING, State.FAILED) and not summary.other_releases
 
 

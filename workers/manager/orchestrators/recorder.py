@@ -115,11 +115,24 @@ def _seconds_to_proof(tx: ReadTx, service: api.Service, now: float) -> float | N
         return 0 if has_run else None
     if services.update_in_progress(service) or services.update_paused(service):
         return None
+    monitor, waits = defaults.monitor(service.spec.update), []
+    age = abs(
+        now
+        - max(
+            (
+                tasks.since(task)
+                for task in own
+                if tasks.is_wanted(task) and not failures.is_restart(task)
+            ),
+            default=0.0,
+        )
+    )
+    if age < monitor:  # a large service is evaluated only once its tasks have settled
+        return monitor - age
     members = {node.id: node for node in tx.nodes.find()}
     summary = Summary(Facts(service, own, members, now, breaker=tx.breakers.get(service.id)))
     if summary.expires_at < math.inf:
         return summary.expires_at - now
-    monitor, waits = defaults.monitor(service.spec.update), []
     for replica in summary.replicas:
         if replica.state is State.PENDING or replica.impairment is tasks.Impairment.UNREACHABLE:
             continue

@@ -125,6 +125,7 @@ function createHistoryItem(deployment, canRollBack) {
   const { restored, revision, started, finished, state } = deployment;
   const isRestored = restored && (state === "succeeded" || state === "rolled back");
   const isTarget = revision && state === "succeeded" && deployment.action === "stack deploy";
+  const buttons = canRollBack && isTarget ? [createRollbackButton(deployment.name, revision)] : [];
   const facts = [
     describeOrigin(deployment),
     `took ${formatUptime(finished - started)}`,
@@ -136,8 +137,7 @@ function createHistoryItem(deployment, canRollBack) {
     "",
     createOutcome(deployment),
     createElement("span", describeCommand(deployment)),
-    createElement("span", facts.filter(Boolean).join(" · "), "dim"),
-    ...(canRollBack && isTarget ? [createRollbackButton(deployment.name, revision)] : []),
+    createElement("span", facts.filter(Boolean).join(" · "), "dim", ...buttons),
     createElement("p", deployment.cause, state === "cancelled" ? "dim" : "bad"),
     createElement("pre", deployment.output.join("\n")),
   );
