@@ -627,7 +627,7 @@ def state_that_is_not_computed_again(patch):
     patch.setattr(cache, "_has_changed", lambda old, new: old.service is not new.service)
 
 
-@caught_by("alerts", seed=0)
+@caught_by("alerts", "drain", seed=0)
 def waiting_replica_that_sends_no_alert(patch):
     patch.setattr(alert_outages, "_delays", lambda summary: ())
 

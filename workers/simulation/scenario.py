@@ -219,7 +219,7 @@ class Scenario:
             ("cluster", specs.cluster(rng)),
             *(("network", network) for network in specs.networks()),
         ]
-        if self.seed % _ALERT_SEEDS == 0:  # alerts are queued, but never sent
+        if self.plan.faults and self.seed % _ALERT_SEEDS == 0:  # alerts are only queued
             initial.append(("setting", Setting(id="alert_command", value="/bin/true")))
         for kind, obj in [*initial, *(("node", node) for node in nodes)]:
             obj.meta.version.index = 1

@@ -36,7 +36,7 @@ class Cluster(Scenario):
     """Three nodes and the service `web`, which starts without the option under test."""
 
     def __init__(self, option, script):
-        super().__init__(0, Plan(faults=()))
+        super().__init__(0, Plan(nodes=3, faults=()))
         self.option = option
         self.started = []
         """The tasks of `web` whose processes were started, in order."""

@@ -79,3 +79,15 @@ async def test_root_revision_with_data_requires_an_admin_if_the_stack_has_a_depl
         await add(store, Grant(id="ci", user="ci", role="DEPLOYER", run_as=["www"]))
         with pytest.raises(RefusedError, match="whose data a deployer may have changed"):
             restores.check(store.view(), root, root, origin)
+
+
+async def test_writable_path_requires_an_admin_if_a_deployer_can_write_it():
+    shared, private = (
+        service(container={"user": ""}, writable_path=path).spec for path in ("/srv/a", "/opt")
+    )
+    origin, limits = api.Service.Origin(limited=True), {"writable_paths": ["/srv"]}
+    async with Store(MemoryBackend(), FakeClock()) as store:
+        await add(store, Grant(id="ci", user="ci", role="DEPLOYER", run_as=["www"], limits=limits))
+        restores.check(store.view(), private, private, origin)
+        with pytest.raises(RefusedError, match="whose data a deployer may have changed"):
+            restores.check(store.view(), shared, shared, origin)
