@@ -798,7 +798,10 @@ class Task(_message.Message):
         RESTARTS_FIELD_NUMBER: _builtins.int
         LAST_FAILURE_FIELD_NUMBER: _builtins.int
         FIRST_FAILURE_FIELD_NUMBER: _builtins.int
+        SHORT_RUNS_FIELD_NUMBER: _builtins.int
         restarts: _builtins.int
+        short_runs: _builtins.int
+        """The consecutive runs before this task that ended soon after their start."""
         @_builtins.property
         def last_failure(self) -> Global___Task.Failure: ...
         @_builtins.property
@@ -811,10 +814,11 @@ class Task(_message.Message):
             restarts: _builtins.int = ...,
             last_failure: Global___Task.Failure | None = ...,
             first_failure: Global___Task.Failure | None = ...,
+            short_runs: _builtins.int = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _typing.Literal["first_failure", b"first_failure", "last_failure", b"last_failure"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["first_failure", b"first_failure", "last_failure", b"last_failure", "restarts", b"restarts"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["first_failure", b"first_failure", "last_failure", b"last_failure", "restarts", b"restarts", "short_runs", b"short_runs"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -38,17 +38,27 @@ def count(slot: Slot) -> Exits:
     crashes = TaskLabel.RESTART_FAILURES.read(newest)
     if facts.breaker and breakers.suspends(facts.breaker, facts.service):
         crashes = max(crashes, facts.breaker.failures)
-    if not (exited or crashes) or _has_outlasted(slot, exited):
+    if not (exited or crashes or newest.past.short_runs) or _has_outlasted(slot, exited):
         return NONE
     monitor = defaults.monitor(facts.service.spec.update)
     short_runs = len(list(takewhile(lambda task: _is_short(task, monitor), exited)))
-    if 0 < short_runs == len(exited):  # older tasks may have been deleted
+    if newest.HasField("past"):
+        short_runs = newest.past.short_runs
+    elif 0 < short_runs == len(exited):  # from an older manager, which may have deleted others
         short_runs = max(short_runs, TaskLabel.RESTART_ATTEMPT.read(newest))
     recent = sum(
         failures.has_failed(task) and tasks.created(newest) - tasks.since(task) < WINDOW_SECONDS
         for task in exited
     )
     return Exits(next(iter(exited), None), max(crashes, recent), short_runs)
+
+
+def inherit(task: api.Task, previous: api.Task, service: api.Service) -> None:
+    """Continue the count of short runs in a restart, so that it needs no task history."""
+    is_exit = tasks.has_outcome(previous) and not tasks.is_excused(previous)
+    is_short = is_exit and _is_short(previous, defaults.monitor(service.spec.update))
+    if is_short and task.spec_version == previous.spec_version:
+        task.past.short_runs = previous.past.short_runs + 1
 
 
 def _exited(slot: Slot) -> list[api.Task]:

@@ -208,7 +208,7 @@ RULES: Final[tuple[Rule, ...]] = (
         lambda r: (
             "the program exits with 0 shortly after each start: it either daemonizes or has nothing"
             f" to do (use --restart-condition on-failure to let it exit; {MIN_UPTIME_HINT})"
-            if r.exits.ended_as(_Task.COMPLETE)
+            if r.exits.last is None or r.exits.ended_as(_Task.COMPLETE)
             else _last_error(r)
         ),
         Cause.EXIT_LOOP,

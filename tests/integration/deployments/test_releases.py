@@ -150,7 +150,6 @@ def test_history_includes_docker_clients_and_survives_a_restore(node, tmp_path):
     wait(lambda: versions(node, service["ID"]) == ["V=2"], "the update")
     node.settled(service["ID"])
     ctl(node, "service restart api")
-    assert "only undoes a restart" in ctl(node, "service rollback api").stderr
     first, second = history(node, "service history api")
     assert ("env V", True) == (second["Changes"], "(Docker API) on one" in second["Author"])
 
@@ -163,6 +162,6 @@ def test_history_includes_docker_clients_and_survives_a_restore(node, tmp_path):
         other.run()
         restored = history(other, "service history api")
         assert [first["Time"], second["Time"]] == [row["Time"] for row in restored]
-        ctl(other, "service rollback -d --to 1 api")
+        assert "to revision 1" in ctl(other, "service rollback -d api").stderr
         service_id = services(other, "api")["api"].id
         wait(lambda: versions(other, service_id) == ["V=1"], "the first revision")

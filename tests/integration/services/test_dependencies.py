@@ -56,7 +56,7 @@ def test_tasks_wait_for_their_dependencies_and_are_restarted_with_them(node: Rea
     deploy(node, "one", "--detach")
     message = "shop_web is waiting: waits until shop_migrate has completed"
     wait(lambda: message in node.ctl("service", "ps", "shop_web").stderr, "the database's start")
-    assert message.removeprefix("shop_web ") in node.ctl("explain", "shop_web.1").stdout
+    assert message.removeprefix("shop_web is ") in node.ctl("explain", "shop_web.1").stdout
     (node.root / "go").touch()
     deploy(node, "one")
     wait_printed(node, "one\none\n")

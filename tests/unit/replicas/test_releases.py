@@ -94,6 +94,14 @@ async def test_crashes_outlast_restarts_and_a_stop_but_not_the_service(plane):
     assert len(plane.store.view().records) == 0
 
 
+async def test_clean_exits_are_a_loop_without_a_task_history(plane):
+    plane.behaviour = lambda task: api.TaskState.COMPLETE
+    await apply(plane, spec(), seconds=30)
+    old = [task.id for task in plane.tasks(plane.service())[:-1]]
+    await plane.store.update(lambda tx: list(map(tx.tasks.delete, old)))
+    assert (await state(plane)).reason.startswith("the program exits with 0")
+
+
 async def test_new_release_starts_counting_again(plane):
     plane.broken.add(("web", 1))
     await apply(plane, spec(), spec(version=2))

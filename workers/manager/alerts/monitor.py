@@ -160,14 +160,11 @@ class AlertMonitor:
                 await self._clock.sleep(_RETRY_SECONDS)
                 self._scan()
             await self._clock.sleep(min(pause, _RETRY_SECONDS))
-            seconds = (
-                None
-                if self._rechecks.first is None
-                else self._rechecks.first - self._clock.monotonic()
-            )
+            first = self._rechecks.first
+            seconds = None if first is None else max(0.0, first - self._clock.monotonic())
             if any(topic.unsent for topic in self._store.view().alerts.find()):
                 seconds = _POLL_SECONDS
-            await wait_event(self._changed, self._clock, seconds and max(0.0, seconds))
+            await wait_event(self._changed, self._clock, seconds)
 
     async def _check_services(self) -> None:
         self._services_to_check.update(self._rechecks.take(self._clock.monotonic()))
@@ -181,10 +178,8 @@ class AlertMonitor:
     def _check(self, summary: Summary) -> None:
         tx, now, monotonic = self._store.view(), self._clock.now(), self._clock.monotonic()
         service_id = summary.service.id
-        seconds, is_active = (
-            self._timers[service_id].update(summary, monotonic),
-            self._active_event(service_id),
-        )
+        seconds = self._timers[service_id].update(summary, monotonic)
+        is_active = bool(self._active_event(service_id))
         stable = min(restarts.STABLE_SECONDS, cluster_settings.read(tx).alert_interval)
         found = outages.observe_state(
             summary, is_down=seconds <= 0 and not is_active, stable_at=now - stable
@@ -194,7 +189,7 @@ class AlertMonitor:
         )
         waits = [seconds if seconds > 0 else math.inf, summary.expires_at - now]
         if is_active and not found and seconds == math.inf and summary.running:
-            waits.append(_POLL_SECONDS)
+            waits.append(_POLL_SECONDS)  # until its tasks are stable
         first = max(min(waits), _MIN_PAUSE_SECONDS)
         self._rechecks.set(service_id, monotonic + first if first < math.inf else None)
 

@@ -46,13 +46,12 @@ class Timers:
 
 def _delays(summary: Summary) -> Iterator[tuple[object, float]]:
     is_job = services.is_job(summary.service)
-    states: dict[object, State] = {
-        item.slot.key: item.state
-        for item in summary.not_working
-        if not (
-            is_job and (item.state is State.FAILED or item.cause is Cause.CRASH_LOOP)
-        )  # see `observe_job`
-    }
+    states: dict[object, State] = {}
+    for item in summary.not_working:
+        # `observe_job` reports the failures of jobs.
+        if not (is_job and (item.state is State.FAILED or item.cause is Cause.CRASH_LOOP)):
+            # The runs of a worker that recycles can be too short to be seen.
+            states[item.task.id if item.recycles else item.slot.key] = item.state
     if summary.state is State.OVERDUE or (
         not states and summary.state in (State.PENDING, State.STARTING)
     ):

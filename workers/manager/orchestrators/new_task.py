@@ -11,7 +11,7 @@ from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.api.lifecycle import breakers, dependencies
 from swarmd.api.networking import private_networks
-from swarmd.api.replicas import failures
+from swarmd.api.replicas import failures, loops
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, WriteTx, get_cluster
 from workers.manager import slots
@@ -115,6 +115,8 @@ def inherit(case: versions.Situation) -> None:
         affinity.inherit(task, case.previous)
         start_order.mark_start_reason(task, case.previous, case.service)
         failures.inherit(task, case.previous)
+        if case.purpose is Purpose.RESTART:
+            loops.inherit(task, case.previous, case.service)
 
 
 def put(tx: WriteTx, task: api.Task, service: api.Service) -> api.Task:
