@@ -21,8 +21,13 @@ def is_working(tx: ReadTx, revision: Revision) -> bool:
     )
 
 
-def are_supported(tx: ReadTx) -> bool:
-    return not kinds.unaware("record", tx.nodes.find(by.role(api.NodeRole.MANAGER)))
+def can_have(tx: ReadTx, service: api.Service) -> bool:
+    """Return whether the service has a history, and all managers can read its record.
+
+    0.1.0 cannot open a store with a record, so an upgrade alone must not give its services one.
+    """
+    has_history = service.HasField("origin") or tx.revisions.has(by.service(service.id))
+    return has_history and not kinds.unaware("record", tx.nodes.find(by.role(api.NodeRole.MANAGER)))
 
 
 def write(
@@ -34,7 +39,7 @@ def write(
 ) -> None:
     """Add to a service's record, or delete it if the service is gone."""
     old = tx.records.get(service_id)
-    if tx.services.get(service_id) is None:
+    if (service := tx.services.get(service_id)) is None:
         if old is not None:
             tx.records.delete(service_id)
         return
@@ -46,5 +51,5 @@ def write(
         )
     if failure and failure.at > record.last_failure.at:
         record.last_failure.CopyFrom(failure)
-    if record != old and are_supported(tx):
+    if record != old and can_have(tx, service):
         (tx.records.update if old else tx.records.create)(record)

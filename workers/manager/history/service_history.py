@@ -55,7 +55,7 @@ def has_failed(tx: ReadTx, service: api.Service, now: float) -> bool:
     is_paused = canaries.as_update(service).update_status.state == _PAUSED
     if is_paused:
         return unfinished_updates.is_unfinished(tx, service, now)
-    if not records.are_supported(tx) or records.is_working(tx, read(tx, service)[-1]):
+    if not records.can_have(tx, service) or records.is_working(tx, read(tx, service)[-1]):
         return False
     if not any(map(tasks.has_outcome, own := tx.tasks.find(by.service(service.id)))):
         return False

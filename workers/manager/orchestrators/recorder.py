@@ -82,7 +82,9 @@ class Recorder(MonotonicLoop):
         if records.is_working(tx, revision):
             return
         seconds = (
-            _seconds_to_proof(tx, service, self.clock.now()) if records.are_supported(tx) else None
+            _seconds_to_proof(tx, service, self.clock.now())
+            if records.can_have(tx, service)
+            else None
         )
         if seconds == 0:
             self._changes.append(partial(write, working=revision))
