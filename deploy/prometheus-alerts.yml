@@ -21,14 +21,6 @@ groups:
         annotations:
           summary: "No manager reports that it is the leader. Run `swarmd status` on the managers."
 
-      - alert: SwarmdServiceNotWorking
-        expr: max without (instance, state) (swarm_service_state{state=~"failing|unreachable|overdue"}) > 0
-        for: 5m
-        labels:
-          severity: critical
-        annotations:
-          summary: "{{ $labels.service }} is not working. Run `swarmctl explain {{ $labels.service }}`."
-
       - alert: SwarmdNodesDown
         expr: max without (instance, state) (swarm_manager_nodes{state="down"}) > 0
         for: 5m
