@@ -1,7 +1,7 @@
 """Read paginated lists from the control API, for swarmctl and the web subprocess."""
 
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from google.protobuf.message import Message
@@ -28,6 +28,16 @@ def get_status_name(error: Exception) -> str:
     """Return a gRPC error's status name, or "" for other errors, without importing grpc."""
     code = getattr(error, "code", None)
     return str(code().name) if callable(code) else ""
+
+
+async def if_supported(call: Awaitable[Any]) -> Any:
+    """Return the response, or None if the manager runs a version that lacks the method."""
+    try:
+        return await call
+    except Exception as error:
+        if get_status_name(error) != "UNIMPLEMENTED":
+            raise
+    return None
 
 
 async def call_with_retry(read: Callable[[Any], Any], request: Any) -> Any:

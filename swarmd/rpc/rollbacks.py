@@ -5,21 +5,14 @@ from typing import Any
 from swarmd import api
 from swarmd.api.protos.revisions_pb2 import ListRevisionsRequest, RestoreServiceRequest
 from swarmd.api.releases import revisions, rollbacks
-from swarmd.rpc.lists import get_status_name
+from swarmd.rpc.lists import if_supported
 from swarmd.rpc.updates import Call, update_object
 
 
 async def find_target(releases: Any, service: api.Service) -> rollbacks.Target:
     """Choose the target from the history, using a ReleasesStub."""
-    try:
-        history = (
-            await releases.ListRevisions(ListRevisionsRequest(service_id=service.id))
-        ).revisions
-    except Exception as error:
-        if get_status_name(error) != "UNIMPLEMENTED":
-            raise
-        history = []
-    return rollbacks.choose(service, list(history))
+    reply = await if_supported(releases.ListRevisions(ListRevisionsRequest(service_id=service.id)))
+    return rollbacks.choose(service, list(reply.revisions) if reply else [])
 
 
 async def roll_back(

@@ -5,10 +5,10 @@ Neither can be watched, so the feed polls them. The manager filters both by the 
 
 import asyncio
 import time
-from collections.abc import Awaitable, Mapping
+from collections.abc import Mapping
 from typing import Any, Final
 
-from grpc import StatusCode, aio
+from grpc import aio
 
 from swarmd.api import services, times
 from swarmd.api.display.domains import awaits_retry, display_issuer
@@ -20,6 +20,7 @@ from swarmd.api.protos.proxy_pb2_grpc import ProxyStub
 from swarmd.api.releases import deployments
 from swarmd.api.releases.reports import summarize
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
+from swarmd.rpc.lists import if_supported
 from workers.web.dashboard.views import View
 
 _MAX_FOLLOWED: Final = 10  # each is a concurrent call, which counts against the user's budget
@@ -118,13 +119,3 @@ def _domain_view(status: DomainStatus, problems: list[str]) -> View:
         "retry": status.next_attempt_at if awaits_retry(status, time.time()) else None,
         "errors": [*problems, *status.errors],
     }
-
-
-async def if_supported(call: Awaitable[Any]) -> Any:
-    """Return the response, or None if the leader runs a version that lacks the method."""
-    try:
-        return await call
-    except aio.AioRpcError as error:
-        if error.code() is not StatusCode.UNIMPLEMENTED:
-            raise
-    return None

@@ -8,14 +8,13 @@ from swarmd.api.display.words import counted
 from swarmd.api.protos.governor_pb2 import (
     Breaker,
     ListBreakersRequest,
-    ListBreakersResponse,
     ResumeServiceRequest,
 )
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import resolve
 from swarmd.ctl.completion import name_arguments
-from swarmd.rpc.lists import get_status_name
+from swarmd.rpc.lists import if_supported
 
 
 async def list_breakers(control: Control, service_ids: Iterable[str]) -> list[Breaker]:
@@ -23,14 +22,8 @@ async def list_breakers(control: Control, service_ids: Iterable[str]) -> list[Br
     ids = list(service_ids)
     if not ids:
         return []
-    try:
-        request = ListBreakersRequest(service_ids=ids)
-        response: ListBreakersResponse = await control.governor.ListBreakers(request)
-    except Exception as error:
-        if get_status_name(error) == "UNIMPLEMENTED":
-            return []
-        raise
-    return list(response.breakers)
+    reply = await if_supported(control.governor.ListBreakers(ListBreakersRequest(service_ids=ids)))
+    return list(reply.breakers) if reply else []
 
 
 @click.command(
