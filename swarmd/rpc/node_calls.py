@@ -6,7 +6,7 @@ and all unread messages if a write fails.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Final, TypeVar
 
@@ -45,7 +45,7 @@ class NodeStream:
 
     def __init__(self, call: Any) -> None:
         self._call = call
-        self._operations = OwnedTasks()  # They end with the gRPC call.
+        self._operations = OwnedTasks()
         self._reading: asyncio.Task[CallFrame | SwarmError] | None = None
         self._writing: asyncio.Task[None] | None = None
         self._has_ended = False
@@ -58,6 +58,12 @@ class NodeStream:
     async def close_send(self) -> None:
         """Signal that no more messages follow."""
         await self.write_frame(CallFrame(end_of_data=True))
+
+    def cancel(self) -> None:
+        """End the gRPC call. A write that it has not begun would otherwise wait forever."""
+        self._call.cancel()
+        if self._writing is not None:
+            self._writing.cancel()
 
     async def receive(self) -> bytes | None:
         """Return the next message, or None after the last. Raise SwarmError if the call failed."""
@@ -89,8 +95,12 @@ class NodeStream:
         """Send a frame, or discard it if the gRPC call has ended."""
         while self._writing is not None and not self._writing.done():
             await asyncio.shield(self._writing)
-        self._writing = self._operations.start(_ignore_failure(self._call.write(frame)))
+        self._writing = self._operations.start(self._write(frame))
         await asyncio.shield(self._writing)
+
+    async def _write(self, frame: CallFrame) -> None:
+        with suppress(aio.AioRpcError, asyncio.InvalidStateError, asyncio.CancelledError):
+            await self._call.write(frame)
 
     async def _read(self) -> CallFrame | SwarmError:
         try:
@@ -107,11 +117,6 @@ class NodeStream:
         return UnavailableError(_CONNECTION_LOST)
 
 
-async def _ignore_failure(write: Awaitable[None]) -> None:
-    with suppress(aio.AioRpcError, asyncio.InvalidStateError, asyncio.CancelledError):
-        await write
-
-
 @asynccontextmanager
 async def open_call(
     channel: aio.Channel, node_id: str, operation: str, request: bytes = b""
@@ -123,9 +128,8 @@ async def open_call(
     """
     check_size(request)
     stub: Any = NodeCallsStub(channel)  # untyped, because its calls are written to directly
-    call = stub.CallNode()
+    stream = NodeStream(stub.CallNode())
     try:
-        stream = NodeStream(call)
         opening = CallFrame.Open(node_id=node_id, operation=operation, request=request)
         await stream.write_frame(CallFrame(open=opening))
         try:
@@ -138,7 +142,7 @@ async def open_call(
             ) from error
         yield stream
     finally:
-        call.cancel()
+        stream.cancel()
 
 
 async def _wait_accepted(stub: Any, stream: NodeStream) -> None:

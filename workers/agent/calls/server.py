@@ -85,9 +85,10 @@ class CallServer:
         def forget(_: object) -> None:
             del self._running[call_id]
             self._cancelled.discard(call_id)
-            call.cancel()
+            stream.cancel()
 
-        self._running[call_id] = self._tasks.start(self._answer(NodeStream(call), call_id))
+        stream = NodeStream(call)
+        self._running[call_id] = self._tasks.start(self._answer(stream, call_id))
         self._running[call_id].add_done_callback(forget)
         call.add_done_callback(lambda _: self._cancel(call_id))
 
