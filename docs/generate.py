@@ -19,6 +19,7 @@ from swarmd.api.settings import kinds
 from swarmd.api.settings.options import OPTIONS, Option, Scope
 from swarmd.cli.chaos import chaos
 from swarmd.cli.main import main as swarmd
+from swarmd.cli.run import run
 from swarmd.clock import SystemClock
 from swarmd.config import DEFAULT_QUOTA_BYTES
 from swarmd.ctl.main import main as swarmctl
@@ -84,7 +85,7 @@ def _flag_aliases(ctx: click.Context) -> Iterator[list[str]]:
 
 
 def _configuration() -> Iterator[str]:
-    ctx = click.Context(swarmd.commands["run"])
+    ctx = click.Context(run)
     for option in sorted(ctx.command.params, key=lambda option: option.name or ""):
         if not isinstance(option, click.Option) or option.hidden or option.name == "config":
             continue

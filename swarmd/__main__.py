@@ -3,8 +3,12 @@
 SIGINT is reset to its default action, so that Ctrl+C during imports prints no traceback.
 """
 
+import atexit
+import gc
 import signal
 import sys
+
+_GC_THRESHOLD = 200_000  # imports create many long-lived objects that are not worth scanning
 
 # Leave the signal alone if the parent process chose to ignore it.
 if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
@@ -19,6 +23,9 @@ def run() -> None:
         from swarmd.supervision.template_process import start_early  # noqa: PLC0415
 
         start_early()
+    elif sys.argv[1:] and not sys.argv[1].startswith("-"):
+        gc.set_threshold(_GC_THRESHOLD)
+        atexit.register(gc.freeze)  # the final collection would add about 10% to `swarmd status`
     from swarmd.cli.main import main  # noqa: PLC0415 - must follow the SIGINT reset
 
     main(prog_name="swarmd")

@@ -3,15 +3,17 @@
 import json
 import socket
 from dataclasses import asdict, dataclass, field, fields
-from ipaddress import IPv4Network
 from pathlib import Path
 from typing import Any, Final, Self
 
-DEFAULT_STATE_DIR: Final = Path("/var/lib/swarmd")
-DEFAULT_CONTROL_SOCKET: Final = Path("/var/run/swarmd.sock")
+from swarmd import config_checks, locations
+from swarmd.errors import InvalidOptionError
+
+DEFAULT_STATE_DIR: Final = Path(locations.SYSTEM.state_dir)
+DEFAULT_CONTROL_SOCKET: Final = Path(locations.SYSTEM.socket)
 ENGINE_API_SOCKET: Final = "swarmd-docker.sock"  # in the directory of the control socket
 ENGINE_API_TLS_FILES: Final = ("ca.pem", "cert.pem", "key.pem")
-DEFAULT_POOL: Final = IPv4Network("10.0.0.0/8")
+DEFAULT_POOL: Final = config_checks.DEFAULT_POOL
 DEFAULT_REMOTE_API: Final = "0.0.0.0:4242"
 DEFAULT_DATA_PATH_PORT: Final = 4789
 _ADDED_AFTER_0_1: Final = (
@@ -64,7 +66,10 @@ def engine_api_sockets(config: "NodeConfig") -> list[Path]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeConfig:
-    """The options of `swarmd run`. Fields are named after the flags, and ticks are in seconds."""
+    """The options of `swarmd run`. Fields are named after the flags, and ticks are in seconds.
+
+    Values are converted and checked like those of the flags. An invalid one raises ValueError.
+    """
 
     hostname: str = field(default_factory=socket.gethostname)
     state_dir: Path = DEFAULT_STATE_DIR
@@ -103,6 +108,18 @@ class NodeConfig:
     autolock: bool = False
     unlock_key: str = field(default="", repr=False)
 
+    def __post_init__(self) -> None:
+        values = {}
+        for item in fields(self):
+            value = getattr(self, item.name)
+            try:
+                default = socket.gethostname() if item.name == "hostname" else item.default
+                values[item.name] = config_checks.convert(item.name, value, default)
+            except ValueError as error:
+                raise InvalidOptionError(item.name, str(error)) from error
+            object.__setattr__(self, item.name, values[item.name])
+        config_checks.check_combination(values, str)
+
     def public_options(self) -> dict[str, Any]:
         """Return the options as JSON values, without the join token and the unlock key."""
         options = {item.name: getattr(self, item.name) for item in fields(self) if item.repr}
@@ -131,9 +148,6 @@ class NodeConfig:
         options: dict[str, Any] = json.loads(text)
         if not isinstance(options, dict):
             raise TypeError(options)
-        known = {item.name: options[item.name] for item in fields(cls) if item.name in options}
-        for name in {"state_dir", "listen_control_api"} & known.keys():
-            known[name] = Path(known[name])
-        for name in LIST_OPTIONS & known.keys():
-            known[name] = tuple(known[name])
-        return cls(**known)
+        return cls(
+            **{item.name: options[item.name] for item in fields(cls) if item.name in options}
+        )

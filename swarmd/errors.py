@@ -2,6 +2,7 @@
 
 SwarmError
 ├─ InvalidArgumentError        invalid input; the message names the field
+│  └─ InvalidOptionError
 ├─ NotFoundError               the object does not exist
 ├─ AlreadyExistsError          a name or ID is in use
 │  └─ NameConflictError
@@ -64,6 +65,14 @@ class SwarmError(Exception):
 
 class InvalidArgumentError(SwarmError):
     status = Status.INVALID_ARGUMENT
+
+
+class InvalidOptionError(InvalidArgumentError, ValueError):
+    """A field of NodeConfig has an invalid value."""
+
+    def __init__(self, name: str, reason: str) -> None:
+        super().__init__(f"invalid {name}: {reason}")
+        self.name, self.reason = name, reason
 
 
 class NotFoundError(SwarmError):

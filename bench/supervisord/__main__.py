@@ -20,6 +20,7 @@ from bench.supervisord.cases import CASES, PIPE, Cases, Results
 from bench.supervisord.health import compare_health
 from bench.supervisord.idle import compare_idle
 from bench.supervisord.managers import Manager, running_supervisord, running_swarmd
+from bench.supervisord.status import compare_status
 from swarmd.system.libc import LIBC
 from tests.support.namespaces import CLONE_NEWNET
 from tests.support.paths import ROOT
@@ -42,8 +43,16 @@ route add default dev lan0
 )
 @click.option("--sandbox", is_flag=True, help="Run swarmd's programs in sandboxes.")
 @click.option("--health", is_flag=True, help="Measure only health checks.")
+@click.option("--status", is_flag=True, help="Measure only the status of 20 and 200 programs.")
 def main(
-    *, health: bool, rounds: int, scale: int, only: tuple[str, ...], idle: int | None, sandbox: bool
+    *,
+    status: bool,
+    health: bool,
+    rounds: int,
+    scale: int,
+    only: tuple[str, ...],
+    idle: int | None,
+    sandbox: bool,
 ) -> None:
     """Compare a supervisord.conf under plain supervisord with its conversion under swarmd."""
     for package in ("swarmd", "workers"):  # as an installation does
@@ -54,6 +63,9 @@ def main(
     # Raising supervisord's minfds instead would slow down each of its forks.
     _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
+    if status:
+        compare_status(rounds)
+        return
     overlay = _enter_private_network()
     if health:
         if not overlay:
@@ -71,6 +83,10 @@ def main(
                     samples[case, target][column].append(seconds)
                 if sandbox and running is swarmd:
                     _print_sandbox_memory(manager)
+    _print_medians(samples)
+
+
+def _print_medians(samples: dict[tuple[str, float | None], list[list[float]]]) -> None:
     load = f"load {os.getloadavg()[0]:.1f}"
     table = Table(load, "swarmd", "supervisord", "ratio", "target", box=None, pad_edge=False)
     for (case, target), columns in samples.items():

@@ -57,7 +57,7 @@ class Cases:
         self._edit(replace(worker, script=f"true && {_SCRIPT}"))
         yield "Edit their command and apply", 1.0, self._time(manager.apply, count)
         listings = [self._time(manager.list_processes, 0) for _ in range(_LISTINGS)]
-        yield "List them", 1.25, statistics.median(listings)
+        yield "List them", 0.75, statistics.median(listings)
 
     def output(self) -> Results:
         """Write lines as quickly as the manager reads them."""

@@ -26,10 +26,10 @@ def compare_idle(seconds: int) -> None:
             manager.apply()
         time.sleep(_SETTLE_SECONDS)
         groups = [swarmd.pids(), plain.pids()]
-        before = {pid: _thread_usage(pid) for pids in groups for pid in pids}
+        before = {pid: thread_usage(pid) for pids in groups for pid in pids}
         time.sleep(seconds)
         rates = {
-            pid: _usage_rates(usage, _thread_usage(pid), seconds) for pid, usage in before.items()
+            pid: _usage_rates(usage, thread_usage(pid), seconds) for pid, usage in before.items()
         }
         table = Table(
             f"load {os.getloadavg()[0]:.1f}", "wake-ups/s", "CPU", box=None, pad_edge=False
@@ -49,7 +49,7 @@ def compare_idle(seconds: int) -> None:
     click.echo(f"CPU ratio {ratio:.1f}. Targets: 8 wake-ups a second, and a CPU ratio of 5.")
 
 
-def _thread_usage(pid: int) -> dict[str, tuple[int, float]]:
+def thread_usage(pid: int) -> dict[str, tuple[int, float]]:
     """Return the number of wake-ups and the CPU seconds of each thread."""
     usage = {}
     for thread in Path(f"/proc/{pid}/task").iterdir():

@@ -109,7 +109,7 @@ class Supervisord(Manager):
 
 
 class Swarmd(Manager):
-    """A swarmd node with the converted file, driven by swarmctl."""
+    """A swarmd node with the converted file."""
 
     def __init__(self, directory: Path, node: Daemon, *, sandbox: bool) -> None:
         super().__init__(directory)
@@ -135,10 +135,10 @@ class Swarmd(Manager):
         self.ctl("stack", "deploy", "-c", str(self._stack_file), _STACK)
 
     def control(self, verb: str, program: Program) -> None:
-        self.ctl("service", verb, f"{_STACK}_{program.name}")
+        _run("swarmd", verb, f"--state-dir={self._node.state_dir.root}", program.name)
 
     def list_processes(self) -> str:
-        return self.ctl("stack", "ps", _STACK)
+        return _run("swarmd", "status", f"--state-dir={self._node.state_dir.root}")
 
     def pids(self) -> list[int]:
         commands = {

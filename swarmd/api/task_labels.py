@@ -86,6 +86,8 @@ class TaskLabel:
     """Marks the exited task of a replica that runs again after its node boots."""
     SUPERSEDED: Final = _flag("swarmd.superseded")
     """Marks the history of a replica that has started over, after a boot or on request."""
+    STOPPED: Final = _flag("swarmd.replica-stopped")
+    """Marks the last task of a replica that stays stopped until a user starts it."""
     NODE_LOST: Final = _flag("swarmd.node-lost")
     """Marks a task that was shut down without a replacement because its node was down."""
     EXCLUSIVE: Final = _seconds("swarmd.exclusive")

@@ -85,6 +85,11 @@ def is_assigned(task: api.Task) -> bool:
     return _ASSIGNED <= task.status.state <= _RUNNING
 
 
+def is_stopped_replica(task: api.Task) -> bool:
+    """Return whether the task keeps its replica stopped, because a user has requested that."""
+    return TaskLabel.STOPPED.is_set(task) and not TaskLabel.SUPERSEDED.is_set(task)
+
+
 def never_runs(task: api.Task) -> bool:
     """Return whether the task was shut down before it was assigned to a node."""
     return task.status.state < _ASSIGNED and not is_wanted_job(task)

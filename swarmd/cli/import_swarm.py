@@ -17,7 +17,8 @@ from swarmd import api
 from swarmd.api.protos.import_plan_pb2 import ImportPlan, ImportPlanRequest
 from swarmd.api.task_labels import TaskLabel
 from swarmd.cli.failures import report_failures
-from swarmd.cli.options import CONFIG_OPTION, Directory, Socket
+from swarmd.cli.node_selection import CONFIG_OPTION, Directory
+from swarmd.cli.options import Checked
 from swarmd.cli.unlock import prompt_for_key
 from swarmd.config import DEFAULT_STATE_DIR
 from swarmd.errors import FailedPreconditionError, SwarmError
@@ -45,7 +46,11 @@ _NOT_COUNTED: Final = frozenset({"clusters"})  # there is always exactly one
     type=Directory(),
     help="State directory of a stopped manager. Docker uses /var/lib/docker/swarm.",
 )
-@click.option("--from-socket", type=Socket(), help="Control socket of a running manager.")
+@click.option(
+    "--from-socket",
+    type=Checked("path", like="listen_control_api"),
+    help="Control socket of a running manager.",
+)
 @click.option(
     "--secrets",
     type=click.Path(file_okay=False, exists=True, path_type=Path),

@@ -19,7 +19,7 @@ import click
 
 from swarmd.cli import supervisord as sv
 from swarmd.cli.containers import clean_up_containers, remove_networks
-from swarmd.cli.logs import read_log
+from swarmd.cli.node_log import read_log
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.preflight import warn
 from swarmd.cli.systemd import find_unit, start_unit, systemctl
@@ -27,9 +27,9 @@ from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.ipc.shutdown import request_shutdown
 from swarmd.state.state_dir import StateDir, supervisord_socket
 from swarmd.state.supervisord_files import relocated_conf
-from swarmd.supervision.exits import has_exited, last_error
+from swarmd.supervision.exits import last_error
+from swarmd.system.process_exits import has_exited
 
-NO_TIMEOUT: Final = 14 * 86400.0  # finite, because subprocess and threading reject infinity
 _POLL_SECONDS: Final = 0.05
 _EXIT_SECONDS: Final = 10.0
 _TRACEBACK_LINES: Final = 60

@@ -10,7 +10,6 @@ from swarmd.system import oom_kills
 
 _ACTIVE_STATES: Final = frozenset({"RUNNING", "STARTING", "STOPPING", "BACKOFF"})
 _EXITED: Final = "EXITED"  # a process that was stopped on request is STOPPED instead
-_TAIL_BYTES: Final = 4096
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,17 +119,3 @@ def _summarize(
         and {"task": failed.id, "exit_code": failed.exit_code, "at": failed.ended_at}
         | ({"cause": failed.cause} if failed.cause else {}),
     }
-
-
-def last_line(directory: Path) -> str:
-    """Return a task's last line of stderr, or else stdout, with control characters replaced."""
-    for name in ("stderr.log", "stdout.log"):
-        try:
-            with (directory / name).open("rb") as file:
-                file.seek(max(0, file.seek(0, 2) - _TAIL_BYTES))
-                tail = file.read().decode(errors="replace")
-        except OSError:
-            continue
-        if lines := [line.strip() for line in tail.splitlines() if line.strip()]:
-            return "".join(char if char.isprintable() else "·" for char in lines[-1])
-    return ""

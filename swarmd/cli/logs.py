@@ -1,130 +1,47 @@
-"""`swarmd logs`: print and follow the log that supervisord writes for the node."""
+"""`swarmd logs`: the output of programs, or without a name the node's log."""
 
-import contextlib
-import os
-import re
-import time
-from collections.abc import Callable, Iterator
+import sys
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import click
+from click.core import ParameterSource
 
-from swarmd.cli.node_report import NodeReport
-from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
-from swarmd.errors import ExitStatus
+from swarmd.cli import node_log
+from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION, reject_flags
+from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.ctl.commands.service.logs import logs_options
+from swarmd.ctl.daily.client import names_argument
+from swarmd.ctl.daily.logs import logs as program_logs
 from swarmd.node.plan import STOP_ORDER
-from swarmd.state.state_dir import StateDir, supervisord_socket
 
-_POLL_SECONDS: Final = 0.05
-_RECORD: Final = re.compile(r'\d{4}-\S+\s+\w+\s+(\w+)|\{.*?"process": "(\w+)"')
+_NODE_LINES: Final = 100
 
 
-@click.command(short_help="Show the node's log.")
-@CONFIG_OPTION
-@STATE_DIR_OPTION
-@click.option("-f", "--follow", is_flag=True, help="Follow the log output.")
-@click.option(
-    "-n",
-    "--lines",
-    type=click.IntRange(min=0),
-    default=100,
-    show_default=True,
-    help="Number of lines to show from the end of the log.",
-)
+@click.command(cls=SwarmCommand, examples="swarmd logs -f web\nswarmd logs --since 03:00 shop")
+@names_argument()
+@logs_options
 @click.option(
     "--worker",
     type=click.Choice(("swarmd", *sorted(STOP_ORDER))),
-    help="Show only the lines of this process.",
+    help="Without a name, show only the lines of this process",
 )
-def logs(
-    config: Path | None,  # noqa: ARG001
-    state_dir: Path,
-    follow: bool,
-    lines: int,
-    worker: str | None,
-) -> None:
-    """Show the log of swarmd and its subprocesses when running under supervisord."""
-    directory = StateDir(state_dir)
-    path = log_path(directory)
-    if not path.is_file():
-        path = _external_log_path(directory) or path
-    if not path.is_file() and not read_log(directory):
-        message = f"{path} does not exist: a node in the foreground logs to its terminal"
-        raise click.ClickException(message)
-    matches = _process_filter(worker)
-    selected = list(filter(matches, read_log(directory, path)))
-    for line in selected[len(selected) - min(lines, len(selected)) :]:
-        click.echo(line)
-    if not follow:
+@CONFIG_OPTION
+@STATE_DIR_OPTION
+@click.pass_context
+def logs(ctx: click.Context, /, state_dir: Path, worker: str | None, **flags: Any) -> None:
+    """Show the output of programs, or the log of swarmd
+
+    NAME is a stack, a service or a replica. On a terminal, the default is the last 100 lines of
+    each replica. Without a name, it is the last 100 lines of the node's own log.
+    """
+    if flags["names"]:
+        reject_flags(ctx, ["worker"], "applies to the node: omit it or the name")
+        assert program_logs.callback is not None
+        program_logs.callback(**flags)
         return
-    try:
-        for line in filter(matches, _follow(path)):
-            click.echo(line)
-    except KeyboardInterrupt:
-        raise SystemExit(ExitStatus.INTERRUPTED) from None
-
-
-def log_path(state_dir: StateDir) -> Path:
-    return state_dir.root / "log" / "swarmd.log"
-
-
-def _external_log_path(state_dir: StateDir) -> Path | None:
-    """Return the log path configured in the operator's own supervisord, if any."""
-    from swarmd.cli.supervisord import find_supervisord  # noqa: PLC0415 - rarely needed
-
-    supervisord = find_supervisord(state_dir, NodeReport.read(state_dir).facts)
-    info = supervisord.program() if supervisord.is_responding() else None
-    return Path(info["logfile"]) if info and info["logfile"] else None
-
-
-def _process_filter(worker: str | None) -> Callable[[str], bool]:
-    """Return a filter for one process's records, including continuation lines (tracebacks)."""
-    if worker is None:
-        return lambda _: True
-    process = ""
-
-    def matches(line: str) -> bool:
-        nonlocal process
-        if record := _RECORD.match(line):
-            process = record[1] or record[2]
-        return process == worker
-
-    return matches
-
-
-def read_log(state_dir: StateDir, path: Path | None = None) -> list[str]:
-    """Return the log's lines, followed by the latest ones that supervisord could not write."""
-    from swarmd.cli.supervisord import Supervisord  # noqa: PLC0415 - the parent imports this module
-
-    path, text = path or log_path(state_dir), ""
-    with contextlib.suppress(FileNotFoundError):
-        text = path.read_text(encoding="utf-8", errors="replace")
-    supervisord = Supervisord(supervisord_socket(state_dir.root))
-    return (text + supervisord.unwritten_log(path)).splitlines()
-
-
-def _follow(path: Path) -> Iterator[str]:
-    """Yield new lines indefinitely, reopening the file when it is rotated."""
-    file = path.open(encoding="utf-8", errors="replace")
-    file.seek(0, os.SEEK_END)
-    partial = ""
-    while True:
-        chunk = file.readline()
-        if chunk.endswith("\n"):
-            yield (partial + chunk).rstrip("\n")
-            partial = ""
-        elif chunk:
-            partial += chunk
-        elif _was_rotated(path, file.fileno()):
-            file.close()
-            file = path.open(encoding="utf-8", errors="replace")
-        else:
-            time.sleep(_POLL_SECONDS)
-
-
-def _was_rotated(path: Path, descriptor: int) -> bool:
-    try:
-        return path.stat().st_ino != os.fstat(descriptor).st_ino
-    except FileNotFoundError:
-        return False
+    reject_flags(ctx, flags.keys() - {"follow", "tail"}, "needs the name of a program")
+    if ctx.get_parameter_source("tail") is ParameterSource.DEFAULT:
+        flags["tail"] = _NODE_LINES
+    text = sys.maxsize if flags["tail"] == "all" else flags["tail"]
+    node_log.show(state_dir, click.IntRange(min=0)(text, None, ctx), worker, follow=flags["follow"])

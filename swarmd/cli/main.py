@@ -1,96 +1,83 @@
-"""The root `swarmd` command group, and `swarmd run`."""
+"""The root `swarmd` command group.
 
-import asyncio
-import difflib
-import importlib
+This program is also the node's long-lived parent process, and `swarmd status` must start quickly.
+Each command therefore imports only what it needs.
+"""
+
+# ruff: noqa: PLC0415
+
 import os
 import signal
-import sys
 from typing import Any, Final
 
 import click
 from click.core import ParameterSource
 
-from swarmd import __version__, logs
-from swarmd.cli.join_settings import with_join_settings
-from swarmd.cli.last_options import supervised_options
-from swarmd.cli.options import (
-    COMMAND_FOLLOWS,
-    node_config,
-    node_options,
-    source_warnings,
-    with_live_changes,
-)
-from swarmd.command_line.masked_group import MaskedGroup
+from swarmd import __version__
+from swarmd.cli import node_selection
 from swarmd.command_line.shell_completion import completion_command
-from swarmd.config import NodeConfig
-from swarmd.errors import InvalidArgumentError
-from swarmd.state.state_dir import StateDir
-from swarmd.system.stdio import guard_stdio
+from swarmd.ctl import daily
+from swarmd.ctl.click_extensions import AliasedGroup, LazyCommand
+from swarmd.ctl.settings import SETTINGS_READER
 
-_LAZY_COMMANDS: Final = {
-    "chaos": "swarmd.cli.chaos",
-    "doctor": "swarmd.cli.doctor.command",
-    "import": "swarmd.cli.import_swarm",
-    "join": "swarmd.cli.membership",
-    "leave": "swarmd.cli.membership",
-    "logs": "swarmd.cli.logs",
-    "reload": "swarmd.cli.service",
-    "restart": "swarmd.cli.service",
-    "restore": "swarmd.cli.restore",
-    "start": "swarmd.cli.service",
-    "status": "swarmd.cli.status",
-    "stop": "swarmd.cli.service",
-    "store": "swarmd.cli.store",
-    "supervisord-config": "swarmd.cli.supervisord_config",
-    "unit": "swarmd.cli.unit",
-    "unlock": "swarmd.cli.unlock",
+_WITH_NODE: Final = {
+    "status": "status",
+    **dict.fromkeys(("start", "stop", "restart"), "verbs"),
+    "logs": "logs",
 }
-_FUNCTIONS: Final = {"import": "import_swarm", "supervisord-config": "supervisord_config"}
+"""The modules of the daily commands that apply to the node if they have no name."""
 
 
-class LazyGroup(MaskedGroup):
-    """A group that imports its commands on demand.
+def _command(module: str, summary: str, attribute: str = "") -> LazyCommand:
+    return LazyCommand(f"swarmd.cli.{module}", summary, "Node commands", attribute)
 
-    This program is also the node's long-lived parent process. The other commands' dependencies
-    (rich, grpc, supervisor) would double its memory use.
-    """
 
-    def main(self, *args: Any, **options: Any) -> Any:
-        """Run the command, handling closed streams and output errors."""
-        with guard_stdio():
-            return super().main(*args, **options)
+_COMMANDS: Final = {
+    **daily.COMMANDS,
+    **{
+        name: daily.COMMANDS[name]._replace(module=f"swarmd.cli.{module}")
+        for name, module in _WITH_NODE.items()
+    },
+    "run": _command("run", "Run the node in the foreground (the default command)"),
+    "doctor": _command("doctor.command", "Check this host, and print a fix for each problem"),
+    "join": _command("membership", "Join a cluster"),
+    "leave": _command("membership", "Leave the cluster"),
+    "reload": _command("service", "Reload the configuration file"),
+    "unlock": _command("unlock", "Unlock a manager"),
+    "restore": _command("restore", "Restore a cluster from a backup"),
+    "import": _command("import_swarm", "Import a Docker swarm", "import_swarm"),
+    "store": _command("store", "Inspect this manager's store"),
+    "supervisord-config": _command(
+        "supervisord_config",
+        "Print a program section for your own supervisord",
+        "supervisord_config",
+    ),
+    "completion": _command("main", "Print a shell completion script"),
+    "version": _command("main", ""),
+    "help": _command("main", "", "show_help"),
+    "chaos": _command("chaos", ""),
+    "unit": _command("unit", ""),
+}
 
-    def list_commands(self, ctx: click.Context) -> list[str]:
-        """Return all command names without importing the commands."""
-        return sorted({*super().list_commands(ctx), *_LAZY_COMMANDS})
 
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Return a command, importing it if necessary."""
-        if cmd_name not in _LAZY_COMMANDS:
-            return super().get_command(ctx, cmd_name)
-        module = importlib.import_module(_LAZY_COMMANDS[cmd_name])
-        command: click.Command = getattr(module, _FUNCTIONS.get(cmd_name, cmd_name))
-        return command
+class RootGroup(AliasedGroup):
+    """A group that has the options of `swarmd run`, unless its first argument is a command."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Apply the saved options, and leave the configuration file to any subcommand."""
-        os.environ.update(supervised_options(os.environ))
-        ctx.meta[COMMAND_FOLLOWS] = bool(args) and not args[0].startswith("-")
+        if "SUPERVISOR_PROCESS_NAME" in os.environ:
+            from swarmd.cli.last_options import supervised_options
+
+            os.environ.update(supervised_options(os.environ))
+        ctx.meta[__name__] = not args or args[0].startswith("-")
+        ctx.meta[SETTINGS_READER] = node_selection.read_settings
         return super().parse_args(ctx, args)
 
-    def resolve_command(
-        self, ctx: click.Context, args: list[str]
-    ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Resolve a command name, suggesting similar ones if it is unknown."""
-        if self.get_command(ctx, args[0]) is None and not args[0].startswith("-"):
-            names = self.list_commands(ctx)
-            prefixed = [name for name in names if name.startswith(args[0])]
-            matches = prefixed or difflib.get_close_matches(args[0], names, n=1)
-            suggestions = " or ".join(map(repr, matches))
-            hint = f" Did you mean {suggestions}?" if matches else " `swarmd --help` lists them."
-            ctx.fail(f"No such command {args[0]!r}.{hint}")
-        return super().resolve_command(ctx, args)
+    def get_params(self, ctx: click.Context) -> list[click.Parameter]:
+        run = ctx.meta.get(__name__) and self.get_command(ctx, "run")
+        return [*super().get_params(ctx), *(run.params if run else ())]
+
+    def adapt(self, command: click.Command, lazy: LazyCommand) -> click.Command:
+        return node_selection.with_node(command) if lazy in daily.COMMANDS.values() else command
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command, and explain permission errors."""
@@ -103,29 +90,30 @@ class LazyGroup(MaskedGroup):
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands, and omit the long list of node options."""
         self.format_commands(ctx, formatter)
-        common = [
-            param for param in self.get_params(ctx) if {"--version", "--help"} & set(param.opts)
-        ]
-        with formatter.section("Options"):
-            formatter.write_dl(
-                [record for param in common if (record := param.get_help_record(ctx))]
-            )
         formatter.write_paragraph()
-        formatter.write_text("Run `swarmd run --help` for the node options.")
+        formatter.write_text(
+            "Also see `swarmd --version`, and `swarmd run --help` for the options."
+        )
 
 
 @click.group(
-    cls=LazyGroup,
+    cls=RootGroup,
+    lazy_commands=_COMMANDS,
+    suggestions={
+        **{name: f"swarmd {verb}" for name, verb in daily.SYNONYMS.items()},
+        **{name: f"swarmctl {name}" for name in ("node", "secret", "service", "stack", "ui")},
+    },
     invoke_without_command=True,
     context_settings={"help_option_names": ["-h", "--help"]},
 )
 @click.version_option(__version__, "--version", "-v", message="swarmd %(version)s")
-@node_options
 @click.pass_context
 def main(ctx: click.Context, /, **values: Any) -> None:
-    """Run and manage a swarm node. The default command is `swarmd run`."""
+    """Keep programs running. Without a name, start and stop apply to swarmd."""
     if ctx.invoked_subcommand is None:
-        _run(ctx)
+        from swarmd.cli.run import run_in_foreground
+
+        run_in_foreground(ctx)
     if ctx.invoked_subcommand != "run" and signal.getsignal(signal.SIGINT) is signal.SIG_DFL:
         # These commands need KeyboardInterrupt to clean up.
         signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -137,48 +125,17 @@ def main(ctx: click.Context, /, **values: Any) -> None:
             )
 
 
-@main.command()
-@node_options
-@click.pass_context
-def run(ctx: click.Context, /, **_: Any) -> None:
-    """Run the node in the foreground."""
-    _run(ctx)
-
-
-@main.command()
+@click.command()
 def version() -> None:
     """Print the version of swarmd."""
     click.echo(f"swarmd {__version__}")
 
 
-main.add_command(completion_command("swarmd"))
+completion = completion_command("swarmd")
 
 
-@main.command("help", hidden=True)
+@click.command("help", hidden=True)
 @click.pass_context
 def show_help(ctx: click.Context) -> None:
     """Show the main help screen."""
     click.echo(ctx.find_root().get_help())
-
-
-def _run(ctx: click.Context) -> None:
-    # Imported here because the other commands do not need it.
-    from swarmd.node import run_node  # noqa: PLC0415
-
-    values = with_join_settings(ctx)
-    marker = StateDir(values["state_dir"]).force_new_cluster
-    if marker.exists():
-        marker.unlink()
-        values["force_new_cluster"] = True
-    config = node_config(values)
-    logs.set_up("swarmd", config.log_level, config.log_format)
-    for warning in source_warnings(ctx):
-        logs.get_logger(__name__).warning(warning)
-
-    def reload() -> NodeConfig:
-        try:
-            return with_live_changes(config, ctx)
-        except click.ClickException as error:
-            raise InvalidArgumentError(error.format_message()) from error
-
-    sys.exit(asyncio.run(run_node(config, reload)))

@@ -29,14 +29,8 @@ from swarmd.cli.lifecycle import (
     stop_tasks,
 )
 from swarmd.cli.node_report import NodeReport
-from swarmd.cli.options import (
-    CONFIG_OPTION,
-    STATE_DIR_OPTION,
-    environment,
-    node_config,
-    node_options,
-    source_warnings,
-)
+from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
+from swarmd.cli.options import environment, node_config, node_options, source_warnings
 from swarmd.cli.time_limits import shutdown_deadline, timeout_option
 from swarmd.concurrency import time_limit
 from swarmd.config import NodeConfig

@@ -8,8 +8,8 @@ from typing import Any, Final, Self
 
 from swarmd.state import mirror
 from swarmd.state.state_dir import StateDir
-from swarmd.supervision.exits import has_exited
 from swarmd.system.boot_ids import process_identity
+from swarmd.system.process_exits import has_exited
 
 _KILLED: Final = "its parent was killed, and its subprocesses are stopping"
 
@@ -42,6 +42,10 @@ class NodeReport:
     def refused(self) -> str:
         """The reason that the managers reject this host's node identity, if they do."""
         return self.fact("agent", "refused")
+
+    @property
+    def lacks_quorum(self) -> bool:
+        return self.fact("etcd", "quorum").startswith("none")
 
     def fact(self, subprocess: str, name: str) -> str:
         """Return a status value reported by a subprocess, or an empty string."""

@@ -21,7 +21,7 @@ from swarmd.api.releases import upload_copies
 from swarmd.cli.failures import report_failures
 from swarmd.cli.lifecycle import count_tasks
 from swarmd.cli.membership import membership
-from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
+from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.clock import SystemClock
 from swarmd.errors import PermissionDeniedError
 from swarmd.node.lock import hold_lock

@@ -1,4 +1,4 @@
-"""`swarmd start`, `stop`, `restart` and `reload`."""
+"""Start, stop, restart and reload the node."""
 
 import os
 import signal
@@ -9,42 +9,32 @@ from typing import Any
 
 import click
 
+from swarmd import locations
 from swarmd.cli import lifecycle, preflight
 from swarmd.cli import supervisord as sv
 from swarmd.cli.join_settings import VARIABLES, JoinSettings
 from swarmd.cli.last_options import flags, last_options, options_before
 from swarmd.cli.node_report import NodeReport, describe_stale_node
+from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.cli.options import (
-    CONFIG_OPTION,
     RELOADABLE,
-    STATE_DIR_OPTION,
     environment,
     is_explicit,
     node_config,
-    node_options,
     option_name,
     source_warnings,
 )
 from swarmd.cli.preflight import warn
 from swarmd.cli.systemd import find_unit, installed_unit
-from swarmd.cli.time_limits import shutdown_deadline, timeout_option
+from swarmd.cli.time_limits import shutdown_deadline
 from swarmd.config import NodeConfig
 from swarmd.errors import ExitStatus
 from swarmd.ipc.messages import MANAGER
 from swarmd.state.state_dir import StateDir, make_private, remove_file, supervisord_socket
 
 
-@click.command(short_help="Start the node under supervisord.")
-@node_options
-@click.option("--forget-options", is_flag=True, help="Discard the options saved by earlier starts.")
-@timeout_option(60, "the node is ready")
-@click.pass_context
 def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values: Any) -> None:
-    """Start the node under supervisord, and wait until it is ready.
-
-    Accepts the options of `swarmd run` and saves them for later starts. If the systemd unit is
-    installed for the state directory, the node runs in that unit.
-    """
+    """Start the node with the options of `swarmd start`, and wait until it is ready."""
     config = node_config(values)
     state_dir = StateDir(config.state_dir)
     explicit = environment(ctx)
@@ -103,7 +93,7 @@ def _warn_about_sources(ctx: click.Context, state_dir: StateDir) -> None:
         warn(warning)
     if is_explicit(ctx, "state_dir") or is_explicit(ctx, "config") or find_unit(state_dir):
         return
-    if unit := installed_unit():
+    if locations.default() is locations.SYSTEM and (unit := installed_unit()):
         warn(
             f"the systemd unit runs the node in {unit.config.state_dir.root}, not {state_dir.root}:"
             " change the paths in /etc/swarmd/supervisord.conf to start this node at boot"
@@ -137,16 +127,8 @@ def _require_same_options(
         )
 
 
-@click.command(short_help="Stop the node and leave its tasks running.")
-@CONFIG_OPTION
-@STATE_DIR_OPTION
-@click.option("--tasks", is_flag=True, help="Also stop this node's tasks.")
-@timeout_option(60, "the node has stopped (with --tasks, the default is no limit)")
-def stop(config: Path | None, state_dir: Path, tasks: bool, timeout: float) -> None:  # noqa: ARG001
-    """Stop the node gracefully and wait until it has exited.
-
-    Without --tasks, the tasks keep running and the next start adopts them.
-    """
+def stop(state_dir: Path, timeout: float, *, tasks: bool) -> None:
+    """Stop the node gracefully, and wait until it has exited."""
     directory = StateDir(state_dir)
     deadline = shutdown_deadline(timeout) if tasks else time.monotonic() + timeout
     with lifecycle.report_errors():
@@ -168,15 +150,8 @@ def stop(config: Path | None, state_dir: Path, tasks: bool, timeout: float) -> N
         raise click.ClickException(holder)
 
 
-@click.command(short_help="Restart the node without stopping its tasks.")
-@CONFIG_OPTION
-@STATE_DIR_OPTION
-@timeout_option(60, "the node is ready again")
 def restart(config: Path | None, state_dir: Path, timeout: float) -> None:
-    """Restart the node with its saved options, without stopping its tasks.
-
-    The node restarts with the same version as this command, which completes an upgrade.
-    """
+    """Restart the node with its saved options, without stopping its tasks."""
     directory = StateDir(state_dir)
     report = NodeReport.read(directory)
     supervisord = sv.find_supervisord(directory, report.facts)

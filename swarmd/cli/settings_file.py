@@ -25,6 +25,17 @@ class SettingsFileError(click.ClickException):
         super().__init__(f"{path}: {reason}")
 
 
+def load(path: Path, ctx: click.Context, *, is_lenient: bool) -> dict[str, Any]:
+    """Read and check the file for a command. If `is_lenient`, an unknown key is only a warning."""
+    settings = read_settings(path)
+    if unknown := unknown_keys(settings):
+        problem = f"no option is named {', '.join(map(repr, unknown))}"
+        if not is_lenient:
+            raise SettingsFileError(path, problem)
+        click.echo(f"Warning: {path}: {problem}", err=True)
+    return check(path, ctx, settings)
+
+
 def read_settings(path: Path) -> dict[str, Any]:
     """Return the file's values by option name, or raise SettingsFileError."""
     settings: dict[str, Any] = {}

@@ -1,395 +1,153 @@
-"""`swarmd status`: collect the state of this node.
+"""`swarmd status`: the state of this node and of the programs, with or without a manager."""
 
-The sources are the node's report file, /proc, supervisord and the control API. Any of them may be
-unavailable.
-"""
-
-import asyncio
 import contextlib
 import json
-import subprocess
-import sys
-import time
-from collections import Counter
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
 import click
-import grpc
 
-from swarmd import api
-from swarmd.api.enums import enum_name
-from swarmd.api.lifecycle import breakers
-from swarmd.api.protos.condition_pb2 import GetConditionRequest
-from swarmd.api.protos.condition_pb2_grpc import ConditionStub
-from swarmd.api.protos.control_pb2_grpc import ControlStub
-from swarmd.api.protos.governor_pb2 import ListBreakersRequest
-from swarmd.api.protos.governor_pb2_grpc import GovernorStub
-from swarmd.api.protos.states_pb2 import ServiceState
-from swarmd.api.replicas.state import State
-from swarmd.cli import program_states, status_page
-from swarmd.cli import supervisord as sv
-from swarmd.cli.local_tasks import LocalTask, last_line, summarize_services
-from swarmd.cli.node_report import NodeReport, describe_stale_node
-from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
-from swarmd.cli.systemd import UNIT, find_unit
-from swarmd.concurrency import time_limit
-from swarmd.errors import ExitStatus, SwarmError, UnavailableError
-from swarmd.rpc.channel import dial_control
-from swarmd.state.state_dir import StateDir, supervisord_socket
-from swarmd.system import disks
-from swarmd.system.shortages import exhausted_file_limit
-from swarmd.system.task_usage import Usage, UsageReader
+from swarmd import __version__
+from swarmd.cli import node_state
+from swarmd.cli.node_report import NodeReport
+from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION, local_socket_of, remote_hosts
+from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.ctl.daily.client import Manager, connect, reporting_errors
+from swarmd.ctl.daily.status import Answer, Screen, ask, status_options
+from swarmd.ctl.settings import current_settings
+from swarmd.errors import SwarmError, UnavailableError, UnimplementedError
+from swarmd.state.state_dir import StateDir
 
-_API_SECONDS: Final = 2.0
-_MAX_BREAKERS: Final = 10
-_NO_QUORUM: Final = "no quorum: more than half of the managers must be running and reachable"
-_CPU_SECONDS: Final = 0.1
-_WATCH_SECONDS: Final = 1.0
-_DISK_SECONDS: Final = 5.0
-_EXIT_SECONDS: Final = 1.0
-_KILLED: Final = "it was killed, or its host went down; `swarmd start` recovers it and its tasks"
+_MANAGER_SECONDS: Final = 5.0
 
 
-@click.command(short_help="Show the status of the node and its tasks.")
+@click.command(cls=SwarmCommand, examples="swarmd status\nswarmd status web")
+@status_options
+@click.option("--all", "is_full", is_flag=True, help="Also show the node, its processes and tasks")
 @CONFIG_OPTION
 @STATE_DIR_OPTION
-@click.option("--json", "as_json", is_flag=True, help="Print the status as JSON.")
-@click.option("--watch", is_flag=True, help="Refresh every second until interrupted.")
-@click.option("--all", "ended", is_flag=True, help="Include tasks that have exited.")
-def status(config: Path | None, state_dir: Path, as_json: bool, watch: bool, ended: bool) -> None:  # noqa: ARG001
-    """Show the status of this node and its services, processes and tasks.
-
-    Exit status: 0 if the node is ready, 3 if it is stopped, 4 if it is not ready or degraded.
-    """
-    directory = StateDir(state_dir)
-    try:
-        if watch and not as_json:
-            status_page.watch(lambda: gather(directory), _WATCH_SECONDS, ended=ended)
-        facts = gather(directory)
-        while watch:
-            click.echo(json.dumps(facts))
-            time.sleep(_WATCH_SECONDS)
-            facts = gather(directory)
-    except KeyboardInterrupt:
-        raise SystemExit(ExitStatus.INTERRUPTED) from None
-    if as_json:
-        click.echo(json.dumps(facts, indent=2))
-    else:
-        status_page.show(facts, ended=ended)
-    raise SystemExit(exit_status(facts["state"]))
-
-
-def exit_status(state: str) -> ExitStatus:
-    """Return the exit status for a node state."""
-    known = {"ready": ExitStatus.CLEAN, "stopped": ExitStatus.STOPPED}
-    return known.get(state, ExitStatus.DEGRADED)
-
-
-def gather(state_dir: StateDir) -> dict[str, Any]:
-    """Collect the status. Raise PermissionError for another user's state directory."""
-    report = NodeReport.read(state_dir)
-    facts = report.facts
-    processes = [_parent_process(report), *facts.get("processes", [])] if report.alive else []
-    stall = sv.stall_error(state_dir)
-    supervisords = [] if stall else list(sv.supervisords(state_dir))
-    tasks = [task for supervisord in supervisords for task in _local_tasks(supervisord)]
-    usage = _measure([process["pid"] for process in processes], tasks)
-    state, reason = ("degraded", stall) if stall else _state(report, state_dir)
-    quorum: dict[str, str] = next(
-        (process["facts"] for process in processes if process["name"] == "etcd"), {}
-    )
-    if state == "ready" and report.refused:
-        state, reason = "degraded", report.refused
-    if state == "ready" and quorum.get("quorum", "").startswith("none"):
-        away = quorum.get("away", "")
-        state, reason = "degraded", _NO_QUORUM + (f" ({away} cannot be reached)" if away else "")
-    manager_error = report.fact("agent", "manager_error")
-    if manager_error and facts.get("role") == "worker" and state in ("ready", "starting"):
-        state, reason = "degraded" if state == "ready" else state, manager_error
-    unit = find_unit(state_dir)
-    leadership = _leadership(facts if report.alive else {})
-    states = program_states.read(report, has_manager="hostname" in leadership)
-    absent = program_states.list_absences(report, states)
-    services = _services(tasks, usage, processes, absent["not_running"])
-    _add_failures(services, states, state_dir)
-    return {
-        "state": state,
-        "reason": reason,
-        "warnings": [
-            warning for warning in (*report.errors, *report.warnings) if warning not in reason
-        ],
-        "problems": report.problems,
-        "local_restarts": int(_agent_fact("local_restarts", processes) or 0),
-        "unit": unit and {"name": UNIT, "state": unit.active_state, "enabled": unit.enabled},
-        "node": {
-            "id": facts.get("node_id", ""),
-            "cluster_id": facts.get("cluster_id", ""),
-            "role": facts.get("role", ""),
-            **leadership,
-        },
-        "quorum": quorum,
-        "networks": _agent_fact("networks", processes),
-        "ports": _agent_fact("ports", processes),
-        "exposed": _agent_fact("exposed", processes),
-        "control_api": facts.get("control_api", ""),
-        "state_dir": str(state_dir.root),
-        "versions": _versions(facts, processes, supervisords) if report.alive else {},
-        "services": services,
-        **absent,
-        "processes": [_process_row(process, usage) for process in processes],
-        "tasks": [_task_row(task, usage) for task in tasks],
-    }
-
-
-def _local_tasks(supervisord: sv.Supervisord) -> list[LocalTask]:
-    tasks = [LocalTask.from_process_info(info) for info in supervisord.tasks()]
-    details = supervisord.task_details()
-    return [task.with_details(details.get(task.id, {})) for task in tasks]
-
-
-def _state(report: NodeReport, state_dir: StateDir) -> tuple[str, str]:
-    """Return the node's state, and the reason if it is not ready."""
-    if not report.alive:
-        return "stopped", describe_stale_node(state_dir) or _stop_reason(report.facts)
-    if report.ready:
-        problem = (
-            _check_supervisord(state_dir)
-            or "; ".join(report.errors)
-            or _check_control_socket(report)
-            or _check_descriptors(report)
-            or _check_disk(state_dir)
-        )
-        return ("degraded", problem) if problem else ("ready", "")
-    return report.facts.get("phase", "degraded"), report.facts.get("reason", "")
-
-
-def _stop_reason(facts: dict[str, Any]) -> str:
-    if not facts or facts.get("phase") == "stopped":
-        return str(facts.get("reason", ""))
-    return _KILLED
-
-
-def _check_supervisord(state_dir: StateDir) -> str:
-    """Return an error if supervisord's socket was removed, so that tasks cannot be controlled."""
-    pid, socket = sv.supervisord_pid(state_dir), supervisord_socket(state_dir.root)
-    return sv.unreachable_message(pid, socket) if pid and not socket.exists() else ""
-
-
-def _check_control_socket(report: NodeReport) -> str:
-    path = report.facts.get("control_api")
-    if report.facts.get("role") != "manager" or not path or Path(path).is_socket():
-        return ""
-    return (
-        f"the control socket {path} is missing: swarmd creates it again once its directory is"
-        " writable and no other file has its name"
-    )
-
-
-def _check_descriptors(report: NodeReport) -> str:
-    """Return an error if a process cannot open files. The parent then cannot update its report."""
-    for process in ({"name": "swarmd", "pid": report.pid}, *report.facts.get("processes", ())):
-        if (pid := process["pid"]) and (limit := exhausted_file_limit(pid)) is not None:
-            return (
-                f"{process['name']} (PID {pid}) has reached its limit of {limit} open files:"
-                " raise the limit, for example with prlimit"
-            )
-    return ""
-
-
-def _check_disk(state_dir: StateDir) -> str:
-    """Return an error if the disk accepts no writes. The node only notices on a write.
-
-    The test runs in another process, because a stalled disk would keep this one from exiting.
-    """
-    directories = (state_dir.node_report.parent, state_dir.store.parent, state_dir.etcd)
-    try:
-        probe = subprocess.Popen(  # noqa: S603 - a fixed program
-            [sys.executable, "-I", "-S", disks.__file__, *directories],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL,
-        )
-    except OSError:
-        return ""  # The host is out of processes or descriptors, which the agent reports.
-    try:
-        return probe.communicate(timeout=_DISK_SECONDS)[0].decode(errors="replace")
-    except subprocess.TimeoutExpired:
-        probe.kill()
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            probe.communicate(timeout=_EXIT_SECONDS)
-        return f"the disk of {state_dir.root} did not complete a write in {_DISK_SECONDS:g} s"
-
-
-def _agent_fact(fact: str, processes: list[dict[str, Any]]) -> str:
-    """Return a status value reported by the agent, or "" if there is none."""
-    values = (process["facts"].get(fact, "") for process in processes if process["name"] == "agent")
-    return str(next(values, ""))
-
-
-def _versions(
-    facts: dict[str, Any], processes: list[dict[str, Any]], supervisords: list[sv.Supervisord]
-) -> dict[str, str]:
-    """Return the running version of each process and of the supervisord plugin."""
-    workers = {
-        process["name"]: process.get("version", "") for process in processes if process["pid"]
-    }
-    versions = {**workers, "swarmd": str(facts.get("version", ""))}
-    for supervisord in supervisords:
-        with contextlib.suppress(UnavailableError):
-            versions["supervisord's plugin"], _ = supervisord.plugin()
-    return versions
-
-
-def _services(
-    tasks: list[LocalTask],
-    usage: dict[int, tuple[float, int]],
-    processes: list[dict[str, Any]],
-    not_running: list[dict[str, Any]],
-) -> list[dict[str, Any]]:
-    impaired = (_agent_fact("impaired", processes) or "").split()
-    rows = summarize_services(
-        [task for task in tasks if task.id],
-        usage,
-        json.loads(_agent_fact("replicas", processes) or "{}"),
-        impaired,
-    )
-    # supervisord has only the last few tasks of a replica. Agents before 0.5.0 report no count.
-    restarts = json.loads(_agent_fact("restarts", processes) or "null")
-    missing = Counter(
-        entry["service"] for entry in not_running if entry["state"] in (State.FAILED, State.PENDING)
-    )
-    for row in rows:
-        row["wanted"] = max(row["wanted"], row["running"] + missing[row["name"]])
-        if restarts is not None:
-            row["restarts"] = restarts.get(row["name"], 0)
-    return rows
-
-
-def _add_failures(
-    rows: list[dict[str, Any]], states: Sequence[ServiceState], state_dir: StateDir
+@click.pass_context
+def status(
+    ctx: click.Context,
+    /,
+    names: tuple[str, ...],
+    *,
+    config: Path | None,  # noqa: ARG001
+    state_dir: Path,
+    check: bool,
+    is_full: bool,
+    **flags: Any,
 ) -> None:
-    """Use the states' restarts and failures. Those from supervisord remain for a stopped node."""
-    by_name = {state.name: state for state in states}
-    for row in rows:
-        if state := by_name.get(row["name"]):
-            row["restarts"], last = state.restarts, state.last_failure
-            if last.exit_code and last.task_id != (row["last_failure"] or {}).get("task"):
-                row["last_failure"] = {
-                    "task": last.task_id,
-                    "exit_code": last.exit_code,
-                    "at": last.at,
-                }
-        if failure := row["last_failure"]:
-            failure["said"] = last_line(state_dir.tasks / failure["task"])
+    """Show whether the programs are all right
+
+    The exit status is 0 if swarmd is ready, 3 if it is stopped and 4 otherwise.
+
+    NAME is a stack, a service or a replica. With a name or --check, the exit status is 4 if a
+    program has a problem, and 3 if a named one is stopped.
+    """
+    if names and is_full:
+        ctx.fail("--all applies to the node: omit it or the name.")
+    screen, directory = Screen(**flags), StateDir(state_dir)
+    with reporting_errors():
+        while names:
+            screen.show(answer := _ask_about(ctx, names, directory))
+            screen.finish(answer.exit_status)
+        while True:
+            state, answer = _show_all(ctx, screen, directory, is_full=is_full)
+            screen.finish(node_state.exit_status(state) or (answer.exit_status if check else 0))
 
 
-def _parent_process(report: NodeReport) -> dict[str, Any]:
-    since = report.facts.get("started")
-    return {"name": "swarmd", "state": "RUNNING", "pid": report.pid, "since": since, "restarts": 0}
-
-
-def _process_row(process: dict[str, Any], usage: dict[int, tuple[float, int]]) -> dict[str, Any]:
-    cpu, memory = usage.get(process["pid"], (None, None))
-    is_running = process["state"] in ("RUNNING", "STARTING", "STOPPING") and process.get("since")
-    return {
-        "name": process["name"],
-        "state": process["state"],
-        "pid": process["pid"] or None,
-        "uptime_seconds": round(time.time() - process["since"], 1) if is_running else None,
-        "restarts": process.get("restarts", 0),
-        "cpu_percent": cpu,
-        "memory_bytes": memory,
-        "reason": process.get("reason") or "",
-    }
-
-
-def _task_row(task: LocalTask, usage: dict[int, tuple[float, int]]) -> dict[str, Any]:
-    name = f"{task.slot}.{task.id}" if task.id else task.slot
-    process = {
-        "name": f"{task.service}:{name}",
-        "state": task.state,
-        "pid": task.pid,
-        "since": task.started_at or None,
-        "reason": task.description,
-    }
-    details = {"id": task.id, "task": task.label, "ended": task.ended}
-    return {**_process_row(process, usage), **details, "exit_code": task.exit_code}
-
-
-def _measure(pids: list[int], tasks: list[LocalTask]) -> dict[int, tuple[float, int]]:
-    """Sample CPU usage (percent of one core) and memory by PID, as `swarmctl stats` does."""
-
-    def read() -> dict[int, Usage | None]:
-        reader = UsageReader()
-        own = {pid: reader.read(pid, "", alone=True) for pid in pids if pid}
-        return own | {task.pid: reader.read(task.pid, task.id) for task in tasks if task.pid}
-
-    before = read()
-    time.sleep(_CPU_SECONDS if before else 0)
-    return {
-        pid: (
-            round(
-                100
-                * max(0.0, new.cpu_seconds - old.cpu_seconds)
-                / (new.measured_at - old.measured_at),
-                1,
-            ),
-            new.memory_bytes,
-        )
-        for pid, new in read().items()
-        if new and (old := before[pid])
-    }
-
-
-def _leadership(facts: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields that come from the manager. On failure, `manager` contains the error."""
-    path = facts.get("control_api")
-    if not path or facts.get("role") != "manager":
-        return {}
+def _ask_about(ctx: click.Context, names: Sequence[str], state_dir: StateDir) -> Answer:
+    settings = current_settings(ctx)
     try:
-        node, suspended, warnings = asyncio.run(
-            _query_manager(Path(path), facts.get("node_id", ""))
-        )
-    except (SwarmError, grpc.RpcError, TimeoutError) as error:
-        reason = error.details() if isinstance(error, grpc.aio.AioRpcError) else str(error)
-        timed_out = f"timed out after {_API_SECONDS:g} s"
-        return {"leader": None, "manager": f"not responding: {reason or timed_out}"}
-    return {
-        "hostname": node.description.hostname,
-        "leader": node.manager_status.leader,
-        "availability": enum_name(api.NodeSpec.Availability, node.spec.availability).lower(),
-        "held": suspended,
-        "warnings": warnings,
-    }
+        with connect(settings) as manager:
+            return ask(manager, names)
+    except (UnavailableError, UnimplementedError) as error:
+        with contextlib.suppress(PermissionError):
+            report = NodeReport.read(state_dir)
+            if not settings.hosts and settings.socket == report.facts.get("control_api"):
+                from swarmd.cli.program_states import select  # noqa: PLC0415 - loads protobuf
 
-
-async def _query_manager(path: Path, node_id: str) -> tuple[api.Node, list[str], list[str]]:
-    """Return this node's object, the open circuit breakers and the cluster's warnings."""
-    async with time_limit(_API_SECONDS), await dial_control(path) as channel:
-        control: Any = ControlStub(channel)
-        node = (await control.GetNode(api.GetNodeRequest(node_id=node_id))).node
-        suspended = [line async for line in _describe_breakers(channel, control)]
-        return node, suspended, await _warnings(channel, node_id)
-
-
-async def _warnings(channel: grpc.aio.Channel, node_id: str) -> list[str]:
-    condition: Any = ConditionStub(channel)
-    try:
-        response = await condition.GetCondition(GetConditionRequest(node_ids=[node_id]))
-    except grpc.aio.AioRpcError as error:
-        if error.code() is grpc.StatusCode.UNIMPLEMENTED:  # its manager, or the leader, is older
-            return []
+                local = _local_answer(report, state_dir)
+                if response := select(local.programs, names):
+                    answer = Answer(response)
+                    answer.warnings.append(f"this is only what this server knows: {error}")
+                    return answer
         raise
-    return [f"{warning.sentence}: `{warning.command}`" for warning in response.warnings]
 
 
-async def _describe_breakers(channel: grpc.aio.Channel, control: Any) -> AsyncIterator[str]:
-    governor: Any = GovernorStub(channel)
-    reply = await governor.ListBreakers(ListBreakersRequest())
-    for breaker in reply.breakers[:_MAX_BREAKERS]:
-        service = (await control.GetService(api.GetServiceRequest(service_id=breaker.id))).service
-        yield f"{service.spec.annotations.name} is {breakers.describe(breaker, time.time())}"
-    if len(reply.breakers) > _MAX_BREAKERS:
-        yield f"and {len(reply.breakers) - _MAX_BREAKERS} more services"
+def _show_all(
+    ctx: click.Context, screen: Screen, state_dir: StateDir, *, is_full: bool
+) -> tuple[str, Answer]:
+    """Print the status of the node and of all programs, and return both."""
+    try:
+        report = NodeReport.read(state_dir)
+    except PermissionError:  # a member of the control group, or a user with a role
+        if not (screen.is_json or is_full) and (path := local_socket_of(ctx)):
+            with contextlib.suppress(SwarmError), contextlib.closing(Manager(path)) as manager:
+                screen.show(answer := ask(manager, ()))
+                return "ready", answer
+        raise
+    state, reason = node_state.check(report, state_dir)
+    answer = _ask_all(report, state_dir, is_ready=state == "ready")
+    if state != "ready":
+        advice = reason or "run `swarmd start`" * (state == "stopped")
+        answer.problems.insert(0, ": ".join(filter(None, (f"swarmd is {state}", advice))))
+    answer.warnings[:0] = (text for text in _warnings(ctx, report) if text not in reason)
+    if not (screen.is_json or is_full):
+        screen.show(answer)
+        return state, answer
+    from swarmd.cli import status_facts, status_page  # noqa: PLC0415 - loads gRPC
+
+    facts = status_facts.gather(report, state_dir, state, reason)
+    screen.show(answer, facts)
+    if not screen.is_json:
+        status_page.show(facts)
+    return state, answer
+
+
+def _ask_all(report: NodeReport, state_dir: StateDir, *, is_ready: bool) -> Answer:
+    problems = []
+    if report.alive and report.facts.get("role") == "manager" and not report.lacks_quorum:
+        path = report.facts.get("control_api", "")
+        try:
+            with contextlib.closing(Manager(path, _MANAGER_SECONDS)) as manager:
+                return ask(manager, ())
+        except SwarmError as error:
+            if is_ready and not isinstance(error, UnimplementedError):
+                problems.append(f"swarmd has a problem: {error}")
+    answer = _local_answer(report, state_dir)
+    answer.problems += problems
+    answer.is_local = True
+    return answer
+
+
+def _local_answer(report: NodeReport, state_dir: StateDir) -> Answer:
+    """Return the agent's view, or supervisord's if the agent is stopped or older than 0.6.0."""
+    if not (report.alive and (text := report.fact("agent", "programs"))):
+        if not node_state.has_supervisord(state_dir):
+            return Answer({})
+        from swarmd.cli import status_facts  # noqa: PLC0415 - loads gRPC
+
+        return Answer({"programs": status_facts.read_programs(report, state_dir)})
+    answer = Answer({"programs": json.loads(text)})
+    for program in (item for item in answer.programs if item.get("has_crashed")):
+        task_id = program["state"]["last_failure"]["task_id"]
+        program["said"] = node_state.last_line(state_dir.tasks / task_id)
+    if count := report.fact("agent", "omitted_programs"):
+        answer.warnings.append(f"{count} more programs are not listed")
+    return answer
+
+
+def _warnings(ctx: click.Context, report: NodeReport) -> list[str]:
+    warnings = [*report.errors, *report.warnings]
+    if report.alive:
+        ports = report.fact("agent", "ports")
+        warnings += (ports and f"ports are not open: {ports}", report.fact("agent", "exposed"))
+        if (version := report.facts.get("version", __version__)) != __version__:
+            warnings.append(f"swarmd {version} is running: `swarmd restart` starts {__version__}")
+    with contextlib.suppress(click.ClickException):
+        if hosts := remote_hosts(ctx):
+            warnings.append(f"commands with a name go to {hosts[0]}: see `swarmctl status`")
+    return list(filter(None, warnings))

@@ -11,7 +11,6 @@ import json
 import os
 import resource
 import shlex
-import socket
 import subprocess
 import sys
 import time
@@ -49,7 +48,6 @@ from swarmd.state.state_dir import (
 )
 from swarmd.system.escaping import supervisor_value
 
-_STALL_SECONDS: Final = 5.0
 _BOOT_SECONDS: Final = 15.0
 _STOP_SECONDS: Final = 40.0  # longer than stopwaitsecs, after which it is killed
 _POLL_SECONDS: Final = 0.05
@@ -246,23 +244,6 @@ def supervisords(state_dir: StateDir) -> Iterator[Supervisord]:
         supervisord = Supervisord(path)
         if supervisord.is_responding():
             yield supervisord
-
-
-def stall_error(state_dir: StateDir) -> str:
-    """Return an error if a supervisord accepts connections but does not answer."""
-    for path in (supervisord_socket(state_dir.root), state_dir.own_supervisord_socket):
-        with socket.socket(socket.AF_UNIX) as probe, contextlib.suppress(OSError):
-            probe.settimeout(_STALL_SECONDS)
-            try:
-                probe.connect(str(path))
-                probe.sendall(b"GET /none HTTP/1.0\r\n\r\n")
-                probe.recv(1)
-            except (TimeoutError, BlockingIOError):
-                return (
-                    f"the supervisord at {path} did not respond in {_STALL_SECONDS:g} s:"
-                    " it may be suspended or out of file descriptors"
-                )
-    return ""
 
 
 def launch(state_dir: StateDir) -> Supervisord:

@@ -29,13 +29,14 @@ from swarmd.cli import supervisord as sv
 from swarmd.cli.last_options import flags, last_options, supervised_options
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.systemd import UnitConfig
+from swarmd.cli.time_limits import NO_TIMEOUT
 from swarmd.errors import ExitStatus, UnavailableError
 from swarmd.launcher import python_command
 from swarmd.node.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
 from swarmd.state import supervisord_files
 from swarmd.state.state_dir import StateDir
-from swarmd.supervision.exits import has_exited
 from swarmd.system.process import MAX_OPEN_FILES
+from swarmd.system.process_exits import has_exited
 
 _READY_SECONDS: Final = 60.0  # less than the unit's TimeoutStartSec
 _POLL_SECONDS: Final = 0.1
@@ -119,7 +120,7 @@ def stop(configuration: Path) -> None:
     with lifecycle.report_errors():
         config = UnitConfig.read(configuration)
         with _extending_timeout(sv.Supervisord(config.socket)):
-            lifecycle.shut_down(config.state_dir, time.monotonic() + lifecycle.NO_TIMEOUT)
+            lifecycle.shut_down(config.state_dir, time.monotonic() + NO_TIMEOUT)
 
 
 @unit.command("exec", context_settings={"allow_interspersed_args": False})
@@ -175,7 +176,7 @@ def _wait_started(
 def _abort(supervisord: sv.Supervisord, pid: int, state_dir: StateDir) -> None:
     """Stop what was started. After a failed start, systemd skips ExecStop and sends SIGKILL."""
     with _extending_timeout(supervisord):
-        deadline = time.monotonic() + lifecycle.NO_TIMEOUT
+        deadline = time.monotonic() + NO_TIMEOUT
         with contextlib.suppress(UnavailableError):
             lifecycle.stop_node(state_dir, deadline, with_tasks=True)
         with contextlib.suppress(ProcessLookupError):

@@ -11,7 +11,7 @@ from grpc import aio
 from swarmd.api.protos.autolock_pb2 import UnlockRequest
 from swarmd.api.protos.autolock_pb2_grpc import AutolockStub
 from swarmd.cli.node_report import NodeReport
-from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
+from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.errors import SwarmError
 from swarmd.rpc.channel import dial_control
 from swarmd.rpc.errors import from_rpc_error

@@ -3,7 +3,6 @@
 from typing import Final
 
 import click
-from click.shell_completion import get_completion_class
 
 _SHELLS: Final = ("bash", "zsh", "fish")
 _ZSH_INIT: Final = "(( $+functions[compdef] )) || { autoload -Uz compinit && compinit }"
@@ -19,6 +18,8 @@ def completion_command(program: str) -> click.Command:
     @click.argument("shell", type=click.Choice(_SHELLS))
     @click.pass_context
     def completion(ctx: click.Context, shell: str) -> None:
+        from click.shell_completion import get_completion_class  # noqa: PLC0415 - slow to import
+
         completer = get_completion_class(shell)
         assert completer is not None
         variable = f"_{program.upper()}_COMPLETE"

@@ -7,25 +7,22 @@ lazily imported commands.
 import importlib
 import itertools
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
-from click.shell_completion import CompletionItem
 
 from swarmd.command_line.masked_group import MaskedGroup
 from swarmd.ctl import ignored_flags
 from swarmd.system.stdio import guard_stdio
 
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
+
 _DEFAULT_SECTION: Final = "Commands"
+_COMMON: Final = "Common options"
 _ALIASES: Final = {"rm": "remove", "svc": "service", "list": "ls", "log": "logs"}
-PROCESS_MANAGER_COMMANDS: Final = {
-    "start": "swarmctl service start",
-    "stop": "swarmctl service stop",
-    "delete": "swarmctl service rm",
-}
-"""The swarmctl equivalents of commands that users know from other process managers."""
-_RANGE_SUFFIX: Final = re.compile(r"\s*\[[^\[]*\bx\b[<>=\d-]*\]$")  # Click's "[x>=0]" in help text
+_RANGE_SUFFIX: Final = r"\s*\[[^\[]*\bx\b[<>=\d-]*\]$"  # Click's "[x>=0]" in help text
 _TRUE: Final = frozenset({"1", "t", "true"})
 _FALSE: Final = frozenset({"0", "f", "false"})
 
@@ -34,7 +31,7 @@ class LazyCommand(NamedTuple):
     """A command that is imported on first use, with its entry in the parent's help."""
 
     module: str
-    summary: str
+    summary: str  # empty for a command that the help omits
     section: str = _DEFAULT_SECTION
     attribute: str = ""  # name in the module; defaults to the command name
 
@@ -63,9 +60,12 @@ def closest_match(typed: str, candidates: Iterable[str]) -> list[str]:
 class SwarmCommand(click.Command):
     """A command that accepts `--detach=false` for boolean flags and has examples in its help."""
 
-    def __init__(self, *args: Any, examples: str = "", **kwargs: Any) -> None:
+    def __init__(
+        self, *args: Any, examples: str = "", common: Collection[str] = (), **kwargs: Any
+    ) -> None:
         super().__init__(*args, **kwargs)
         self.examples = examples
+        self._common = common  # the flags that the help lists first
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments, suggesting the closest flag if one is unknown."""
@@ -101,6 +101,9 @@ class SwarmCommand(click.Command):
                 yield from itertools.islice(remaining, 1)
 
     def _expand_switch(self, arg: str) -> list[str]:
+        flags = {name for param in self.params for name in param.opts}
+        if arg == "--json" and arg not in flags and "--format" in flags:
+            return ["--format=json"]
         name, separator, value = arg.partition("=")
         if not separator or not name.startswith("-"):
             return [arg]
@@ -120,10 +123,13 @@ class SwarmCommand(click.Command):
             record = param.get_help_record(ctx)
             if record is not None and isinstance(param, click.Option):
                 title = getattr(param, "help_group", "Options")
+                title = title if set(param.opts).isdisjoint(self._common) else _COMMON
                 groups.setdefault(title, []).append(
                     (_display_names(param), _help_text(param, record[1]))
                 )
-        for title, records in sorted(groups.items(), key=lambda group: group[0] == "Options"):
+        for title, records in sorted(
+            groups.items(), key=lambda group: (group[0] != _COMMON, group[0] == "Options")
+        ):
             with formatter.section(title):
                 formatter.write_dl(records, col_max=30)
 
@@ -153,7 +159,7 @@ def _display_names(option: click.Option) -> str:
 
 def _help_text(option: click.Option, text: str) -> str:
     """Return the help text without Click's range notation, followed by any choices."""
-    text = _RANGE_SUFFIX.sub("", text)
+    text = re.sub(_RANGE_SUFFIX, "", text)
     choices = "|".join(map(str, getattr(option.type, "choices", ())))
     return f"{text} [{choices}]" if choices else text
 
@@ -197,14 +203,19 @@ class AliasedGroup(MaskedGroup):
         if name in self._lazy_commands and name not in self.commands:
             lazy = self._lazy_commands[name]
             module = importlib.import_module(lazy.module)
-            self.add_command(getattr(module, lazy.attribute or name), name)
+            self.add_command(self.adapt(getattr(module, lazy.attribute or name), lazy), name)
         return super().get_command(ctx, name)
+
+    def adapt(self, command: click.Command, _: LazyCommand) -> click.Command:
+        """Return the command to add after it has been imported."""
+        return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the commands and their summaries by section."""
         sections: dict[str, list[tuple[str, str]]] = {}
         for name, lazy in self._lazy_commands.items():
-            sections.setdefault(lazy.section, []).append((name, lazy.summary))
+            if lazy.summary:
+                sections.setdefault(lazy.section, []).append((name, lazy.summary))
         for name in super().list_commands(ctx):
             if name not in self._lazy_commands:
                 command = self.commands[name]
@@ -216,8 +227,10 @@ class AliasedGroup(MaskedGroup):
             with formatter.section(title):
                 formatter.write_dl(sorted(records) if title == _DEFAULT_SECTION else records)
 
-    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> "list[CompletionItem]":
         """Complete command and option names without importing any command."""
+        from click.shell_completion import CompletionItem  # noqa: PLC0415 - slow to import
+
         names = [name for name in self.list_commands(ctx) if name.startswith(incomplete)]
         summaries = {name: lazy.summary for name, lazy in self._lazy_commands.items()}
         items = [CompletionItem(name, help=summaries.get(name)) for name in names]

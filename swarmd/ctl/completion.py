@@ -9,7 +9,7 @@ from click.shell_completion import CompletionItem
 
 from swarmd.ctl.client.connection import connect, start_relay
 from swarmd.ctl.client.resolve import display_name, list_all
-from swarmd.ctl.settings import Settings, read_settings
+from swarmd.ctl.settings import Settings, current_settings
 from swarmd.errors import SwarmError
 
 _TIMEOUT_SECONDS = 2.0
@@ -27,7 +27,7 @@ def complete_names(kind: str, suffix: str = "") -> Completer:
         names: list[str] = []
         # Errors cannot be displayed during completion, so offer no names instead.
         with contextlib.suppress(SwarmError, click.ClickException, aio.AioRpcError, TimeoutError):
-            names = asyncio.run(_fetch_names(read_settings(ctx), kind))
+            names = asyncio.run(_fetch_names(current_settings(ctx), kind))
         return [CompletionItem(name + suffix) for name in sorted(names) if name.startswith(prefix)]
 
     return complete

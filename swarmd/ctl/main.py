@@ -6,7 +6,8 @@ import click
 
 from swarmd import __version__
 from swarmd.command_line.shell_completion import completion_command
-from swarmd.ctl.click_extensions import PROCESS_MANAGER_COMMANDS, AliasedGroup, LazyCommand
+from swarmd.ctl import daily
+from swarmd.ctl.click_extensions import AliasedGroup, LazyCommand
 from swarmd.ctl.settings import DEFAULT_SOCKET, read_settings
 
 _PACKAGE: Final = "swarmd.ctl.commands"
@@ -16,6 +17,7 @@ _RESOURCES: Final = "Resources"
 _ADMIN: Final = "Cluster administration"
 _OTHER: Final = "Other commands"
 _COMMANDS: Final = {
+    **daily.COMMANDS,
     "service": LazyCommand(f"{_PACKAGE}.service.group", "Manage services", _WORKLOADS),
     "stack": LazyCommand(
         f"{_PACKAGE}.stack.commands", "Manage stacks defined in Compose files", _WORKLOADS
@@ -23,21 +25,14 @@ _COMMANDS: Final = {
     "deployment": LazyCommand(
         f"{_PACKAGE}.deployment", "Follow and cancel deployments", _WORKLOADS
     ),
-    "exec": LazyCommand(f"{_PACKAGE}.exec", "Run a command in a task", _WORKLOADS, "exec_command"),
     "cp": LazyCommand(f"{_PACKAGE}.cp", "Copy files and directories to or from a task", _WORKLOADS),
     "ps": LazyCommand(
         f"{_PACKAGE}.task", "List active tasks, or the tasks of services", _MONITORING
-    ),
-    "logs": LazyCommand(
-        f"{_PACKAGE}.service.logs", "Show the logs of services or tasks", _MONITORING
     ),
     "stats": LazyCommand(
         f"{_PACKAGE}.stats",
         "Show the CPU use, memory use, uptime and restarts of running tasks",
         _MONITORING,
-    ),
-    "explain": LazyCommand(
-        f"{_PACKAGE}.explain", "Explain the state of a task, service or node", _MONITORING
     ),
     "alert": LazyCommand(f"{_PACKAGE}.alert", "List and test alerts", _MONITORING),
     "ui": LazyCommand(f"{_PACKAGE}.ui", "Open the cluster dashboard in a browser", _MONITORING),
@@ -73,17 +68,15 @@ _COMMANDS: Final = {
     "version": LazyCommand(__name__, "Show the swarmctl version", _OTHER),
 }
 
-_SERVICE_COMMANDS: Final = ("create", "inspect", "restart", "rm", "rollback", "scale", "update")
+_SERVICE_COMMANDS: Final = ("create", "inspect", "scale", "update")
 _SUGGESTIONS: Final = {
     **{name: f"swarmctl service {name}" for name in _SERVICE_COMMANDS},
-    **PROCESS_MANAGER_COMMANDS,
-    "deploy": "swarmctl stack deploy",
+    **{name: f"swarmctl {verb}" for name, verb in daily.SYNONYMS.items()},
     "info": "swarmctl cluster inspect",
     "init": "swarmd start",
     "join": "swarmd join",
     "leave": "swarmd leave",
     "run": "swarmctl service create",
-    "status": "swarmd status",
 }
 
 
@@ -101,7 +94,7 @@ _SUGGESTIONS: Final = {
     default=DEFAULT_SOCKET,
     show_default=True,
     type=click.Path(readable=False),  # connecting gives a better error, which names the owner
-    help="Path to the manager's control socket",
+    help="Path to the manager's control socket, which differs for a personal node",
 )
 @click.option(
     "-H",

@@ -1,11 +1,13 @@
 """Global options, which precede the command name."""
 
 import os
-from typing import Final, NamedTuple
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
 
 import click
 from click.core import ParameterSource
 
+from swarmd import locations
 from swarmd.ctl.remote import contexts_path
 from swarmd.errors import SwarmError
 
@@ -13,7 +15,9 @@ TYPE_CHECKING = False  # deferred for startup time
 if TYPE_CHECKING:
     from swarmd.ctl.remote.hosts import Host
 
-DEFAULT_SOCKET: Final = "/var/run/swarmd.sock"  # duplicated because swarmd.config is slow to import
+DEFAULT_SOCKET: Final = locations.SYSTEM.socket
+SETTINGS_READER: Final = "swarmd.settings_reader"
+"""The `Context.meta` key of the function that replaces `read_settings` in `swarmd`."""
 _SELECTORS: Final = ("host", "context", "socket")
 
 
@@ -24,6 +28,15 @@ class Settings(NamedTuple):
     no_resolve: bool = False
     hosts: "tuple[Host, ...]" = ()
     """The managers to reach through SSH. If there are none, commands use `socket`."""
+    first_start: tuple[str, ...] | None = None
+    """The arguments of `swarmd start` that create the node, if it does not exist yet."""
+
+
+def current_settings(ctx: click.Context) -> Settings:
+    """Return the settings of a command of `swarmctl` or `swarmd`, or raise ClickException."""
+    if (settings := ctx.find_object(Settings)) is None:
+        settings = ctx.obj = ctx.meta.get(SETTINGS_READER, read_settings)(ctx)
+    return settings
 
 
 def find_selector(root: click.Context) -> str:
@@ -42,7 +55,11 @@ def find_selector(root: click.Context) -> str:
 def read_settings(ctx: click.Context) -> Settings:
     """Read the root command's options and the selected context, or raise ClickException."""
     root = ctx.find_root()
-    options, selector = root.params, find_selector(root)
+    return select(find_selector(root), root.params)
+
+
+def select(selector: str, options: Mapping[str, Any]) -> Settings:
+    """Return the settings for one of the options, or else for the current context."""
     hosts: tuple[Host, ...] = ()
     try:
         if selector == "host":
@@ -56,5 +73,12 @@ def read_settings(ctx: click.Context) -> Settings:
             hosts = saved.get(options["context"] if selector else saved.current)
     except SwarmError as error:
         raise click.ClickException(str(error)) from error
-    socket = options.get("socket") if selector == "socket" else DEFAULT_SOCKET
-    return Settings(str(socket).removeprefix("unix:"), bool(options.get("no_resolve")), hosts)
+    default = locations.default()
+    socket = str(options["socket"] if selector == "socket" else default.socket)
+    exists = locations.has_been_started(default.state_dir) or (
+        default is locations.SYSTEM and locations.has_system_node()
+    )
+    first_start = None if exists or selector else ()
+    return Settings(
+        socket.removeprefix("unix:"), bool(options.get("no_resolve")), hosts, first_start
+    )

@@ -22,8 +22,8 @@ from swarmd.clock import Clock
 from swarmd.concurrency import wait_event
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.state.state_dir import StateDir
-from swarmd.supervision.exits import has_exited
 from swarmd.system.path_events import watch_path
+from swarmd.system.process_exits import has_exited
 
 log = logs.get_logger(__name__)
 OWNER_SECONDS: Final = 3.0  # time to wait for a parent that may be exiting

@@ -29,7 +29,7 @@ from swarmd import logs
 from swarmd.errors import CannotBootError
 from swarmd.node.phases import NodePhase
 from swarmd.node.plan import OPTIONAL, NodeFacts, missing, obstacle
-from swarmd.state.mirror import MirroredFile
+from swarmd.state.mirror_writer import MirroredFile
 from swarmd.supervision.phases import Phase
 from swarmd.supervision.supervisor import WorkerState
 

@@ -30,7 +30,6 @@ from swarmd.rpc.budgets import Account, Accounts, Budget
 from swarmd.rpc.calls import REQUEST_TIMEOUT_SECONDS, Calls
 from swarmd.rpc.etcd_handover import send_connection
 from swarmd.rpc.http2.frames import ENHANCE_YOUR_CALM, ProtocolError
-from swarmd.rpc.http2.stream import Headers, Stream
 from swarmd.rpc.limits import DescriptorLimit
 from swarmd.rpc.tls_session import TlsSession
 from swarmd.security.certificates import NodeCertificates
@@ -157,10 +156,11 @@ class Acceptor:
         except ResourceExhaustedError as error:
             # Rejected before its first call, a gRPC client would reconnect forever and report
             # nothing. Until that call, the limits for handshakes apply to the connection.
-            session.serve(partial(_reject_call, str(error)), account)
+            reject = partial(_reject_call, str(error))
+            session.serve(reject, reject, peer, account)
             return
         self._end_handshake(session)
-        session.serve(partial(self._calls.start, peer, account), account)
+        session.serve(partial(self._calls.start, peer, account), self._calls.run, peer, account)
         self._clients[session] = _Client(peer, account, account.budget)
         if peer.is_anonymous:
             self._anonymous[session] = None
@@ -284,5 +284,5 @@ class Acceptor:
                     await self._handshake_ended.wait()
 
 
-def _reject_call(reason: str, _stream: Stream, _headers: Headers) -> None:
+def _reject_call(reason: str, *_call: object) -> None:
     raise ProtocolError(reason, ENHANCE_YOUR_CALM)

@@ -249,6 +249,10 @@ class Calls:
             head = error.response if isinstance(error, headers.NotGrpcError) else headers.RESPONSE
             stream.send(b"", b"", head + headers.trailers(error.status, str(error)))
             return
+        self.run(call)
+
+    def run(self, call: Call) -> None:
+        """Serve a call in the background."""
         self._tasks[call] = asyncio.create_task(self._run(call))  # noqa: TID251 - see `_run`
         call.cancel_handler = self._cancel
 

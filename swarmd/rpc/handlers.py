@@ -60,6 +60,7 @@ _SERVED_PROTOS: Final = (
     "node_loss",
     "pages",
     "local_store",
+    "programs",
     "proxy",
     "quorum",
     "raft",

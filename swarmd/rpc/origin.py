@@ -3,14 +3,13 @@
 The description is not verified. It does not affect what a client may do.
 """
 
-import os
-import pwd
 from collections.abc import Iterable
 from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
 from swarmd import api
+from swarmd.rpc.local_socket import invoking_user
 
 _KEY: Final = "swarmd-origin-bin"
 _MAX_BYTES: Final = 512
@@ -28,12 +27,7 @@ def encode(author: str, client: str = "", *, deploys_stack: bool = False) -> tup
 
 def of_command(client: str, *, deploys_stack: bool) -> tuple[str, bytes]:
     """Return the metadata entry of a command, whose author is the user who ran it or sudo."""
-    try:
-        user = pwd.getpwuid(os.getuid()).pw_name
-    except KeyError:
-        user = str(os.getuid())
-    author = os.environ.get("SUDO_USER", user) if os.getuid() == 0 else user
-    return encode(author, client, deploys_stack=deploys_stack)
+    return encode(invoking_user(), client, deploys_stack=deploys_stack)
 
 
 def decode(metadata: Iterable[tuple[str, Any]]) -> api.Service.Origin:

@@ -1,7 +1,7 @@
 """The TLS layer between a client's socket and its HTTP/2 connection.
 
 TLS is optional on the control socket, because file permissions authenticate its clients. swarmctl
-0.2.0 connects without TLS.
+0.2.0 connects without TLS, and so do the clients of `json_calls`.
 """
 
 import asyncio
@@ -12,7 +12,9 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from swarmd.logs import fields, get_logger
+from swarmd.rpc import json_calls
 from swarmd.rpc.budgets import Account
+from swarmd.rpc.calls import Call
 from swarmd.rpc.etcd_handover import PREFACE
 from swarmd.rpc.http2.connection import Connection, Limits
 from swarmd.rpc.http2.frames import ENHANCE_YOUR_CALM, ProtocolError
@@ -69,7 +71,8 @@ class TlsSession(asyncio.BufferedProtocol):
         self._user = user
         self._handshake_bytes = 0
         self._closed = False
-        self._http2: Connection | None = None
+        self._is_json = False
+        self._protocol: Connection | json_calls.JsonConnection | None = None
         self._linger: asyncio.TimerHandle | None = None
         self.idle_sweeps = 0
         """Incremented by the owner and reset whenever data arrives."""
@@ -85,29 +88,39 @@ class TlsSession(asyncio.BufferedProtocol):
         identity, expiry = get_peer_identity(self._tls, now), get_peer_expiry(self._tls)
         return Peer(identity, self.remote_addr, self._local, self._server_host, expiry, user)
 
-    def serve(self, accept: Callable[[Stream, Headers], None], account: Account) -> None:
-        """Start HTTP/2. Input is processed once the owner's `on_established` returns."""
+    def serve(
+        self,
+        accept: Callable[[Stream, Headers], None],
+        run: Callable[[Call], None],
+        peer: Peer,
+        account: Account,
+    ) -> None:
+        """Pass gRPC streams to `accept`, or JSON calls to `run`, once `on_established` returns."""
         self._account = account
-        self._http2 = Connection(self._send, accept, account.budget.http2)
+        self._protocol = (
+            json_calls.JsonConnection(self._send, run, peer, account)
+            if self._is_json
+            else Connection(self._send, accept, account.budget.http2)
+        )
 
     @property
     def incomplete(self) -> int | None:
         """See `Connection.incomplete`."""
-        return None if self._http2 is None else self._http2.incomplete
+        return None if self._protocol is None else self._protocol.incomplete
 
     def set_limits(self, limits: Limits) -> None:
-        if self._http2 is not None:
-            self._http2.set_limits(limits)
+        if self._protocol is not None:
+            self._protocol.set_limits(limits)
 
     def reject(self, reason: str) -> None:
         """Close the connection because of a limit, and send the reason to the client."""
-        if self._http2 is not None:
-            self._http2.go_away(ENHANCE_YOUR_CALM, reason)
+        if self._protocol is not None:
+            self._protocol.go_away(ENHANCE_YOUR_CALM, reason)
         self.drop(reason)
 
     def ping(self) -> None:
-        if self._http2 is not None:
-            self._http2.ping()
+        if self._protocol is not None:
+            self._protocol.ping()
 
     def go_away(self) -> None:
         """Refuse new calls, or close the connection if it has had none.
@@ -115,8 +128,8 @@ class TlsSession(asyncio.BufferedProtocol):
         grpcio can miss a GOAWAY that arrives while it sets up a connection. It then retries its
         call on that connection in a busy loop, until the call's deadline if there is one.
         """
-        if self._http2 is not None and self._http2.is_used:
-            self._http2.go_away()
+        if self._protocol is not None and self._protocol.is_used:
+            self._protocol.go_away()
         else:
             self.close()
 
@@ -133,7 +146,7 @@ class TlsSession(asyncio.BufferedProtocol):
 
     def drop(self, reason: str) -> None:
         """Close the connection and log the reason at debug level."""
-        event = "handshake failed" if self._http2 is None else "closed a connection"
+        event = "handshake failed" if self._protocol is None else "closed a connection"
         log.debug(event, extra=fields(client=self.remote_addr, reason=reason))
         self.close()
 
@@ -158,28 +171,32 @@ class TlsSession(asyncio.BufferedProtocol):
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002
         return (
-            _BUFFER[:_MAX_RECORD_BYTES] if self._http2 is None or self._is_throttled() else _BUFFER
+            _BUFFER[:_MAX_RECORD_BYTES]
+            if self._protocol is None or self._is_throttled()
+            else _BUFFER
         )
 
     def buffer_updated(self, nbytes: int) -> None:
         self.idle_sweeps = 0
         self._incoming.write(_BUFFER[:nbytes])
-        if self._http2 is not None:
+        if self._protocol is not None:
             self._process_input()
         elif not self._handshake_bytes and bytes(_BUFFER[:nbytes]) == PREFACE:
             self._owner.on_etcd_preface(self)
         else:
-            if self._local and bytes(_BUFFER[:nbytes]).startswith(_HTTP2_PREFACE):
+            start = bytes(_BUFFER[:nbytes]) if self._local and not self._handshake_bytes else b""
+            self._is_json = start.startswith(json_calls.PREFACE)
+            if self._is_json or start.startswith(_HTTP2_PREFACE):
                 self._tls = _NoTls(self._incoming, self._outgoing)
             self._handshake(nbytes)
 
     def pause_writing(self) -> None:
-        if self._http2 is not None:
-            self._http2.pause()
+        if self._protocol is not None:
+            self._protocol.pause()
 
     def resume_writing(self) -> None:
-        if self._http2 is not None:
-            self._http2.resume()
+        if self._protocol is not None:
+            self._protocol.resume()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
         if self._linger is not None:
@@ -188,9 +205,9 @@ class TlsSession(asyncio.BufferedProtocol):
 
     def _finalize(self) -> None:
         self._closed = True
-        http2, self._http2 = self._http2, None
-        if http2 is not None:
-            http2.close()
+        protocol, self._protocol = self._protocol, None
+        if protocol is not None:
+            protocol.close()
         self._owner.on_closed(self)
 
     def _handshake(self, nbytes: int) -> None:
@@ -232,11 +249,11 @@ class TlsSession(asyncio.BufferedProtocol):
                 self._process_input()
 
     def _receive(self) -> None:
-        assert self._http2 is not None
+        assert self._protocol is not None
         started = time.monotonic()
         plaintext, is_last = self._decrypt()
         try:
-            self._http2.receive(plaintext)
+            self._protocol.receive(plaintext)
         except ProtocolError as error:
             if error.code == ENHANCE_YOUR_CALM:
                 self._account.warn(str(error))

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.system.memory_directory import MemoryDirectory, NoTmpfsError, lasting_parents
-from swarmd.system.trees import remove_tree
 
 PRIVATE_DIR: Final = 0o700
 _OTHERS_WRITE: Final = 0o022
@@ -56,6 +55,8 @@ class StateDir:
 
     def remove_volatile(self) -> None:
         """Delete the directory on a tmpfs, including any unsaved changes."""
+        from swarmd.system.trees import remove_tree  # noqa: PLC0415 - deferred for startup time
+
         for path in self._memory_directory().existing():
             remove_tree(path)
 

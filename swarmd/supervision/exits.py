@@ -3,7 +3,6 @@
 import contextlib
 import os
 import re
-import select
 import signal
 from typing import Final
 
@@ -22,18 +21,6 @@ async def wait_for_exit(pid: int) -> None:
         return
     try:
         await wait_readable(descriptor)
-    finally:
-        os.close(descriptor)
-
-
-def has_exited(pid: int) -> bool:
-    """Return whether the process no longer exists or is a zombie."""
-    try:
-        descriptor = libc.pidfd_open(pid)
-    except ProcessLookupError:
-        return True
-    try:
-        return bool(select.select([descriptor], [], [], 0)[0])
     finally:
         os.close(descriptor)
 

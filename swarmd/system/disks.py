@@ -1,12 +1,9 @@
-"""Test whether directories accept writes.
-
-As a program, this prints the error for the directories in its arguments. It uses only the standard
-library, so that it starts quickly.
-"""
+"""Test whether directories accept writes."""
 
 import errno
 import os
-import sys
+import select
+import signal
 import tempfile
 from collections.abc import Iterable
 from typing import Final
@@ -29,5 +26,25 @@ def write_error(directories: Iterable[str | os.PathLike[str]]) -> str:
     return ""
 
 
-if __name__ == "__main__":
-    sys.stdout.buffer.write(os.fsencode(write_error(sys.argv[1:])))
+def write_error_within(directories: Iterable[str | os.PathLike[str]], seconds: float) -> str:
+    """Run `write_error` in a child, because a stalled disk would keep this process from exiting.
+
+    Raise TimeoutError or another OSError.
+    """
+    reader, writer = os.pipe()
+    with os.fdopen(reader, "rb", buffering=0) as result:
+        with os.fdopen(writer, "wb", buffering=0):
+            if not (pid := os.fork()):
+                try:
+                    for descriptor in {1, 2} - {writer}:  # whoever reads them must not wait
+                        os.dup2(reader, descriptor)
+                    os.write(writer, os.fsencode(write_error(directories)) + b"\n")
+                finally:
+                    os._exit(0)
+        poller = select.poll()
+        poller.register(result, select.POLLIN)
+        if not poller.poll(seconds * 1000):
+            os.kill(pid, signal.SIGKILL)
+            raise TimeoutError
+        os.waitpid(pid, 0)
+        return result.read(select.PIPE_BUF).decode(errors="replace").rstrip()

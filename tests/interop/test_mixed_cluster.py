@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from swarmd.cli.logs import log_path
+from swarmd.cli.node_log import log_path
 from swarmd.state.state_dir import StateDir
 from tests.interop.mixed import (
     CONTAINER_SERVICES,

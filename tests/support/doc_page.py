@@ -14,7 +14,7 @@ import textwrap
 from pathlib import Path
 from typing import Any
 
-from swarmd.cli.logs import log_path
+from swarmd.cli.node_log import log_path
 from swarmd.state.state_dir import StateDir
 from tests.support.cluster import READY_SECONDS
 from tests.support.networks import Host, NetNode

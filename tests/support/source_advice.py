@@ -18,10 +18,10 @@ REPORTS = {
     "swarmctl node ps": "web.1",
     "swarmctl service logs": "hello",
     "swarmctl service ps": "web.1",
+    "swarmctl status": "web",
     "swarmctl upload ls": "NAME",
     "swarmd doctor": "clock",
     "swarmd logs": "node is ready",
-    "swarmd status --all": "web.1",
 }
 """Commands that only show information, with a text from their output on a node that runs `web`."""
 

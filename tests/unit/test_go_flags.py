@@ -8,6 +8,7 @@ import click
 import pytest
 
 from swarmd.cli.main import main as swarmd
+from swarmd.cli.run import run as swarmd_run
 from swarmd.ctl.main import main as swarmctl
 from tests.support.paths import ROOT
 
@@ -41,9 +42,10 @@ def _check_flags(command: click.Command, expected: dict[str, Any]) -> None:
 
 
 def test_swarmd_has_every_flag(reference: dict[str, Any]):
-    _check_flags(swarmd, reference["swarmd"])
+    root = swarmd.make_context("swarmd", [])
+    _check_flags(click.Command("swarmd", params=swarmd.get_params(root)), reference["swarmd"])
     _check_flags(
-        swarmd.commands["run"],
+        swarmd_run,
         {"flags": [f for f in reference["swarmd"]["flags"] if f["name"] != "version"]},
     )
 

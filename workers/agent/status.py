@@ -1,21 +1,21 @@
 """Send the parent the agent's data for `swarmd status`."""
 
 import asyncio
-import base64
 import json
 import math
 import time
 from collections import Counter
 from collections.abc import AsyncIterator
 from dataclasses import asdict
-from typing import Final
+from typing import Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import conditions
+from swarmd.api import conditions, json_form
 from swarmd.api import tasks as task_helpers
 from swarmd.api.display import absences
-from swarmd.api.protos.states_pb2 import ListStatesRequest, ListStatesResponse, ServiceState
+from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.replicas import messages, sources
+from swarmd.api.replicas.state import State
 from swarmd.api.replicas.summary import Summary
 from swarmd.clock import Clock
 from swarmd.concurrency import wait_event
@@ -31,29 +31,37 @@ from workers.agent.tasks.task_set import TaskSet
 _INTERVAL_SECONDS: Final = 1.0
 _MAX_LISTED_TASKS: Final = 10
 _MAX_ABSENCES: Final = 200  # The status must fit in one message.
-_MAX_STATE_BYTES: Final = 200 << 10
+_MAX_STATE_BYTES: Final = 300 << 10
+
+
+class _Row(NamedTuple):
+    state: ServiceState
+    line: str
+    """The JSON form of the service's Program message."""
 
 
 class _LocalStates:
     """The states of this node's services. Only those with a changed task are computed again."""
 
     def __init__(self) -> None:
-        self._known: dict[str, tuple[Summary, ServiceState]] = {}
+        self._known: dict[str, tuple[Summary, _Row]] = {}
 
     @property
     def expires_at(self) -> float:
         return min((summary.expires_at for summary, _ in self._known.values()), default=math.inf)
 
-    def update(self, snapshots: list[api.Task]) -> list[ServiceState]:
+    def update(self, snapshots: list[api.Task]) -> list[_Row]:
         now, known, self._known = time.time(), self._known, {}
         for service_id, own in sources.by_service(snapshots).items():
             entry = known.get(service_id)
             if entry is None or entry[0].facts.tasks != own or now >= entry[0].expires_at:
                 summary = Summary(next(sources.of_node(own, now)))
-                request = ListStatesRequest(max_replicas=_MAX_ABSENCES)
-                entry = summary, next(messages.select([summary], request))
+                program = messages.program(summary, limit=_MAX_ABSENCES)
+                if not summary.replicas:  # they were stopped, or have left this node
+                    program.state.state = State.STOPPED
+                entry = summary, _Row(program.state, json.dumps(json_form.encode(program)))
             self._known[service_id] = entry
-        return [state for _, state in self._known.values()]
+        return [row for _, row in self._known.values()]
 
 
 class StatusReporter:
@@ -158,21 +166,18 @@ def _host_replicas(tasks: TaskSet) -> Counter[str]:
     return Counter(service for service, _ in slots)
 
 
-def _replica_status(snapshots: list[api.Task], states: list[ServiceState]) -> dict[str, str]:
+def _replica_status(snapshots: list[api.Task], rows: list[_Row]) -> dict[str, str]:
     """Return the typed states, and the keys that `swarmd status` of 0.5.0 reads."""
-    notable = (
-        state
-        for state in states
-        if state.replicas or state.restarts or state.has_problem or state.HasField("last_failure")
-    )
-    response, size = ListStatesResponse(), 0
-    for state in sorted(notable, key=lambda state: (not state.has_problem, state.name)):
-        if size + state.ByteSize() <= _MAX_STATE_BYTES:
-            size += state.ByteSize()
-            response.states.append(state)
-    missing = absences.not_running(response.states)[:_MAX_ABSENCES]
+    rows = sorted(rows, key=lambda row: (not row.state.has_problem, not row.state.replicas))
+    states, lines, size = [row.state for row in rows], [], 0
+    for _, line in rows:
+        if size + len(line) <= _MAX_STATE_BYTES:
+            size += len(line)
+            lines.append(line)
+    missing = absences.not_running(states)[:_MAX_ABSENCES]
     return {
-        "states": base64.b64encode(response.SerializeToString(deterministic=True)).decode(),
+        "programs": f"[{','.join(lines)}]",
+        "omitted_programs": str(len(rows) - len(lines) or ""),
         "restarts": json.dumps(
             {state.name: state.restarts for state in states if state.restarts}, sort_keys=True
         ),

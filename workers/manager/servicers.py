@@ -44,6 +44,7 @@ from workers.manager.manager_status import ManagerStatus
 from workers.manager.monitoring.job_successes import JobSuccesses
 from workers.manager.node_calls.server import NodeCallRelay
 from workers.manager.orchestrators.restart_api import GovernorApi
+from workers.manager.programs.server import ProgramsApi
 from workers.manager.proxy.server import ProxyApi
 from workers.manager.scheduler.explain_api import ExplainApi
 from workers.manager.startup.locked import UnlockedServicer
@@ -135,6 +136,7 @@ class Servicers:
             JournalApi(store),
             ExplainApi(store),
             StatesApi(store, clock),
+            ProgramsApi(store, clock, log_broker.SubscribeLogs, relay),
         )
         self.leader_components: Sequence[Component] = (
             self.status,

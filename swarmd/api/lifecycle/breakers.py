@@ -33,6 +33,11 @@ def cause(breaker: Breaker) -> str:
     return f"{tasks} in {spread} failed in the same way ({breaker.reason})"
 
 
+def summary(breaker: Breaker) -> str:
+    """Describe the cause for a person. `cause` is also part of machine-readable output."""
+    return f"failed {counted(breaker.failures, 'time')} in the same way ({breaker.reason})"
+
+
 def describe(breaker: Breaker | None, now: float) -> str:
     """Return a status line for the circuit breaker, or "" if it is closed."""
     if breaker is None or breaker.state == State.CLOSED:

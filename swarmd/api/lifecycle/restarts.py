@@ -32,6 +32,8 @@ _Condition = api.RestartPolicy.RestartCondition
 
 def should_restart(task: api.Task, attempts: int) -> bool:
     """Return whether the task runs again, given the attempts already used within its window."""
+    if tasks.is_stopped_replica(task):
+        return False
     if tasks.is_excused(task):
         return True
     condition = defaults.restart_condition(task.spec)

@@ -24,14 +24,32 @@ def to_stop(
     return None if stopping.is_stopped(service.spec) else stopping.stopped(service.spec)
 
 
+def describe_completed(service: api.Service) -> str:
+    """Return the text that follows the name of a service for which `to_start` has no spec."""
+    name = service.spec.annotations.name
+    command = f"swarmctl service {'run' if services.is_job(service) else 'restart'} {name}"
+    return f"has already completed: `{command}` runs it again"
+
+
 def to_start(
-    service: api.Service, service_tasks: Collection[api.Task], *, is_awaited: bool
+    service: api.Service,
+    service_tasks: Collection[api.Task],
+    *,
+    is_awaited: bool,
+    is_named: bool = False,
 ) -> api.ServiceSpec | None:
-    """Return the spec with which the service runs, or None for a completed migration."""
+    """Return the spec with which the service runs, or None for a completed migration.
+
+    A service that `is_named` gets at least one replica, and runs again if it would at boot.
+    """
     if stopping.is_off(service.spec):
-        return stopping.started(service.spec)
+        spec = stopping.started(service.spec)
+        if is_named and stopping.is_off(spec):
+            spec.replicated.replicas = 1
+        return spec
     if (is_awaited or services.is_job(service)) and _has_completed(service, service_tasks):
-        return None
+        repeats = services.is_job(service) and options.of_service(service.spec).run_at_boot
+        return forced(service.spec) if is_named and repeats else None
     return forced(service.spec) if runs.is_finished_job(service, service_tasks) else service.spec
 
 

@@ -40,6 +40,7 @@ class Deployment(_message.Message):
         START: Deployment._Action.ValueType  # 3
         UPDATE_SECRET: Deployment._Action.ValueType  # 4
         UPDATE_CONFIG: Deployment._Action.ValueType  # 5
+        RESTART: Deployment._Action.ValueType  # 6
 
     class Action(_Action, metaclass=_ActionEnumTypeWrapper): ...
     DEPLOY: Deployment.Action.ValueType  # 0
@@ -48,6 +49,7 @@ class Deployment(_message.Message):
     START: Deployment.Action.ValueType  # 3
     UPDATE_SECRET: Deployment.Action.ValueType  # 4
     UPDATE_CONFIG: Deployment.Action.ValueType  # 5
+    RESTART: Deployment.Action.ValueType  # 6
 
     class _State:
         ValueType = _typing.NewType("ValueType", _builtins.int)
@@ -85,6 +87,7 @@ class Deployment(_message.Message):
         """The spec is unchanged, but its job or a replica had failed, or its update was paused."""
         STOP_SERVICE: Deployment._Change.ValueType  # 6
         START_SERVICE: Deployment._Change.ValueType  # 7
+        RESTART_SERVICE: Deployment._Change.ValueType  # 8
 
     class Change(_Change, metaclass=_ChangeEnumTypeWrapper): ...
     NONE: Deployment.Change.ValueType  # 0
@@ -96,6 +99,7 @@ class Deployment(_message.Message):
     """The spec is unchanged, but its job or a replica had failed, or its update was paused."""
     STOP_SERVICE: Deployment.Change.ValueType  # 6
     START_SERVICE: Deployment.Change.ValueType  # 7
+    RESTART_SERVICE: Deployment.Change.ValueType  # 8
 
     @_typing.final
     class Member(_message.Message):
@@ -113,6 +117,10 @@ class Deployment(_message.Message):
         STOPPED_FIELD_NUMBER: _builtins.int
         DECLARED_FIELD_NUMBER: _builtins.int
         HALTED_FIELD_NUMBER: _builtins.int
+        REPLICA_FIELD_NUMBER: _builtins.int
+        IS_NAMED_FIELD_NUMBER: _builtins.int
+        ALL_AT_ONCE_FIELD_NUMBER: _builtins.int
+        REMARK_FIELD_NUMBER: _builtins.int
         name: _builtins.str
         service_id: _builtins.str
         change: Global___Deployment.Change.ValueType
@@ -126,9 +134,18 @@ class Deployment(_message.Message):
         stopped: _builtins.bool
         halted: _builtins.bool
         """Set once an unsuccessful deployment has kept the service's release from spreading."""
+        is_named: _builtins.bool
+        """Whether the user named the service, and not only its stack."""
+        all_at_once: _builtins.bool
+        remark: _builtins.str
+        """Why there was nothing to stop or start, such as "is already stopped"."""
         @_builtins.property
         def declared(self) -> _objects_pb2.Service.Scale:
             """What the stack file declares, which a manual stop or start may override."""
+
+        @_builtins.property
+        def replica(self) -> _objects_pb2.Task:
+            """Set if only one replica changes. It has the ID, slot, node and age of the replica's old task."""
 
         def __init__(
             self,
@@ -143,10 +160,14 @@ class Deployment(_message.Message):
             stopped: _builtins.bool = ...,
             declared: _objects_pb2.Service.Scale | None = ...,
             halted: _builtins.bool = ...,
+            replica: _objects_pb2.Task | None = ...,
+            is_named: _builtins.bool = ...,
+            all_at_once: _builtins.bool = ...,
+            remark: _builtins.str = ...,
         ) -> None: ...
-        _HasFieldArgType: _TypeAlias = _typing.Literal["declared", b"declared"]  # noqa: Y015
+        _HasFieldArgType: _TypeAlias = _typing.Literal["declared", b"declared", "replica", b"replica"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "declared", b"declared", "halted", b"halted", "name", b"name", "pending", b"pending", "revision", b"revision", "service_id", b"service_id", "spec_version", b"spec_version", "step", b"step", "stopped", b"stopped"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["all_at_once", b"all_at_once", "change", b"change", "declared", b"declared", "halted", b"halted", "is_named", b"is_named", "name", b"name", "pending", b"pending", "remark", b"remark", "replica", b"replica", "revision", b"revision", "service_id", b"service_id", "spec_version", b"spec_version", "step", b"step", "stopped", b"stopped"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -258,6 +279,7 @@ class Deployment(_message.Message):
     DETACHED_FIELD_NUMBER: _builtins.int
     ENDING_FIELD_NUMBER: _builtins.int
     IS_CERTIFICATE_FIELD_NUMBER: _builtins.int
+    SCOPE_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     sequence: _builtins.int
     """Orders deployments, even if the clock is set back."""
@@ -309,6 +331,10 @@ class Deployment(_message.Message):
 
     @_builtins.property
     def checkpoint(self) -> Global___Deployment.Checkpoint: ...
+    @_builtins.property
+    def scope(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """For a stop, start or restart: the stacks of its services, with "" for those that have none."""
+
     def __init__(
         self,
         *,
@@ -337,10 +363,11 @@ class Deployment(_message.Message):
         detached: _builtins.bool = ...,
         ending: Global___Deployment.State.ValueType = ...,
         is_certificate: _builtins.bool = ...,
+        scope: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["checkpoint", b"checkpoint", "meta", b"meta", "origin", b"origin", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cause", b"cause", "checkpoint", b"checkpoint", "created_id", b"created_id", "created_name", b"created_name", "detached", b"detached", "ending", b"ending", "failures", b"failures", "id", b"id", "interrupted", b"interrupted", "is_certificate", b"is_certificate", "locks", b"locks", "members", b"members", "meta", b"meta", "origin", b"origin", "restored", b"restored", "revision", b"revision", "rollback_members", b"rollback_members", "rollback_on_failure", b"rollback_on_failure", "sequence", b"sequence", "since", b"since", "state", b"state", "subject", b"subject", "timeout_seconds", b"timeout_seconds", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cause", b"cause", "checkpoint", b"checkpoint", "created_id", b"created_id", "created_name", b"created_name", "detached", b"detached", "ending", b"ending", "failures", b"failures", "id", b"id", "interrupted", b"interrupted", "is_certificate", b"is_certificate", "locks", b"locks", "members", b"members", "meta", b"meta", "origin", b"origin", "restored", b"restored", "revision", b"revision", "rollback_members", b"rollback_members", "rollback_on_failure", b"rollback_on_failure", "scope", b"scope", "sequence", b"sequence", "since", b"since", "state", b"state", "subject", b"subject", "timeout_seconds", b"timeout_seconds", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -359,6 +386,7 @@ class StartDeploymentRequest(_message.Message):
     PRUNE_FIELD_NUMBER: _builtins.int
     ROLLBACK_ON_FAILURE_FIELD_NUMBER: _builtins.int
     AFTER_FIELD_NUMBER: _builtins.int
+    DIRECTORY_FIELD_NUMBER: _builtins.int
     REVISION_FIELD_NUMBER: _builtins.int
     DATA_FIELD_NUMBER: _builtins.int
     id: _builtins.str
@@ -371,6 +399,8 @@ class StartDeploymentRequest(_message.Message):
     rollback_on_failure: _builtins.bool
     after: _builtins.int
     """DEPLOY: the sequence of the stack's latest deployment when the specs were prepared."""
+    directory: _builtins.str
+    """DEPLOY: the directory of the Compose file."""
     revision: _builtins.int
     """ROLLBACK: 0 selects the last release that is not known to have failed."""
     data: _builtins.bytes
@@ -391,16 +421,70 @@ class StartDeploymentRequest(_message.Message):
         prune: _builtins.bool = ...,
         rollback_on_failure: _builtins.bool = ...,
         after: _builtins.int = ...,
+        directory: _builtins.str = ...,
         revision: _builtins.int = ...,
         data: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "after", b"after", "data", b"data", "detached", b"detached", "id", b"id", "prune", b"prune", "revision", b"revision", "rollback_on_failure", b"rollback_on_failure", "specs", b"specs", "subject", b"subject", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "after", b"after", "data", b"data", "detached", b"detached", "directory", b"directory", "id", b"id", "prune", b"prune", "revision", b"revision", "rollback_on_failure", b"rollback_on_failure", "specs", b"specs", "subject", b"subject", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___StartDeploymentRequest: _TypeAlias = StartDeploymentRequest  # noqa: Y015
+
+@_typing.final
+class StartOperationRequest(_message.Message):
+    """Only the stop or start of a stack takes a lock, and is listed by ListDeployments."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ID_FIELD_NUMBER: _builtins.int
+    ACTION_FIELD_NUMBER: _builtins.int
+    TIMEOUT_SECONDS_FIELD_NUMBER: _builtins.int
+    STACKS_FIELD_NUMBER: _builtins.int
+    SERVICE_IDS_FIELD_NUMBER: _builtins.int
+    TASK_IDS_FIELD_NUMBER: _builtins.int
+    SPEC_FIELD_NUMBER: _builtins.int
+    ALL_AT_ONCE_FIELD_NUMBER: _builtins.int
+    id: _builtins.str
+    """As in StartDeploymentRequest."""
+    action: Global___Deployment.Action.ValueType
+    """STOP, START or RESTART"""
+    timeout_seconds: _builtins.float
+    all_at_once: _builtins.bool
+    """RESTART: ignore the parallelism and delay of updates."""
+    @_builtins.property
+    def stacks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def service_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def task_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """One task of each replica."""
+
+    @_builtins.property
+    def spec(self) -> _specs_pb2.ServiceSpec:
+        """START: a service to create, instead of the targets above."""
+
+    def __init__(
+        self,
+        *,
+        id: _builtins.str = ...,
+        action: Global___Deployment.Action.ValueType = ...,
+        timeout_seconds: _builtins.float = ...,
+        stacks: _abc.Iterable[_builtins.str] | None = ...,
+        service_ids: _abc.Iterable[_builtins.str] | None = ...,
+        task_ids: _abc.Iterable[_builtins.str] | None = ...,
+        spec: _specs_pb2.ServiceSpec | None = ...,
+        all_at_once: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["spec", b"spec"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "all_at_once", b"all_at_once", "id", b"id", "service_ids", b"service_ids", "spec", b"spec", "stacks", b"stacks", "task_ids", b"task_ids", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StartOperationRequest: _TypeAlias = StartOperationRequest  # noqa: Y015
 
 @_typing.final
 class StartDeploymentResponse(_message.Message):

@@ -39,6 +39,11 @@ class DeploymentsStub:
                 request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.SerializeToString,
                 response_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
                 _registered_method=True)
+        self.StartOperation = channel.unary_unary(
+                '/swarmd.v1.Deployments/StartOperation',
+                request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartOperationRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
+                _registered_method=True)
         self.GetDeploymentCheck = channel.unary_unary(
                 '/swarmd.v1.Deployments/GetDeploymentCheck',
                 request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.GetDeploymentCheckRequest.SerializeToString,
@@ -71,6 +76,13 @@ class DeploymentsServicer:
 
     def StartDeployment(self, request, context):
         """Starts a deployment, unless another one or a running migration is in the way.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def StartOperation(self, request, context):
+        """Stops, starts or restarts stacks, services and replicas. Since 0.6.0.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -118,6 +130,11 @@ def add_DeploymentsServicer_to_server(servicer, server):
             'StartDeployment': grpc.unary_unary_rpc_method_handler(
                     servicer.StartDeployment,
                     request_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.SerializeToString,
+            ),
+            'StartOperation': grpc.unary_unary_rpc_method_handler(
+                    servicer.StartOperation,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartOperationRequest.FromString,
                     response_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.SerializeToString,
             ),
             'GetDeploymentCheck': grpc.unary_unary_rpc_method_handler(
@@ -172,6 +189,33 @@ class Deployments:
             target,
             '/swarmd.v1.Deployments/StartDeployment',
             swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def StartOperation(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/swarmd.v1.Deployments/StartOperation',
+            swarmd_dot_api_dot_protos_dot_deployments__pb2.StartOperationRequest.SerializeToString,
             swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
             options,
             channel_credentials,

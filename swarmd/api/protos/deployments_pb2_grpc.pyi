@@ -33,6 +33,8 @@ class DeploymentsStub:
     def __new__(cls, channel: _aio.Channel) -> DeploymentsAsyncStub: ...
     StartDeployment: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.StartDeploymentRequest, _deployments_pb2.StartDeploymentResponse]
     """Starts a deployment, unless another one or a running migration is in the way."""
+    StartOperation: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.StartOperationRequest, _deployments_pb2.StartDeploymentResponse]
+    """Stops, starts or restarts stacks, services and replicas. Since 0.6.0."""
     GetDeploymentCheck: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.GetDeploymentCheckRequest, _deployments_pb2.GetDeploymentCheckResponse]
     """Fails with everything in a planned deployment that the caller's roles do not allow, or
     with a domain that the stack cannot have.
@@ -51,6 +53,8 @@ class DeploymentsAsyncStub(DeploymentsStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     StartDeployment: _aio.UnaryUnaryMultiCallable[_deployments_pb2.StartDeploymentRequest, _deployments_pb2.StartDeploymentResponse]  # type: ignore[assignment]
     """Starts a deployment, unless another one or a running migration is in the way."""
+    StartOperation: _aio.UnaryUnaryMultiCallable[_deployments_pb2.StartOperationRequest, _deployments_pb2.StartDeploymentResponse]  # type: ignore[assignment]
+    """Stops, starts or restarts stacks, services and replicas. Since 0.6.0."""
     GetDeploymentCheck: _aio.UnaryUnaryMultiCallable[_deployments_pb2.GetDeploymentCheckRequest, _deployments_pb2.GetDeploymentCheckResponse]  # type: ignore[assignment]
     """Fails with everything in a planned deployment that the caller's roles do not allow, or
     with a domain that the stack cannot have.
@@ -72,6 +76,14 @@ class DeploymentsServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_deployments_pb2.StartDeploymentResponse, _abc.Awaitable[_deployments_pb2.StartDeploymentResponse]]:
         """Starts a deployment, unless another one or a running migration is in the way."""
+
+    @_abc_1.abstractmethod
+    def StartOperation(
+        self,
+        request: _deployments_pb2.StartOperationRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_deployments_pb2.StartDeploymentResponse, _abc.Awaitable[_deployments_pb2.StartDeploymentResponse]]:
+        """Stops, starts or restarts stacks, services and replicas. Since 0.6.0."""
 
     @_abc_1.abstractmethod
     def GetDeploymentCheck(

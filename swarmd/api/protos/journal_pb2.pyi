@@ -34,12 +34,15 @@ class JournalEntry(_message.Message):
         SLOT_FIELD_NUMBER: _builtins.int
         NODE_ID_FIELD_NUMBER: _builtins.int
         SUCCESSOR_ID_FIELD_NUMBER: _builtins.int
+        UPTIME_SECONDS_FIELD_NUMBER: _builtins.int
         id: _builtins.str
         slot: _builtins.int
         node_id: _builtins.str
         """The task's node at the time."""
         successor_id: _builtins.str
         """The replacement task."""
+        uptime_seconds: _builtins.float
+        """For an exit, how long the task ran."""
         def __init__(
             self,
             *,
@@ -47,10 +50,11 @@ class JournalEntry(_message.Message):
             slot: _builtins.int = ...,
             node_id: _builtins.str = ...,
             successor_id: _builtins.str = ...,
+            uptime_seconds: _builtins.float = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "node_id", b"node_id", "slot", b"slot", "successor_id", b"successor_id"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "node_id", b"node_id", "slot", b"slot", "successor_id", b"successor_id", "uptime_seconds", b"uptime_seconds"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -109,7 +113,7 @@ class JournalPage(_message.Message):
     ENTRIES_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     owner_id: _builtins.str
-    """A service ID or node ID."""
+    """A service ID or node ID. Since 0.6.0, the events of a service have SERVICE_ID/CATEGORY."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property

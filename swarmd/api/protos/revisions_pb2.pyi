@@ -352,9 +352,12 @@ class StackHistory(_message.Message):
     REVISIONS_FIELD_NUMBER: _builtins.int
     REMOVED_FIELD_NUMBER: _builtins.int
     RETIRED_SECRETS_FIELD_NUMBER: _builtins.int
+    DIRECTORY_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """Derived from the name."""
     name: _builtins.str
+    directory: _builtins.str
+    """The directory from which the stack was last deployed, if it is known. Since 0.6.0."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property
@@ -376,10 +379,11 @@ class StackHistory(_message.Message):
         revisions: _abc.Iterable[Global___StackRevision] | None = ...,
         removed: _abc.Mapping[_builtins.str, Global___StackHistory.RemovedService] | None = ...,
         retired_secrets: _abc.Iterable[_builtins.bytes] | None = ...,
+        directory: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["meta", b"meta"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "meta", b"meta", "name", b"name", "removed", b"removed", "retired_secrets", b"retired_secrets", "revisions", b"revisions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "id", b"id", "meta", b"meta", "name", b"name", "removed", b"removed", "retired_secrets", b"retired_secrets", "revisions", b"revisions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -500,7 +504,10 @@ class ListStackRevisionsResponse(_message.Message):
     REVISIONS_FIELD_NUMBER: _builtins.int
     PROBLEMS_FIELD_NUMBER: _builtins.int
     WARNING_FIELD_NUMBER: _builtins.int
+    DIRECTORY_FIELD_NUMBER: _builtins.int
     warning: _builtins.str
+    directory: _builtins.str
+    """As in StackHistory."""
     @_builtins.property
     def revisions(self) -> _containers.RepeatedCompositeFieldContainer[Global___StackRevision]: ...
     @_builtins.property
@@ -513,10 +520,11 @@ class ListStackRevisionsResponse(_message.Message):
         revisions: _abc.Iterable[Global___StackRevision] | None = ...,
         problems: _abc.Mapping[_builtins.int, _builtins.str] | None = ...,
         warning: _builtins.str = ...,
+        directory: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["problems", b"problems", "revisions", b"revisions", "warning", b"warning"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "problems", b"problems", "revisions", b"revisions", "warning", b"warning"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

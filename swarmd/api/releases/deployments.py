@@ -8,11 +8,15 @@ from swarmd.api.protos.revisions_pb2 import StackRevision
 from swarmd.api.releases.verdicts import Progress, Verdict
 
 KIND: Final = "deployment"
+OPERATION_KIND: Final = "deployment.operation"
+OPERATIONS: Final = (Deployment.STOP, Deployment.START, Deployment.RESTART)
+"""The actions that leave the releases of their services unchanged."""
 _ACTIONS: Final = {
     Deployment.DEPLOY: ("stack deploy", "deployment"),
     Deployment.ROLLBACK: ("stack rollback", "rollback"),
     Deployment.STOP: ("stack stop", "stop"),
     Deployment.START: ("stack start", "start"),
+    Deployment.RESTART: ("stack restart", "restart"),
     Deployment.UPDATE_SECRET: ("secret update", "update"),
     Deployment.UPDATE_CONFIG: ("config update", "update"),
 }

@@ -28,9 +28,11 @@ def summarize(service: api.Service, progress: Progress) -> str:
     return text
 
 
-def describe_failure(service: api.Service, progress: Progress, hostname: str) -> str:
+def describe_failure(
+    service: api.Service, progress: Progress, hostname: str, headline: str = ""
+) -> str:
     """Describe why a service has failed. `hostname` is the node of the task that explains it."""
-    headline = _HEADLINES.get(service.update_status.state, "service failed")
+    headline = headline or _HEADLINES.get(service.update_status.state, "service failed")
     task, reason = progress.failed_task, "; ".join(progress.reasons)
     if task is None:
         return f"{headline}: {reason}"

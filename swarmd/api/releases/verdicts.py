@@ -129,6 +129,15 @@ def evaluate(
     )
 
 
+def awaits_restart(service: api.Service, service_tasks: Sequence[api.Task]) -> bool:
+    """Return whether a forced update has yet to begin, so that the old tasks do not count."""
+    counter = service.spec.task.force_update
+    has_begun = any(task.spec.force_update == counter for task in service_tasks)
+    stopped = {moves.slot_of(task) for task in service_tasks if tasks.is_stopped_replica(task)}
+    is_stopped = stopped and stopped.issuperset(map(moves.slot_of, service_tasks))
+    return not (has_begun or is_stopped or service.HasField("update_status"))
+
+
 def without_slots(
     service: api.Service, service_tasks: list[api.Task], slots: Collection[int | str]
 ) -> tuple[api.Service, list[api.Task]]:

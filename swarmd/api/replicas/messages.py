@@ -3,8 +3,10 @@
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from swarmd.api import tasks
+from swarmd.api import labels, services, tasks, times
+from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import stopping
+from swarmd.api.protos.programs_pb2 import Program
 from swarmd.api.protos.states_pb2 import ListStatesRequest, ReplicaState, ServiceState
 from swarmd.api.replicas import failures
 from swarmd.api.replicas.state import PROBLEMS, SEVERITY, WORKING, Replica, State
@@ -22,6 +24,41 @@ def select(summaries: Iterable[Summary], request: ListStatesRequest) -> Iterator
         if replicas or any(task.node_id == node_id for task in summary.facts.tasks):
             known = (item for item in summary.known_failures if item.node_id == node_id)
             yield _convert(summary, replicas, known, request.max_replicas)
+
+
+def program(summary: Summary, replica: Replica | None = None, limit: int = 0) -> Program:
+    """Return the row of `swarmd status` for a service, or for one of its replicas."""
+    service, replicas = summary.service, [replica] if replica else summary.replicas
+    known = map(failures.last, replica.slot.history) if replica else summary.known_failures
+    state = _convert(summary, replicas, filter(None, known), limit)
+    if replica:
+        state.name, state.state, state.reason = replica.name, replica.state, replica.reason
+        state.running, state.desired = int(replica.is_serving), 1
+        state.has_problem = replica.state in PROBLEMS
+    is_absent = any(item.state not in WORKING for item in replicas) or not replicas
+    is_down = state.has_problem or bool(
+        is_absent and state.desired and not (state.running or services.is_job(service))
+    )
+    worst = replica or summary.worst
+    started_at = runs.started_at(service) if runs.has_schedule(service) else 0.0
+    return Program(
+        state=state,
+        stack=service.spec.annotations.labels.get(labels.STACK, ""),
+        up_since=max(
+            (times.seconds(item.status.timestamp) for item in replicas if item.is_serving),
+            default=0,
+        ),
+        last_run_at=started_at,
+        is_down=is_down,
+        has_crashed=state.last_failure.at > started_at
+        and state.state in (State.FAILING, State.FAILED, State.BACKOFF, State.PAUSED)
+        and (worst is None or state.state == State.PAUSED or _last_exit_failed(worst)),
+    )
+
+
+def _last_exit_failed(replica: Replica) -> bool:
+    ended = list(filter(tasks.is_terminal, replica.slot.history))
+    return bool(ended) and failures.has_failed(ended[-1])
 
 
 def is_tied(summary: Summary, node_id: str) -> bool:

@@ -112,6 +112,8 @@ def may_restart(task: api.Task) -> bool:
 def _stays_ended(slot: Slot) -> bool:
     """Return False if the replica has left its node, or is about to get another task."""
     facts, task = slot.facts, slot.task
+    if tasks.is_stopped_replica(task):
+        return True
     if facts.is_local:
         return tasks.has_outcome(task) and not may_restart(task)
     if services.is_per_node(facts.service):

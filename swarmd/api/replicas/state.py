@@ -43,7 +43,9 @@ class State(StrEnum):
 
 SEVERITY: Final = {state: rank for rank, state in enumerate(State)}
 PROBLEMS: Final = frozenset(state for state in State if SEVERITY[state] <= SEVERITY[State.WAITING])
-WORKING: Final = frozenset({State.RUNNING, State.SCHEDULED, State.EXITED, State.COMPLETE})
+WORKING: Final = frozenset(
+    {State.RUNNING, State.SCHEDULED, State.EXITED, State.COMPLETE, State.STOPPED}
+)
 
 
 class Cause(Enum):
@@ -156,6 +158,12 @@ class Rule(NamedTuple):
 
 
 RULES: Final[tuple[Rule, ...]] = (
+    Rule(
+        "It was stopped by name",
+        lambda r: not r.slot.active and tasks.is_stopped_replica(r.task),
+        State.STOPPED,
+        lambda _: "",
+    ),
     Rule(
         "It belongs to a job, and has succeeded",
         lambda r: _has_succeeded(r) and tasks.belongs_to_job(r.task),

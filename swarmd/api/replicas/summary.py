@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from swarmd.api import labels, nodes, services, tasks, times
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers, stopping
-from swarmd.api.releases import canaries
+from swarmd.api.releases import canaries, revisions
 from swarmd.api.replicas import failures, releases, slots
 from swarmd.api.replicas.failures import Failure
 from swarmd.api.replicas.slots import Facts
@@ -156,6 +156,13 @@ def _is_updating(summary: Summary) -> bool:
     )
 
 
+def _has_finished_restart(summary: Summary) -> bool:
+    """Return whether a restart failed at first, but every replica has restarted by now."""
+    service = summary.service
+    is_restart = revisions.is_same(service.previous_spec, service.spec)
+    return is_restart and summary.updated == summary.desired
+
+
 def _lacks_replicas(summary: Summary) -> bool:
     spec = summary.service.spec
     needed = spec.replicated.replicas or spec.replicated_job.total_completions
@@ -218,7 +225,7 @@ RULES: Final[tuple[Rule, ...]] = (
     ),
     Rule(
         "Its update or rollback is paused",
-        lambda s: services.update_paused(s.service),
+        lambda s: services.update_paused(s.service) and not _has_finished_restart(s),
         State.PAUSED,
         _message,
     ),

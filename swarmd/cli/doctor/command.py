@@ -15,7 +15,8 @@ from swarmd.cli.doctor.findings import Finding, Severity, error, skipped
 from swarmd.cli.join_settings import with_join_settings
 from swarmd.cli.last_options import last_options
 from swarmd.cli.node_report import NodeReport
-from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION, node_config
+from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
+from swarmd.cli.options import node_config
 from swarmd.config import NodeConfig
 from swarmd.errors import ExitStatus, SwarmError
 from swarmd.state.state_dir import StateDir

@@ -16,6 +16,7 @@ import psutil
 from swarmd.cli import supervisord as sv
 from swarmd.cli.doctor.findings import Finding, error, ok, skipped, warning
 from swarmd.cli.node_report import NodeReport
+from swarmd.cli.node_state import stall_error
 from swarmd.cli.preflight import uses_saved_options
 from swarmd.cli.systemd import UNIT, find_unit
 from swarmd.config import NodeConfig
@@ -104,7 +105,7 @@ def check_cgroups(_config: NodeConfig) -> Iterator[Finding]:
 def check_sandbox(config: NodeConfig) -> Iterator[Finding]:
     """Check that the kernel and the running supervisord can confine host processes."""
     obstacle, state_dir = sandbox_support.find_obstacle(), StateDir(config.state_dir)
-    for supervisord in () if obstacle or sv.stall_error(state_dir) else sv.supervisords(state_dir):
+    for supervisord in () if obstacle or stall_error(state_dir) else sv.supervisords(state_dir):
         with contextlib.suppress(UnavailableError):
             version, settings = supervisord.plugin()
             obstacle = sandbox_support.plugin_obstacle(version, settings)

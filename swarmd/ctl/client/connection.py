@@ -8,15 +8,15 @@ import contextlib
 import functools
 import importlib
 import os
-import signal
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any, Final, cast
 
 import click
 
+from swarmd.ctl.daily.client import reporting_errors
 from swarmd.ctl.output.table import printable_text
-from swarmd.ctl.settings import Settings
-from swarmd.errors import ExitStatus, NotFoundError, SwarmError
+from swarmd.ctl.settings import Settings, current_settings
+from swarmd.errors import NotFoundError, SwarmError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.rpc.lists import call_with_retry, get_status_name
 
@@ -43,6 +43,7 @@ _STUBS_WITH_TIMEOUT: Final = (
     "maintenance",
     "journal",
     "node_loss",
+    "programs",
     "proxy",
     "releases",
 )
@@ -65,6 +66,7 @@ STUBS: Final = {
     "node_loss": ("node_loss", "NodeLossStub"),
     "one_off": ("exec", "OneOffTasksStub"),
     "pages": ("pages", "PagesStub"),
+    "programs": ("programs", "ProgramsStub"),
     "proxy": ("proxy", "ProxyStub"),
     "releases": ("revisions", "ReleasesStub"),
     "watch": ("watch", "WatchStub"),
@@ -165,19 +167,13 @@ def with_settings(command: Callable[..., int | None]) -> Callable[..., None]:
     @click.pass_context
     @functools.wraps(command)
     def run(ctx: click.Context, *arguments: Any, **options: Any) -> None:
-        settings = ctx.find_object(Settings) or Settings()
-        if signal.getsignal(signal.SIGINT) is signal.SIG_DFL:  # set by __main__ during imports
-            signal.signal(signal.SIGINT, signal.default_int_handler)
         try:
-            status = command(settings, *arguments, **options)
-        except SwarmError as error:
-            raise click.ClickException(printable_text(str(error))) from error
+            with reporting_errors():
+                status = command(current_settings(ctx), *arguments, **options)
         except ValueError as error:
             if not (reason := describe_protobuf_error(error)):
                 raise
             raise click.ClickException(reason) from error
-        except KeyboardInterrupt:
-            raise SystemExit(ExitStatus.INTERRUPTED) from None
         except Exception as error:
             if not get_status_name(error):
                 raise

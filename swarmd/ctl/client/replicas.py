@@ -20,17 +20,18 @@ class Selection:
     """The slot number, the node ID for a global service, or None for all replicas."""
 
 
-async def select(control: Control, name: str) -> Selection:
+async def select(control: Control, name: str, *, may_be_stopped: bool = False) -> Selection:
     """Resolve SERVICE, SERVICE.SLOT, or SERVICE.NODE for a global service.
 
-    Raise if the service is stopped.
+    Raise if the service is stopped, unless it `may_be_stopped`.
     """
     service_name, dot, replica = name.partition(".")  # service names contain no dots
     try:
         service = await resolve(control, "service", service_name)
     except NotFoundError:
         raise NotFoundError("service", name) from None  # a suggestion must keep the slot
-    require_started(service)
+    if not may_be_stopped:
+        require_started(service)
     if not dot:
         return Selection(name, service, None)
     if services.is_per_node(service):

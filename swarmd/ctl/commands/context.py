@@ -9,6 +9,7 @@ from typing import Final
 
 import click
 
+from swarmd import locations
 from swarmd.config import ENGINE_API_SOCKET
 from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import with_settings
@@ -17,9 +18,9 @@ from swarmd.ctl.remote import contexts
 from swarmd.ctl.remote.dial_stdio import ENGINE
 from swarmd.ctl.remote.hosts import parse_hosts
 from swarmd.ctl.remote.relay import Relay
-from swarmd.ctl.settings import DEFAULT_SOCKET, Settings, find_selector, read_settings
+from swarmd.ctl.settings import Settings, find_selector, read_settings
 from swarmd.errors import InvalidArgumentError
-from swarmd.rpc.control_socket import choose_socket
+from swarmd.rpc.local_socket import choose_socket
 
 _COLUMNS: Final = {"Name": "NAME", "Current": "CURRENT", "Hosts": "HOSTS"}
 
@@ -118,7 +119,10 @@ def ls(_: Settings, quiet: bool, output_format: str) -> None:
     addresses = {name: ",".join(map(str, hosts)) for name, hosts in sorted(saved.hosts.items())}
     rows = [
         {"ID": name, "Name": name, "Current": "*" if name == current else "", "Hosts": hosts}
-        for name, hosts in {contexts.DEFAULT: f"unix://{DEFAULT_SOCKET}", **addresses}.items()
+        for name, hosts in {
+            contexts.DEFAULT: f"unix://{locations.default().socket}",
+            **addresses,
+        }.items()
     ]
     show_list(output_format, _COLUMNS, rows, quiet=quiet)
 

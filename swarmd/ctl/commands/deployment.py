@@ -12,7 +12,8 @@ from swarmd.ctl.client.deployments import list_deployments, resolve_deployment
 from swarmd.ctl.output import deployments as output
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import format_age, quiet_option, show_details, to_json
-from swarmd.ctl.rollout.following import FORMAT_OPTION, QUIET_OPTION, Options, follow
+from swarmd.ctl.rollout.following import follow
+from swarmd.ctl.rollout.options import FORMAT_OPTION, QUIET_OPTION, Options
 
 _TITLES: Final = {
     "ID": "ID",
@@ -48,7 +49,14 @@ async def ls(control: Control, stack: str, quiet: bool, output_format: str) -> N
     for item in stored:
         fields = output.to_fields(item) | {"Age": format_age(item.meta.created_at)}
         rows.append({name: fields[name] for name in _LISTED})
-    show_list(output_format, _TITLES, rows, objects=stored, quiet=quiet)
+    show_list(
+        output_format,
+        _TITLES,
+        rows,
+        objects=stored,
+        optional_columns=("Author", "Age"),
+        quiet=quiet,
+    )
 
 
 @deployment.command(examples="swarmctl deployment inspect --format json shop")
@@ -102,4 +110,4 @@ async def cancel(control: Control, name: str, output_format: str) -> None:
     """
     request = CancelDeploymentRequest(id=(await resolve_deployment(control, name)).id)
     response = await control.deployments.CancelDeployment(request)
-    output.show_outcome(response.deployment, is_json=output_format == "json")
+    output.show_outcome(response.deployment, Options(is_json=output_format == "json"))

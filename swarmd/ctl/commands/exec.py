@@ -8,9 +8,11 @@ import click
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.runtime import exec_requests
 from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.ctl.client import programs
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.exec_targets import find_task, invoking_user, one_off_task
 from swarmd.ctl.completion import complete_names
+from swarmd.ctl.daily import client
 
 
 @click.command(
@@ -44,7 +46,7 @@ from swarmd.ctl.completion import complete_names
     shell_complete=complete_names("node"),
     help="Node for the temporary task of --one-off",
 )
-@click.argument("target", metavar="SERVICE|TASK", shell_complete=complete_names("service"))
+@click.argument("target", metavar="NAME", shell_complete=client.complete_names)
 @click.argument("command", metavar="COMMAND [ARG]...", nargs=-1, required=True)
 @with_control
 async def exec_command(
@@ -61,10 +63,10 @@ async def exec_command(
     one_off: bool,
     node: str,
 ) -> int:
-    """Run a command in a task
+    """Run a command in a program's environment
 
-    The command has the task's user, environment, secrets, DNS and limits, and swarmctl exits with
-    its status. For a service, the first running replica is used.
+    NAME is a service, a replica or the ID of a task. For a service, the first running replica is
+    used. The command has its user, variables, secrets, DNS and limits, and sets the exit status.
     """
     from swarmd.ctl.client import terminal  # noqa: PLC0415 - deferred for startup time
     from swarmd.rpc.exec_calls import start_command  # noqa: PLC0415
@@ -90,6 +92,11 @@ async def exec_command(
         on_behalf_of=invoking_user(),
     )
     exec_requests.check(request)
+    if match := await programs.find(control, target):
+        names = [service.spec.annotations.name for service in match.services]
+        if names[1:]:
+            raise click.ClickException(f"{target} is a stack: name one of {', '.join(names)}")
+        target = names[0] if match.is_stack else match.name
     async with AsyncExitStack() as stack:
         if one_off:
             task = await stack.enter_async_context(one_off_task(control, target, node))

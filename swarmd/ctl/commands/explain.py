@@ -11,27 +11,29 @@ from google.protobuf.message import Message
 from swarmd import api
 from swarmd.api import services
 from swarmd.api.lifecycle import breakers
+from swarmd.api.program_names import Match
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeRequest,
     ExplainServiceRequest,
     ExplainTaskRequest,
     Placement,
 )
-from swarmd.api.protos.journal_pb2 import ListJournalRequest, ListJournalResponse
 from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.protos.stats_pb2 import StatsRequest
 from swarmd.api.replicas import failures
 from swarmd.api.tasks import display_state
 from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.ctl.client import programs
 from swarmd.ctl.client.condition import get_condition, usage_section
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve
 from swarmd.ctl.commands.service.resume import list_breakers
-from swarmd.ctl.output import explanations, states
+from swarmd.ctl.daily.client import complete_names
+from swarmd.ctl.output import events, explanations, states
 from swarmd.ctl.output.render import show_details, show_table, to_dict
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.advice import check_listen_addresses, describe_failures
-from swarmd.errors import InvalidArgumentError, NotFoundError
+from swarmd.errors import InvalidArgumentError, NotFoundError, UnimplementedError
 
 _KINDS: Final = ("service", "node", "task")
 _STATS_SECONDS: Final = 2.0
@@ -41,15 +43,20 @@ _STATS_SECONDS: Final = 2.0
     cls=SwarmCommand,
     examples="""
     swarmctl explain web
-    swarmctl explain web.3 --all-nodes
-    swarmctl explain node-7 --format json
+    swarmctl explain --since yesterday shop
+    swarmctl explain --trace --all-nodes web.3
     """,
 )
-@click.argument("name", metavar="TASK|SERVICE|NODE")
+@click.argument("name", shell_complete=complete_names)
+@click.option("--since", help="Show events after a time (e.g. 10m, 03:00, yesterday)")
+@click.option("--trace", is_flag=True, help="Show every decision of the manager instead of events")
 @click.option("--kind", type=click.Choice(_KINDS), help="Type of object, if the name is ambiguous")
 @click.option("--all-nodes", is_flag=True, help="Show up to 1000 nodes instead of 20")
 @click.option(
-    "--last", default=20, show_default=True, metavar="N", help="Number of recent decisions to show"
+    "--last",
+    type=int,
+    metavar="N",
+    help="Number of rows to show (default: 20, or all with --since)",
 )
 @click.option(
     "--format",
@@ -60,21 +67,34 @@ _STATS_SECONDS: Final = 2.0
 )
 @with_control
 async def explain(
-    control: Control, name: str, *, kind: str | None, all_nodes: bool, last: int, output_format: str
+    control: Control,
+    name: str,
+    *,
+    kind: str | None,
+    all_nodes: bool,
+    output_format: str,
+    since: str | None,
+    last: int | None,
+    trace: bool,
 ) -> None:
-    """Explain the state of a task, service or node
+    """Show what happened to a program, and why
 
-    Shows why a task is waiting or was restarted, moved or stopped, or why a node has no tasks. For
-    pending tasks, the output has the result of each scheduler filter on each node. Earlier
-    decisions come from the manager's journal.
+    NAME is a stack, a service, a replica, a task or a node. For a program that cannot start, the
+    output also has the reason why each node is unsuitable.
     """
+    period = events.Period.parse(since, last)
     kind, subject = await _resolve_subject(control, name, kind)
+    if kind == "stack":
+        await _explain_stack(
+            control, subject, period, needs_service=trace or output_format == "json"
+        )
+        return
     max_nodes = 1000 if all_nodes else 20
     service_id = subject.id if kind == "service" else getattr(subject, "service_id", "")
     explanation, state, journal = await asyncio.gather(
         _fetch_explanation(control, kind, subject, max_nodes),
         states.get_state(control, service_id, services.MAX_TASKS if kind == "task" else max_nodes),
-        _fetch_journal(control, kind, subject, last),
+        events.fetch_trace(control, kind, subject.id, period),
     )
     if output_format == "json":
         report = {
@@ -87,7 +107,6 @@ async def explain(
         click.echo(json.dumps({k: _to_json_value(v) for k, v in report.items()}, indent=2))
         return
     names = NameCache(control)
-    nodes = await names.by_id("node")
     if kind == "task":
         _show_task(subject, explanation, state, (await names.objects("node")).get(subject.node_id))
     elif kind == "service":
@@ -96,27 +115,46 @@ async def explain(
             explanation,
             state,
             await check_listen_addresses(control, subject.spec),
+            trace=trace,
         )
     else:
         conditions = (await get_condition(control, [subject.id])).nodes
         _show_node(subject, explanation, usage_section(conditions[0]) if conditions else None)
     if kind != "node":
-        tasks = [subject] if kind == "task" else await list_tasks(control, service_ids=[subject.id])
-        if kind == "service":
-            _show_lines("Task errors", explanations.step_errors(tasks))
-        _show_lines("Memory", await _list_oom_kills(control, tasks))
-        _show_lines(
-            "Node problems", explanations.problem_lines(await list_all(control, "node"), tasks)
+        await _show_problems(control, kind, subject, state)
+    task_id = subject.id if kind == "task" else ""
+    if kind == "node" and not trace:
+        await events.show_for_node(control, subject, period)
+    elif trace or not await events.show(control, [service_id], period, task_id):
+        events.show_trace(journal, await names.by_id("node"))
+
+
+async def _show_problems(control: Control, kind: str, subject: Any, state: ServiceState) -> None:
+    tasks = [subject] if kind == "task" else await list_tasks(control, service_ids=[subject.id])
+    if kind == "service":
+        _show_lines("Task errors", explanations.step_errors(tasks))
+    _show_lines("Memory", await _list_oom_kills(control, tasks))
+    _show_lines("Node problems", explanations.problem_lines(await list_all(control, "node"), tasks))
+    if kind == "task":
+        state = ServiceState(
+            name=subject.service_annotations.name,
+            last_failure=failures.last(subject),
+            first_failure=failures.first(subject),
         )
-        if kind == "task":
-            state = ServiceState(
-                name=subject.service_annotations.name,
-                last_failure=failures.last(subject),
-                first_failure=failures.first(subject),
-            )
-        if lines := await describe_failures(control, state):
-            click.echo("\n" + "\n".join(lines))
-    _show_journal(journal, nodes)
+    if lines := await describe_failures(control, state):
+        click.echo("\n" + "\n".join(lines))
+
+
+async def _explain_stack(
+    control: Control, match: Match, period: events.Period, *, needs_service: bool
+) -> None:
+    if needs_service:
+        raise click.UsageError(f"{match.name} is a stack, but --trace and JSON need a service.")
+    service_ids = [service.id for service in match.services]
+    current = await states.get_states(control, service_ids)
+    show_details({state.name: states.describe(state) for state in current})
+    if not await events.show(control, service_ids, period, stack=match.name):
+        raise UnimplementedError("the events of a stack need swarmd 0.6.0: name a service")
 
 
 async def _list_oom_kills(control: Control, tasks: list[api.Task]) -> list[str]:
@@ -143,6 +181,11 @@ async def _resolve_subject(control: Control, name: str, kind: str | None) -> tup
         if name in (subject.id, display_name(subject)):
             return candidate_kind, subject
         matches.append((candidate_kind, subject))
+    if kind != "node" and (match := await programs.find(control, name)):
+        if match.is_stack:
+            return "stack", match
+        if match.name.lower() != name.lower():
+            return await _resolve_subject(control, match.name, kind)
     if not matches:
         raise NotFoundError(kind or "task, service or node", name)
     if len(matches) > 1:
@@ -171,14 +214,6 @@ async def _describe_hold(control: Control, subject: Any, state: ServiceState) ->
     return "" if is_started else state.dependency_wait
 
 
-async def _fetch_journal(
-    control: Control, kind: str, subject: Any, last: int
-) -> ListJournalResponse:
-    request = ListJournalRequest(**{f"{kind}_id": subject.id}, limit=max(1, last))
-    response: ListJournalResponse = await control.journal.ListJournal(request)
-    return response
-
-
 def _to_json_value(value: Message | str) -> Any:
     return value if isinstance(value, str) else to_dict(value)
 
@@ -194,11 +229,19 @@ def _show_task(
 
 
 def _show_service(
-    service: api.Service, explanation: Any, state: ServiceState, port_warnings: list[str]
+    service: api.Service,
+    explanation: Any,
+    state: ServiceState,
+    port_warnings: list[str],
+    *,
+    trace: bool,
 ) -> None:
-    show_details(
-        explanations.service_details(service, explanation, state) | {"Closed Ports": port_warnings}
-    )
+    details = explanations.service_details(service, explanation, state)
+    if not trace:
+        del details["ID"], details["Mode"], details["Tasks"]
+        if not (services.update_in_progress(service) or services.rollback_ended(service)):
+            del details["Update"]  # the state has the rest
+    show_details(details | {"Closed Ports": port_warnings})
     for placement in explanation.waiting:
         reason = placement.reason or "a suitable node is available; waiting for the scheduler"
         click.echo(f"\n{placement.alike} waiting, such as {placement.task_id}: {printable(reason)}")
@@ -228,11 +271,3 @@ def _show_verdicts(placement: Placement) -> None:
         show_table(*explanations.verdict_table(placement))
     if omitted := explanations.describe_omitted_nodes(placement):
         click.echo(omitted)
-
-
-def _show_journal(journal: ListJournalResponse, nodes: explanations.NodeNames) -> None:
-    if not journal.entries:
-        return
-    click.echo("\nDecisions (most recent only):" if journal.more else "\nDecisions:")
-    rows = explanations.journal_rows(journal.entries, nodes)
-    show_table(("time", "event", "object", "reason"), rows)

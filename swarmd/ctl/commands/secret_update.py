@@ -13,7 +13,8 @@ from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.commands.secret import read_data
 from swarmd.ctl.completion import complete_names
 from swarmd.ctl.rollout.converge import converge
-from swarmd.ctl.rollout.following import Options, deployment_options, run_deployment
+from swarmd.ctl.rollout.following import run_deployment
+from swarmd.ctl.rollout.options import Options, deployment_options
 
 
 def _build_command(kind: str, action: Deployment.Action.ValueType) -> click.Command:

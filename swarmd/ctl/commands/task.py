@@ -14,6 +14,7 @@ from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve
 from swarmd.ctl.commands.service.logs import logs_options, show_logs
 from swarmd.ctl.completion import complete_names, name_arguments
+from swarmd.ctl.daily.words import brief_error
 from swarmd.ctl.output.filtering import apply_filters, filter_option
 from swarmd.ctl.output.formats import (
     inspect_format_option,
@@ -29,7 +30,6 @@ from swarmd.ctl.output.render import (
     quiet_option,
     show_details,
 )
-from swarmd.ctl.output.rows import brief_error
 from swarmd.ctl.output.task_table import FILTERS, NamedTask, ps_options, show_ps
 
 _State = api.TaskState

@@ -327,6 +327,7 @@ def _section(validator: Fields) -> MapOf:
 
 FILE: Final = Fields(
     {
+        "name": Text(),
         "version": Text(VERSIONS),
         "services": MapOf(_SERVICE, _NAME_PATTERN),
         "networks": _section(_NETWORK),
@@ -334,7 +335,6 @@ FILE: Final = Fields(
         "secrets": _section(_SECRET),
         "configs": _section(_CONFIG_WITH_CONTENT),
     },
-    ignored=frozenset({"name"}),
     unsupported={
         "include": "pass each file with -c",
     },

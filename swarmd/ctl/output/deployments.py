@@ -1,14 +1,18 @@
 """Format deployments: their changes, their outcome and the commands that recover from a failure."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
 import click
 
+from swarmd.api import times
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import deployments
-from swarmd.ctl.output.render import to_json
+from swarmd.ctl.daily import words
+from swarmd.ctl.output.render import echo_wrapped, to_json
 from swarmd.ctl.output.table import printable
+from swarmd.ctl.rollout.options import Options
 
 _CHANGES: Final = {
     Deployment.NONE: ("none", "Unchanged service {name} (id: {id})"),
@@ -19,11 +23,28 @@ _CHANGES: Final = {
     Deployment.RETRY: ("retry", "Retrying service {name} (id: {id})"),
     Deployment.STOP_SERVICE: ("stop", "Stopping service {name}"),
     Deployment.START_SERVICE: ("start", "Starting service {name}"),
+    Deployment.RESTART_SERVICE: ("restart", "Restarting service {name}"),
+}
+_OUTCOMES: Final = {
+    Deployment.CREATE: "added",
+    Deployment.UPDATE: "updated",
+    Deployment.RESTORE: "restored",
+    Deployment.RETRY: "retried",
+    Deployment.REMOVE: "removed",
+    Deployment.NONE: "unchanged",
+}
+_SUCCESSES: Final = {
+    Deployment.DEPLOY: "Deployed {0.subject}, revision {0.revision},",
+    Deployment.ROLLBACK: "Rolled back {0.subject} to revision {0.restored}",
+    Deployment.STOP: "Stopped {0.subject}",
+    Deployment.START: "Started {0.subject}",
+    Deployment.RESTART: "Restarted {0.subject}",
 }
 
 
 def _warn(line: str) -> None:
-    click.echo(printable(line), err=True)
+    prefix = next((text for text in ("  | ", "Warning: ") if line.startswith(text)), "")
+    echo_wrapped(line.removeprefix(prefix), prefix, err=True)
 
 
 class _Event(NamedTuple):
@@ -31,23 +52,26 @@ class _Event(NamedTuple):
     is_change: bool = False
     key: object = None
     """Distinguishes events that have the same line."""
+    service: str = ""
 
 
 class Log:
     """Prints each change, failure and warning of a deployment once."""
 
-    def __init__(self, report: Callable[[str], None]) -> None:
-        self._report = report
+    def __init__(self, options: Options) -> None:
+        self._options = options
         self._printed: set[_Event] = set()
 
     def update(self, deployment: Deployment) -> None:
-        for event in _events(deployment):
+        for event in _events(deployment, is_daily=self._options.is_daily):
             if event not in self._printed:
                 self._printed.add(event)
-                (self._report if event.is_change else _warn)(event.line)
+                (self._options.report if event.is_change else _warn)(event.line)
+                for line in self._options.differences.get(event.service, ()):
+                    self._options.remark(line.strip(), "  ")
 
 
-def _events(deployment: Deployment) -> Iterator[_Event]:
+def _events(deployment: Deployment, *, is_daily: bool) -> Iterator[_Event]:
     for warning in deployment.warnings:
         yield _Event(f"Warning: {warning}")
     if deployment.created_id:
@@ -56,10 +80,12 @@ def _events(deployment: Deployment) -> Iterator[_Event]:
         yield _Event(f"{deployment.created_name} is used by {users}")
     elif deployment.action == Deployment.ROLLBACK:
         yield from _rollback_events(deployment, deployment.members)
-    else:
-        yield from (
-            _member_event(deployment, item) for item in deployment.members if not item.pending
-        )
+    elif deployment.action != Deployment.RESTART:
+        for member in deployment.members:
+            if not member.pending and (member.change or not is_daily):
+                event = _member_event(deployment, member)
+                brief = event.line.removesuffix(f" (id: {member.service_id})")
+                yield event._replace(line=brief) if is_daily else event
     for index, failure in enumerate(deployment.failures):
         yield _Event(failure.message, key=index)
         for number, line in enumerate(failure.output):
@@ -70,7 +96,9 @@ def _events(deployment: Deployment) -> Iterator[_Event]:
 
 def _member_event(deployment: Deployment, member: Deployment.Member) -> _Event:
     if member.change or deployment.action == Deployment.DEPLOY:
-        return _Event(_describe_change(member), is_change=True)
+        return _Event(_describe_change(member), is_change=True, service=member.name)
+    if member.remark:  # since 0.6.0
+        return _Event(f"{member.name} {member.remark}")
     if deployment.action == Deployment.START:
         return _Event(f"{member.name} is not stopped")
     return _Event(
@@ -100,16 +128,39 @@ def _describe_change(member: Deployment.Member) -> str:
     return f"{text} (stopped)" if is_restored and member.stopped else text
 
 
-def show_outcome(deployment: Deployment, *, is_json: bool) -> None:
-    """Print why a deployment did not succeed, and its JSON form if requested."""
-    if deployment.state not in (Deployment.SUCCEEDED, Deployment.RUNNING):
+def show_outcome(deployment: Deployment, options: Options) -> None:
+    """Print what happened, and the JSON form if requested."""
+    if deployment.state == Deployment.SUCCEEDED:
+        if (
+            any(member.change for member in deployment.members)
+            or deployment.action == Deployment.DEPLOY
+        ):
+            options.remark(_describe_success(deployment))
+    elif deployment.state == Deployment.RUNNING:
+        if options.is_daily:
+            options.remark(f"The {deployments.title(deployment)} continues in the background")
+    elif options.is_daily:
+        advice = f": see `{words.command(f'status {deployment.subject}')}`"
+        _warn(_describe_outcome(deployment) + advice * (deployment.state != Deployment.ROLLED_BACK))
+    else:
         _warn(_describe_outcome(deployment))
         commands = recovery_commands(deployment)
         width = max(map(len, commands), default=0)
         for command, purpose in commands.items():
-            _warn(f"  {command:<{width}}   {purpose}")
-    if is_json:
+            click.echo(printable(f"  {command:<{width}}   {purpose}"), err=True)
+    if options.is_json:
         click.echo(to_json(to_fields(deployment), sort_keys=True, separators=(",", ":")))
+
+
+def _describe_success(deployment: Deployment) -> str:
+    counts = Counter(member.change for member in deployment.members)
+    if not any(counts):
+        return f"Nothing changed: {deployment.subject} is still at revision {deployment.revision}"
+    seconds = times.seconds(deployment.since) - times.seconds(deployment.meta.created_at)
+    title = _SUCCESSES.get(deployment.action, "Updated {0.subject}").format(deployment)
+    parts = (f"{counts[change]} {word}" for change, word in _OUTCOMES.items() if counts[change])
+    details = "" if deployment.action in deployments.OPERATIONS else f": {', '.join(parts)}"
+    return f"{title} in {max(0.1, seconds):.1f} s{details}"
 
 
 def _describe_outcome(deployment: Deployment) -> str:
@@ -156,7 +207,7 @@ def _recoveries(deployment: Deployment) -> Iterator[tuple[str, str]]:
         if number := deployment.checkpoint.revision:
             yield f"swarmctl stack rollback {subject}", f"return to revision {number}"
         yield f"swarmctl stack deploy -c FILE {subject}", retry
-    elif any(member.pending for member in deployment.members):
+    elif deployment.locks and any(member.pending for member in deployment.members):
         yield (
             f"swarmctl {deployments.command(deployment)} {subject}",
             "continue with the other services",

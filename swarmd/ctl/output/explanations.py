@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import services, tasks
+from swarmd.api import services, tasks, times
 from swarmd.api.display import journal
 from swarmd.api.enums import enum_name
 from swarmd.api.jobs import runs
@@ -20,13 +20,12 @@ from swarmd.api.protos.stats_pb2 import TaskStats
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.engines import EngineKind
 from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.ctl.daily import words
 from swarmd.ctl.output import states
 from swarmd.ctl.output.render import (
     color_state,
     format_age,
-    format_short_age,
     format_size,
-    is_terminal,
 )
 from swarmd.ctl.output.table import Colored
 from swarmd.system import oom_kills
@@ -223,10 +222,9 @@ def rejected_task_rows(explanation: ExplainNodeResponse) -> list[tuple[Any, ...]
 
 def journal_rows(entries: Sequence[JournalEntry], nodes: NodeNames) -> list[tuple[Any, ...]]:
     """Return the time, event, object and reason of each entry, oldest first."""
-    age = format_short_age if is_terminal() else format_age
     return [
         (
-            age(entry.at),
+            words.clock(times.seconds(entry.at)),
             journal.display_event(entry),
             _format_subject(entry, nodes),
             journal.display_reason(entry),

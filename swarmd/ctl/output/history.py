@@ -45,7 +45,14 @@ def show_history(output_format: str, response: Any, changes: Sequence[str]) -> N
         for revision, description in zip(response.revisions, changes, strict=True)
     ]
     columns = [name for name in _TITLES if name != "Time"]
-    show_list(output_format, _TITLES, rows, objects=response.revisions, default_columns=columns)
+    show_list(
+        output_format,
+        _TITLES,
+        rows,
+        objects=response.revisions,
+        default_columns=columns,
+        optional_columns=("Author", "Action"),
+    )
     print_warnings(response.problems, response.warning)
 
 

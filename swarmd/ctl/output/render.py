@@ -5,21 +5,27 @@ import re
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
-from google.protobuf.message import Message
-from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd.ctl.output.table import (
     Colored,
+    Notes,
+    cell_len,
     format_for_pipe,
     format_for_terminal,
     printable,
     printable_text,
     style_cell,
+    wrap,
 )
 
+if TYPE_CHECKING:  # `status` does not load protobuf
+    from google.protobuf.message import Message
+    from google.protobuf.timestamp_pb2 import Timestamp
+
+_MIN_TEXT_WIDTH: Final = 20
 _COLORS: Final = {
     "RUNNING": "green",
     "READY": "green",
@@ -90,21 +96,62 @@ def show_table(
 ) -> None:
     """Print an aligned table, hiding `optional_columns` if the terminal is too narrow."""
     titles = [name.upper() for name in columns]
-    if is_terminal():
-        import shutil  # noqa: PLC0415 - deferred for startup time
+    echo_lines(*table_lines(titles, list(rows), optional_columns=optional_columns))
 
-        width = shutil.get_terminal_size().columns
-        lines = format_for_terminal(
-            titles, list(rows), width, optional_columns=optional_columns, colored=use_color()
-        )
-    else:
-        lines = format_for_pipe(titles, rows)
+
+def table_lines(
+    titles: Sequence[str],
+    rows: Sequence[Sequence[Any]],
+    *,
+    optional_columns: Sequence[str] = (),
+    notes: Notes = (),
+) -> list[str]:
+    if not is_terminal():
+        return format_for_pipe(titles, rows, notes)
+    return format_for_terminal(
+        titles, rows, _width(), optional_columns=optional_columns, colored=use_color(), notes=notes
+    )
+
+
+def wrap_text(text: str, prefix: str = "", *, max_lines: int | None = None) -> list[str]:
+    """Escape untrusted text, and on a terminal wrap it to the right of the prefix."""
+    if not (text := printable(text)):
+        return []
+    room = max(_MIN_TEXT_WIDTH, _width() - len(prefix)) if is_terminal() else 0
+    if not room or cell_len(text) <= room:
+        return [prefix + text]
+    lines = [text] if max_lines == 1 else wrap(text, room)
+    if max_lines:
+        lines = [*lines[: max_lines - 1], " ".join(lines[max_lines - 1 :])]
+        lines = [_truncate(line, room) for line in lines if line]
+    return [prefix + lines[0], *(" " * len(prefix) + line for line in lines[1:])]
+
+
+def _truncate(text: str, width: int) -> str:
+    while cell_len(text) > width:
+        text = f"{text[: min(width, len(text) - 1) - 1]}…"
+    return text
+
+
+def echo_wrapped(text: str, prefix: str = "", *, err: bool = False) -> None:
+    """Print the lines of `wrap_text`."""
+    click.echo("\n".join(wrap_text(text, prefix)), err=err)
+
+
+def echo_lines(*lines: str) -> None:
+    """Print lines that are already escaped and colored."""
     click.echo("\n".join(lines), color=True)
 
 
-def show_json(value: Message | Iterable[Message]) -> None:
+def _width() -> int:
+    import shutil  # noqa: PLC0415 - deferred for startup time
+
+    return shutil.get_terminal_size().columns
+
+
+def show_json(value: "Message | Iterable[Message]") -> None:
     """Print a message or a list of messages as JSON, with protobuf field and enum names."""
-    if isinstance(value, Message):
+    if not isinstance(value, Iterable):
         data: Any = to_dict(value)
     else:
         data = [to_dict(message) for message in value]
@@ -118,7 +165,7 @@ def to_json(value: Any, **options: Any) -> str:
     return json.dumps(value, ensure_ascii=False, **options)
 
 
-def to_dict(message: Message) -> dict[str, Any]:
+def to_dict(message: "Message") -> dict[str, Any]:
     """Convert a message to a dict with protobuf field and enum names."""
     from google.protobuf.json_format import MessageToDict  # noqa: PLC0415 - deferred for startup time
 
@@ -138,12 +185,11 @@ def show_details(fields: Mapping[str, Any], indent: int = 0) -> None:
             click.echo(f"{margin}{printable(name)}:")
             show_details(value, indent + 2)
             continue
-        text = (
-            style_cell(value)
-            if use_color() and isinstance(value, Colored)
-            else _format_value(value)
-        )
-        click.echo(f"{margin}{printable(name):<{width}} : {text}", color=True)
+        prefix = f"{margin}{printable(name):<{width}} : "
+        if use_color() and isinstance(value, Colored):
+            echo_lines(prefix + style_cell(value))
+        else:
+            echo_wrapped(_format_value(value), prefix)
 
 
 def _has_content(value: Any) -> bool:
@@ -163,7 +209,7 @@ def color_state(name: str, suffix: str = "") -> Colored:
     return Colored(name, _COLORS.get(name.upper(), ""), f" {suffix}" if suffix else "")
 
 
-def format_age(timestamp: Timestamp) -> str:
+def format_age(timestamp: "Timestamp") -> str:
     """Format a timestamp as in "12 seconds ago", or as an empty string if it is unset."""
     if not timestamp.seconds:
         return ""
@@ -172,7 +218,7 @@ def format_age(timestamp: Timestamp) -> str:
     )
 
 
-def format_short_age(timestamp: Timestamp) -> str:
+def format_short_age(timestamp: "Timestamp") -> str:
     """Format a timestamp with abbreviated units, as in "12 s ago" or "3 min ago"."""
     return _LONG_UNITS.sub(lambda match: _ABBREVIATIONS[match[0]], format_age(timestamp))
 

@@ -163,11 +163,6 @@ def network_fields(network: api.Network) -> Fields:
     return {"ID": network.id, "Name": display_name(network), "Driver": driver, "Scope": "swarm"}
 
 
-def brief_error(error: str) -> str:
-    """Collapse an error to one line, shortening "task: non-zero exit (3)" to "exit 3"."""
-    return re.sub(r"^task: non-zero exit \((\d+)\)", r"exit \1", " ".join(error.split()))
-
-
 def short_image(image: str) -> str:
     """Remove the digest from an image reference that also has a tag."""
     return image.partition("@")[0] if ":" in image.partition("@")[0] else image

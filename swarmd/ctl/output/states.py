@@ -4,13 +4,11 @@ import time
 from collections.abc import Iterable
 from functools import partial
 
-import click
-
 from swarmd.api.display.words import counted
 from swarmd.api.protos.states_pb2 import ListStatesRequest, ServiceState
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all
-from swarmd.ctl.output.table import printable
+from swarmd.ctl.output.render import echo_wrapped
 from swarmd.rpc.states import read_states
 
 
@@ -55,6 +53,6 @@ def print_notes(states: Iterable[ServiceState]) -> None:
     """Print each problem, and each release that is not its service's, below a table."""
     for state in states:
         if state.has_problem:
-            click.echo(printable(f"{state.name} is {describe(state)}"), err=True)
+            echo_wrapped(f"{state.name} is {describe(state)}", err=True)
         if state.other_releases:
-            click.echo(printable(f"{state.name} has {describe_release(state)}"), err=True)
+            echo_wrapped(f"{state.name} has {describe_release(state)}", err=True)

@@ -10,6 +10,8 @@ from typing import Final, Self
 
 import click
 
+Notes = Sequence[Sequence[str]]
+"""The lines to print below each row."""
 _GAP: Final = 2
 _MIN_WRAP_WIDTH: Final = 20
 _CONTINUATION_INDENT: Final = " " * 4
@@ -38,9 +40,10 @@ def cell_len(text: str) -> int:
     """Return the width of the text in terminal cells."""
     if text.isascii():
         return len(text)
-    from rich import cells  # noqa: PLC0415 - deferred for startup time
+    import unicodedata  # noqa: PLC0415 - deferred for startup time
 
-    return cells.cell_len(text)
+    visible = (char for char in text if unicodedata.category(char) not in ("Mn", "Me", "Cf"))
+    return sum(2 if unicodedata.east_asian_width(char) in ("W", "F") else 1 for char in visible)
 
 
 class Colored(str):
@@ -64,11 +67,17 @@ def style_cell(cell: object) -> str:
     return click.style(text[: cell.length], fg=cell.color) + text[cell.length :]
 
 
-def format_for_pipe(titles: Sequence[str], rows: Iterable[Sequence[object]]) -> list[str]:
+def format_for_pipe(
+    titles: Sequence[str], rows: Iterable[Sequence[object]], notes: Notes = ()
+) -> list[str]:
     """Return the lines of a table with every column at full width."""
     cells = [list(titles), *([printable(str(cell)) for cell in row] for row in rows)]
     widths = _column_widths(cells)
-    return [_join_cells(row, row, widths) for row in cells]
+    return [
+        line
+        for number, row in enumerate(cells)
+        for line in (_join_cells(row, row, widths), *_notes_of(number, notes))
+    ]
 
 
 def format_for_terminal(
@@ -78,6 +87,7 @@ def format_for_terminal(
     *,
     optional_columns: Sequence[str] = (),
     colored: bool = True,
+    notes: Notes = (),
 ) -> list[str]:
     """Return the lines of a table fitted to `width`, dropping `optional_columns` as needed."""
     indexes = range(len(titles))
@@ -99,7 +109,12 @@ def format_for_terminal(
         if first_line != cells[-1]:
             cells[-1] = styled[-1] = first_line
         lines += [_join_cells(cells, styled, [widths[i] for i in visible]), *continuation]
+        lines += _notes_of(number, notes)
     return lines
+
+
+def _notes_of(number: int, notes: Notes) -> Sequence[str]:
+    return notes[number - 1] if number and notes else ()
 
 
 def _style_title(text: str) -> str:
@@ -113,13 +128,13 @@ def _wrap_last_cell(text: str, width: int, offset: int) -> tuple[str, list[str]]
     min_width = max([_MIN_WRAP_WIDTH, *map(cell_len, text.split())])
     if offset and width - offset < min_width:  # too narrow: move the whole cell below the row
         return "", [
-            _CONTINUATION_INDENT + line for line in _wrap(text, width - len(_CONTINUATION_INDENT))
+            _CONTINUATION_INDENT + line for line in wrap(text, width - len(_CONTINUATION_INDENT))
         ]
-    first, *more = _wrap(text, width - offset)
+    first, *more = wrap(text, width - offset)
     return first, [" " * offset + line for line in more]
 
 
-def _wrap(text: str, width: int) -> list[str]:
+def wrap(text: str, width: int) -> list[str]:
     """Wrap text at spaces. A word that exceeds the width gets its own line."""
     line, *words = text.split() or [""]
     lines = [line]

@@ -11,6 +11,7 @@ from swarmd.api import tasks as api_tasks
 from swarmd.api.display.words import counted
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache
+from swarmd.ctl.daily.words import brief_error
 from swarmd.ctl.output import states
 from swarmd.ctl.output.filtering import (
     Predicate,
@@ -27,7 +28,7 @@ from swarmd.ctl.output.render import (
     is_terminal,
     quiet_option,
 )
-from swarmd.ctl.output.rows import brief_error, format_task_ports, natural_sort_key, short_image
+from swarmd.ctl.output.rows import format_task_ports, natural_sort_key, short_image
 
 _TITLES: Final = {
     "ID": "ID",

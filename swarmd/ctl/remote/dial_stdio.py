@@ -19,7 +19,8 @@ import threading
 from pathlib import Path
 from typing import Final
 
-from swarmd.config import DEFAULT_CONTROL_SOCKET, ENGINE_API_SOCKET, user_socket
+from swarmd import locations
+from swarmd.config import ENGINE_API_SOCKET, user_socket
 
 MARKER: Final = "swarmd-dial-stdio/1"
 CONTROL, ENGINE, DASHBOARD = _APIS = ("control", "engine", "dashboard")
@@ -37,7 +38,7 @@ def main(arguments: list[str]) -> int:
     greets = True
     try:
         path, api = _parse_arguments(arguments)
-        path = path or os.environ.get("SWARM_SOCKET") or str(DEFAULT_CONTROL_SOCKET)
+        path = path or os.environ.get("SWARM_SOCKET") or locations.default().socket
         control = Path(path.removeprefix("unix:")).absolute()
         if not api:
             greets = original.startswith("swarmctl dial-stdio ")

@@ -23,8 +23,8 @@ from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers
 from swarmd.api.releases import canaries
 from swarmd.api.releases.payload_versions import superseded_warnings
-from swarmd.api.releases.reports import describe_pause, describe_unreachable_port
-from swarmd.api.releases.verdicts import Progress, Verdict, evaluate, without_slots
+from swarmd.api.releases.reports import describe_pause, describe_unreachable_port, summarize
+from swarmd.api.releases.verdicts import Progress, Verdict, awaits_restart, evaluate, without_slots
 from swarmd.api.tasks import is_serving
 from swarmd.concurrency import OwnedTasks, cancel_and_wait, time_limit
 from swarmd.ctl.client.connection import Control
@@ -54,6 +54,7 @@ async def converge(
     quiet: bool = False,
     is_rollback: bool = False,
     is_restart: bool = False,
+    done: str = "",
     unchanged: Collection[str] = (),
     stop_on_failure: bool = False,
     failed_slots: Mapping[str, scaling.Slots | None] | None = None,
@@ -64,6 +65,7 @@ async def converge(
     The same applies to the `unchanged` services, whose rollbacks precede this command.
     `failed_slots` has the replicas to ignore, by service, if an update was already paused.
     If `is_restart` is set, the old tasks do not count while the update has yet to begin.
+    `done`, such as "Updated", begins the line that reports a success.
     """
     display = ProgressDisplay(quiet=quiet)
     waiters = [
@@ -109,7 +111,14 @@ async def converge(
     for service, progress in failed:
         for line in await explain_failure(control, service, progress):
             click.echo(printable(line), err=True)
+    _report_success("" if failed or quiet else done, display)
     return 1 if failed else 0
+
+
+def _report_success(verb: str, display: ProgressDisplay) -> None:
+    for service, progress in display.last.values() if verb else ():
+        counts = f": {summarize(service, progress)}" if progress.desired else ""
+        click.echo(f"{verb} {service.spec.annotations.name}{counts}", err=True)
 
 
 async def _warn_of_old_secrets(control: Control, display: ProgressDisplay) -> None:
@@ -237,7 +246,7 @@ class _ServiceWaiter:
         if self._already_running is None:
             self._already_running = frozenset(task.id for task in tasks if is_serving(task))
         breaker_reasons = [
-            breakers.cause(breaker)
+            breakers.summary(breaker)
             for breaker in open_breakers
             if breakers.suspends(breaker, service)
         ]
@@ -252,14 +261,9 @@ class _ServiceWaiter:
             breaker_reasons=breaker_reasons,
             already_running=self._already_running,
         )
-        if self.is_restart and progress.desired and _awaits_restart(service, tasks):
+        if self.is_restart and progress.desired and awaits_restart(service, tasks):
             progress = replace(progress, verdict=Verdict.WAITING, is_final=False)
         return service, progress
-
-
-def _awaits_restart(service: api.Service, tasks: Iterable[api.Task]) -> bool:
-    has_begun = any(task.spec.force_update == service.spec.task.force_update for task in tasks)
-    return not (has_begun or service.HasField("update_status"))
 
 
 @contextlib.asynccontextmanager

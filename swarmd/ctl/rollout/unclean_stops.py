@@ -6,16 +6,15 @@ from collections.abc import AsyncIterator, Iterable
 import click
 
 from swarmd import api
-from swarmd.api.conditions import TaskCondition
+from swarmd.api.display import unclean_stops
 from swarmd.api.enums import ANY_ACTION
 from swarmd.concurrency import background
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.resolve import display_name
 from swarmd.ctl.output.table import printable
 
 
 class UncleanStops:
-    """Collects them from a watch, because the tasks of a stopped service are deleted at once."""
+    """A watch for such tasks of some services."""
 
     def __init__(self, control: Control, service_ids: Iterable[str]) -> None:
         self._control = control
@@ -25,7 +24,7 @@ class UncleanStops:
                 entry = self._request.entries.add(kind="task", action=ANY_ACTION)
                 entry.filters.add(service_id=service_id)
                 entry.filters.add(desired_state=state)
-        self._names: dict[str, list[str]] = {}  # by reason
+        self._stops = unclean_stops.Collector()
 
     @contextlib.asynccontextmanager
     async def watching(self) -> AsyncIterator[None]:
@@ -34,9 +33,8 @@ class UncleanStops:
             yield
 
     def warn(self) -> None:
-        for reason, names in self._names.items():
-            others = f" and {len(names) - 1} more" if names[1:] else ""
-            click.echo(printable(f"Warning: {min(names)}{others}: {reason}"), err=True)
+        for warning in self._stops.warnings():
+            click.echo(printable(f"Warning: {warning}"), err=True)
 
     async def _watch(self) -> None:
         if not self._request.entries:
@@ -44,7 +42,4 @@ class UncleanStops:
         with contextlib.suppress(Exception):
             async for message in self._control.watch.Watch(self._request):
                 for event in message.events:
-                    task, old = event.object.task, event.old_object.task
-                    reason = TaskCondition.UNCLEAN_STOP.detail(task.status)
-                    if reason and old.id and old.status.state != task.status.state:
-                        self._names.setdefault(reason, []).append(display_name(task))
+                    self._stops.add(event.object.task, event.old_object.task)

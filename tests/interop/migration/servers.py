@@ -7,7 +7,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from swarmd.cli.logs import log_path
+from swarmd.cli.node_log import log_path
 from swarmd.state.state_dir import StateDir
 from tests.interop.docker_hosts import DockerHost, docker_host
 from tests.support.cluster import RealNode

@@ -110,6 +110,7 @@ LABELS = [
     (TaskLabel.START_REASON, "swarmd.start-reason", "resume", StartReason.RESUME),
     (TaskLabel.AWAITS_BOOT, "swarmd.awaits-boot", "true", True),
     (TaskLabel.SUPERSEDED, "swarmd.superseded", "true", True),
+    (TaskLabel.STOPPED, "swarmd.replica-stopped", "true", True),
     (TaskLabel.NODE_LOST, "swarmd.node-lost", "true", True),
     (TaskLabel.EXCLUSIVE, "swarmd.exclusive", "85.000", 85.0),
     (TaskLabel.FAILURE_HOOK, "swarmd.aftermath", "true", True),

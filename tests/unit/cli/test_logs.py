@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from swarmd.cli.logs import log_path, logs
+from swarmd.cli.logs import logs
+from swarmd.cli.node_log import log_path
 from swarmd.state.state_dir import StateDir
 
 LINES = [

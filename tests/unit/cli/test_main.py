@@ -17,13 +17,13 @@ def invoke(*arguments: str) -> str:
 def test_help_fits_one_screen_without_truncation():
     page = invoke("--help")
     assert len(page.splitlines()) <= 30
-    assert "..." not in page.partition("Commands:")[2]
+    assert "..." not in page.partition("Daily commands:")[2]
     assert "swarmd run --help" in page
 
 
 @pytest.mark.parametrize(
     ("typo", "suggestion"),
-    [("stat", "status"), ("starts", "start"), ("log", "logs"), ("stpo", "stop")],
+    [("stat", "status"), ("starts", "start"), ("lgos", "logs"), ("stpo", "stop")],
 )
 def test_unknown_command_gets_a_suggestion(typo: str, suggestion: str):
     assert f"Did you mean '{suggestion}'?" in invoke(typo)

@@ -7,6 +7,7 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
+from swarmd import locations
 from swarmd.cli import options
 from swarmd.cli.options import environment, node_config, node_options, with_live_changes
 from swarmd.config import NodeConfig
@@ -43,7 +44,9 @@ def parse_error(*arguments: str, **variables: str) -> str:
 
 @pytest.fixture(autouse=True)
 def _isolate_from_host(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setattr(options, "DEFAULT_CONFIG", tmp_path / "default.toml")
+    system = locations.SYSTEM._replace(config=str(tmp_path / "default.toml"))
+    monkeypatch.setattr(locations, "SYSTEM", system)
+    monkeypatch.setattr(locations, "default", lambda: system)
     monkeypatch.setattr(options, "_is_member", lambda path: is_member(path) and path != DEFAULT)
 
 

@@ -6,8 +6,9 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
-from swarmd.cli import options
-from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION, node_config, node_options
+from swarmd import locations
+from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
+from swarmd.cli.options import node_config, node_options
 from swarmd.config import NodeConfig
 
 parsed: list[NodeConfig] = []
@@ -33,7 +34,9 @@ def read(path: Path, text: str | bytes, command: click.Command = run) -> Result:
 
 @pytest.fixture
 def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    monkeypatch.setattr(options, "DEFAULT_CONFIG", tmp_path / "default.toml")
+    system = locations.SYSTEM._replace(config=str(tmp_path / "default.toml"))
+    monkeypatch.setattr(locations, "SYSTEM", system)
+    monkeypatch.setattr(locations, "default", lambda: system)
     parsed.clear()
     return tmp_path / "swarmd.toml"
 
@@ -95,14 +98,13 @@ def test_status_only_warns_about_unknown_keys(file: Path):
 
 
 def test_unreadable_default_file_is_ignored(file: Path, monkeypatch):
-    class UnreadablePath(type(file)):
-        def open(self, *_: object, **__: object) -> None:
-            raise PermissionError
+    def deny(*_: object) -> None:
+        raise PermissionError
 
-    monkeypatch.setattr(options, "DEFAULT_CONFIG", UnreadablePath("/etc/swarmd/swarmd.toml"))
+    monkeypatch.setattr(Path, "open", deny)
     result = CliRunner().invoke(run)
     assert 0 == result.exit_code
-    assert "ignored /etc/swarmd/swarmd.toml" in result.output
+    assert f"ignored {locations.SYSTEM.config}" in result.output
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

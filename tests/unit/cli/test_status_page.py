@@ -8,9 +8,11 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from swarmd.cli import status, status_page
-from swarmd.cli.local_tasks import LocalTask, last_line, summarize_services
+from swarmd.cli import node_state, status_facts, status_page
+from swarmd.cli.local_tasks import LocalTask, summarize_services
 from swarmd.cli.node_report import NodeReport
+from swarmd.cli.node_state import last_line
+from swarmd.ctl.output import render as output
 from swarmd.state.state_dir import StateDir
 from tests.support.disks import fill, tmpfs_mounts
 
@@ -46,10 +48,7 @@ def test_service_summary():
     assert (1, 1, None) == (other["running"], other["wanted"], other["last_failure"])
 
 
-def render(monkeypatch: pytest.MonkeyPatch, *, ended: bool = False) -> str:
-    monkeypatch.setattr(status_page.time, "time", lambda: NOW)
-    services = summarize_services(TASKS, USAGE, {})
-    services[1]["last_failure"]["said"] = "ImportError: no module named payments " + "x" * 100
+def render(monkeypatch: pytest.MonkeyPatch) -> str:
     facts = {
         "state": "ready",
         "reason": "",
@@ -58,34 +57,27 @@ def render(monkeypatch: pytest.MonkeyPatch, *, ended: bool = False) -> str:
         "quorum": {},
         "control_api": "/var/run/swarmd.sock",
         "state_dir": "/var/lib/swarmd",
-        "services": services,
         "processes": [],
-        "tasks": [status._task_row(task, USAGE) for task in TASKS],
+        "tasks": [status_facts._task_row(task, USAGE) for task in TASKS],
     }
-    monkeypatch.setattr(status_page, "_PIPE_WIDTH", 80)
+    monkeypatch.setattr(output, "is_terminal", lambda: True)
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setenv("NO_COLOR", "1")
     runner = CliRunner()
     with runner.isolation() as (out, *_):
-        status_page.show(facts, ended=ended)
+        status_page.show(facts)
         return out.getvalue().decode()
 
 
-def test_output_fits_80_columns(monkeypatch: pytest.MonkeyPatch):
-    for ended in (False, True):
-        assert all(len(line) <= 80 for line in render(monkeypatch, ended=ended).splitlines())
-
-
-def test_output_shows_failures_and_hides_exited_tasks(monkeypatch: pytest.MonkeyPatch):
+def test_full_page_has_versions_and_exited_tasks_in_80_columns(monkeypatch: pytest.MonkeyPatch):
     text = render(monkeypatch)
-    assert "exit 3, 0:00:06 ago" in text
-    assert "api: ImportError: no module named payments" in text
+    assert all(len(line) <= 80 for line in text.splitlines())
     assert "0.2.0 (supervisord's plugin 0.1.0)" in text
-    assert "2 exited (not shown): use `swarmd status --all`" in text
-    assert "exit 4" not in text
-    assert "exit 4" in render(monkeypatch, ended=True)
+    assert "exit 4" in text
 
 
 def test_json_keeps_the_released_task_keys():
-    row = status._task_row(TASKS[1], USAGE)
+    row = status_facts._task_row(TASKS[1], USAGE)
     assert f"api:2.{'b' * 25}" == row["name"]
     released = "name state pid uptime_seconds restarts cpu_percent memory_bytes reason"
     assert set(released.split()) <= set(row)
@@ -109,7 +101,7 @@ def test_last_line_replaces_control_characters(tmp_path):
     ],
 )
 def test_stopped_node_reports_the_reason(tmp_path, facts, prefix):
-    state, reason = status._state(NodeReport(alive=False, facts=facts), StateDir(tmp_path))
+    state, reason = node_state.check(NodeReport(alive=False, facts=facts), StateDir(tmp_path))
     assert "stopped" == state
     assert reason.startswith(prefix)
 
@@ -124,19 +116,19 @@ def test_full_disk_degrades_the_node():
     with tmpfs_mounts() as mount:
         state_dir = StateDir(mount("size=4m"))
         state_dir.make()
-        assert ("ready", "") == status._state(report, state_dir)
+        assert ("ready", "") == node_state.check(report, state_dir)
         fill(state_dir.root)
         reason = f"cannot write to {state_dir.root}/run: No space left on device"
-        assert ("degraded", reason) == status._state(report, state_dir)
+        assert ("degraded", reason) == node_state.check(report, state_dir)
 
 
 def test_process_without_descriptors_degrades_the_node(tmp_path):
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as agent:
         processes = [{"name": "agent", "pid": agent.pid, "facts": {}}]
         report = NodeReport(alive=True, facts={"ready": True, "processes": processes})
-        assert ("ready", "") == status._state(report, StateDir(tmp_path))
+        assert ("ready", "") == node_state.check(report, StateDir(tmp_path))
         resource.prlimit(agent.pid, resource.RLIMIT_NOFILE, (5, 5))
-        state, reason = status._state(report, StateDir(tmp_path))
+        state, reason = node_state.check(report, StateDir(tmp_path))
     assert "degraded" == state
     assert reason.startswith(f"agent (PID {agent.pid}) has reached its limit of 5 open files")
 

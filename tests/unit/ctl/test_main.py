@@ -89,8 +89,8 @@ def test_zsh_completion_runs_compinit():
         (["ser"], "Did you mean 'service'?"),
         (["sevrice"], "Did you mean 'service'?"),
         (["service", "create", "--relpicas", "3"], "Did you mean '--replicas'?"),
-        (["restart", "web"], "Use `swarmctl service restart` instead."),
-        (["stop", "web"], "Use `swarmctl service stop` instead."),
+        (["up"], "Use `swarmctl deploy` instead."),
+        (["ls"], "Use `swarmctl status` instead."),
         (["node", "stop", "vm"], "See `main node --help`."),
     ],
 )

@@ -8,7 +8,7 @@ from swarmd.ipc.messages import Status, StopTasks, TasksStopped
 from swarmd.ipc.shutdown import request_shutdown
 from swarmd.node import run
 from swarmd.node.signals import Request, RequestQueue
-from swarmd.state.mirror import MirroredFile
+from swarmd.state.mirror_writer import MirroredFile
 from tests.fakes.child import until
 
 

@@ -152,6 +152,13 @@ def well(service, history, answer="running"):
 LOOP = f"failing: failed 3 times: {EXIT}", "failed", "service.crash-loop"
 LOST = tasks.engine_lost_message("t")
 CASES = {
+    "one of two is stopped": Case(
+        web(2),
+        [up(), Run(S.SHUTDOWN, S.SHUTDOWN, slot=2, marks={"replica-stopped": "true"})],
+        "running",
+        "converged",
+        "",
+    ),
     "running": well(web(), [up()]),
     "each replica was killed once": well(
         web(3), [run for slot in (1, 2, 3) for run in (*exits(9, slot=slot), up(8, slot=slot))]

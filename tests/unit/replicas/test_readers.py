@@ -6,11 +6,13 @@ from types import SimpleNamespace
 
 import pytest
 
+from swarmd.api import json_form
 from swarmd.api.display import absences
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.explain_pb2 import ExplainServiceResponse
 from swarmd.api.protos.states_pb2 import ListStatesRequest
-from swarmd.api.replicas import sources, state, summary
+from swarmd.api.replicas import messages, sources, state, summary
+from swarmd.ctl.daily import screens
 from swarmd.ctl.output import explanations, states
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
@@ -64,6 +66,13 @@ async def test_readers_agree(name, monkeypatch, capsys):
         problems = [f"web is {explained}"] if word in PROBLEMS else []
         states.print_notes([answer])
         assert problems == capsys.readouterr().err.splitlines()
+
+        row = json_form.encode(messages.program(case.summarize()))
+        assert word == row["state"]["state"]
+        assert row.get("is_down") or not problems
+        assert ("has a problem" in screens.verdict([row], (), is_local=False)) == ("is_down" in row)
+        screens.show_table([row])
+        assert 3 + ("is_down" in row) == len(capsys.readouterr().out.splitlines()), "one cause"
 
         view = views.service_view(service, answer, case.tasks, NOW)
         assert word == view["state"]

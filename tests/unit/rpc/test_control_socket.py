@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from swarmd.errors import UnavailableError
-from swarmd.rpc.control_socket import describe_permission_error, fetch_node_id
+from swarmd.rpc.control_socket import fetch_node_id
+from swarmd.rpc.local_socket import describe_permission_error
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from swarmd.state import mirror
-from swarmd.state.mirror import MirroredFile
+from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import StateDir, replace_file
 from tests.support.cluster import wait
 from tests.support.disks import fill, tmpfs_mounts

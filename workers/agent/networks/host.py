@@ -9,7 +9,7 @@ from pathlib import Path
 from swarmd import api
 from swarmd.clock import Clock
 from swarmd.state.dynamic_ports import DynamicPorts, PortMappings
-from swarmd.state.mirror import MirroredFile
+from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import replace_file, swap_file
 from workers.agent.networks.ingress import conntrack, listeners, liveness, routes
 from workers.agent.networks.ingress.ipv6_proxy import IPv6Proxy

@@ -110,6 +110,7 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
         "ListDeployments": _FILTERED,
         "RejectDeployment": Rule(requests.named_stack(_OPERATOR)),
         "StartDeployment": _change(requests.start_deployment),
+        "StartOperation": _change(requests.start_operation),
     },
     "Discovery": {"Follow": _ADMIN},
     "Dispatcher": dict.fromkeys(
@@ -148,6 +149,11 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
     },
     "OneOffTasks": {"RunOneOff": Rule(requests.run_one_off)},
     "Pages": _LISTS,
+    "Programs": {
+        "GetTargets": _FILTERED,  # these two resolve names among the visible services
+        "ListPrograms": _FILTERED,
+        "ListEvents": Rule(in_stack(_VIEWER)),
+    },
     "Proxy": {
         "FollowSites": _ADMIN,
         "GetProxy": _ADMIN,

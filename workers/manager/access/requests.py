@@ -13,6 +13,7 @@ from google.protobuf.descriptor import MethodDescriptor
 
 from swarmd import api
 from swarmd.api import grants
+from swarmd.api.lifecycle import switching
 from swarmd.api.networking import domains
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.deployments_pb2 import Deployment
@@ -202,6 +203,21 @@ def start_deployment(request: Request) -> None:
         _check_rotation(request, request.tx.configs.find(), by.referenced_config)
     else:
         request.require(Grant.ADMIN, "")
+
+
+def start_operation(request: Request) -> None:
+    message = request.message
+    request.require_for_objects(Grant.OPERATOR)
+    for stack in message.stacks:
+        request.require(Grant.OPERATOR, stack)
+    if message.HasField("spec"):
+        request.require(Grant.DEPLOYER, stack_of(message.spec.annotations))
+        _deploy(request, message.spec, None)
+        _check_replicas(request, message.spec)
+    if message.action != Deployment.STOP:  # a service without replicas may get one
+        named = filter(None, map(request.tx.services.get, message.service_ids))
+        started = (switching.to_start(item, (), is_awaited=False, is_named=True) for item in named)
+        replicas.check(request.tx, request.permissions, list(filter(None, started)))
 
 
 def check_deployment(request: Request) -> None:

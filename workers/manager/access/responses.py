@@ -20,6 +20,7 @@ from swarmd.api.protos.explain_pb2 import Placement
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalEntry, WatchJournalResponse
 from swarmd.api.protos.maintenance_pb2 import TaskChange
+from swarmd.api.protos.programs_pb2 import Program, ProgramEvent
 from swarmd.api.protos.proxy_pb2 import DomainStatus
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.protos.settings_pb2 import SettingsResponse
@@ -154,6 +155,14 @@ class Filter:
     ) -> bool:
         return self._about_service(report, report.service_id)
 
+    def program(self, program: Program) -> bool:
+        return self._about_service(program, program.state.service_id)
+
+    def program_event(self, event: ProgramEvent) -> bool:
+        return self.journal_entry(event.entry) and self._about_service(
+            event, event.entry.service_id
+        )
+
     def deployment(self, deployment: Deployment) -> bool:
         stored = self._tx.deployments.get(deployment.id) or deployment  # A list omits the members.
         members = (*stored.members, *stored.rollback_members)
@@ -231,6 +240,8 @@ _HANDLERS: Final[dict[Any, Callable[[Filter, Any], bool]]] = {
     GetDeploymentResponse.Progress: Filter.progress,
     JournalEntry: Filter.journal_entry,
     Placement: Filter.placement,
+    Program: Filter.program,
+    ProgramEvent: Filter.program_event,
     ServiceState: Filter.service_report,
     SettingsResponse: Filter.settings,
     TaskChange: Filter.service_report,

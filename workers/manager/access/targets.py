@@ -13,6 +13,7 @@ from swarmd.api.protos.deployments_pb2 import (
     Deployment,
     StartDeploymentRequest,
     StartDeploymentResponse,
+    StartOperationRequest,
 )
 from swarmd.api.protos.node_calls_pb2 import CallFrame
 from swarmd.api.protos.signals_pb2 import SignalRequest
@@ -69,7 +70,7 @@ def stack(obj: Any) -> str:
 
 def deployment_stacks(tx: ReadTx, deployment: Deployment) -> set[str]:
     """Return the stacks that a deployment changes, with "" for objects outside any stack."""
-    stacks = set(deployments.stacks(deployment))
+    stacks = {*deployments.stacks(deployment), *deployment.scope}
     if any(lock.startswith("service ") for lock in deployment.locks):
         stacks.add("")
     if created := tx.secrets.get(deployment.created_id) or tx.configs.get(deployment.created_id):
@@ -88,7 +89,10 @@ def describe(tx: ReadTx, method: MethodDescriptor, request: Any) -> str:
     elif isinstance(request, api.UpdateServiceRequest) and request.rollback:
         verb = "roll back service"
     names = list(dict.fromkeys(annotations(obj).name for obj in find(tx, request)))
-    if isinstance(request, MoveDataRequest):
+    if isinstance(request, StartOperationRequest):
+        verb = deployments.command(Deployment(action=request.action)).removeprefix("stack ")
+        names += request.stacks
+    elif isinstance(request, MoveDataRequest):
         verb = f"move the data of {request.replica[:_MAX_NAME_LENGTH]} to"
     elif isinstance(request, RemoveDataRequest):
         verb, names = f"delete the data of {request.replica[:_MAX_NAME_LENGTH]} on", [request.node]
@@ -135,7 +139,7 @@ def changed_services(change: Change, response: Any) -> dict[str, str] | None:
         return {response.service.id: response.service.spec.annotations.name}
     members = response.deployment.members if hasattr(response, "deployment") else ()
     return change.services | {
-        member.service_id: member.name
+        member.service_id: member.name.partition(".")[0]
         for member in members
         if member.service_id and member.change not in (Deployment.NONE, Deployment.REMOVE)
     }

@@ -64,7 +64,10 @@ class ReleasesApi(ReleasesServicer):
                 revision.outcome = revision.outcome or messages.StackRevision.RUNNING
         problems = {item.number: restore.find_stack_problem(tx, item, secrets) for item in history}
         return messages.ListStackRevisionsResponse(
-            revisions=history, problems=_non_empty(problems), warning=_recording_warning(tx)
+            revisions=history,
+            problems=_non_empty(problems),
+            warning=_recording_warning(tx),
+            directory=stack.directory,
         )
 
     async def RestoreService(

@@ -16,6 +16,7 @@ from swarmd.rpc.errors import from_status
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.control import restore, service_writes
 from workers.manager.control.service_checks import check_service_spec
+from workers.manager.deployments import replicas
 from workers.manager.history import (
     migrations,
     record_removal,
@@ -30,7 +31,11 @@ Member = Deployment.Member
 # A transaction must stay small and short. It stores each spec up to four times.
 _MAX_BATCH_SERVICES: Final = 50
 _MAX_BATCH_BYTES: Final = 200 << 10
-_VERBS: Final = {Deployment.CREATE: "create", Deployment.REMOVE: "remove"}
+_VERBS: Final = {
+    Deployment.CREATE: "create",
+    Deployment.REMOVE: "remove",
+    Deployment.RESTART_SERVICE: "restart",
+}
 
 
 def new_note(
@@ -81,13 +86,34 @@ def _apply(
     if member.change == Deployment.CREATE:
         assert spec is not None
         created = RevisionNote(cause=RevisionNote.CREATE, time=note.time, origin=note.origin)
-        observe(tx, member, service_writes.recreate(tx, spec, created, rng, member.declared))
+        scale = member.declared if member.HasField("declared") else None
+        observe(tx, member, service_writes.recreate(tx, spec, created, rng, scale))
     elif service is None:
         return  # another client removed it, which tracking reports
     elif member.change == Deployment.REMOVE:
         record_removal(tx, service, note)
+    elif member.HasField("replica"):
+        replicas.apply(tx, member, service, times.seconds(note.time), rng)
+    elif member.change == Deployment.RESTART_SERVICE:
+        observe(tx, member, _restart(tx, member, service, note, rng))
     else:
         observe(tx, member, _update(tx, member, spec, note, rng))
+
+
+def _restart(
+    tx: WriteTx, member: Member, service: api.Service, note: RevisionNote, rng: Random
+) -> api.Service:
+    request = api.UpdateServiceRequest(
+        service_id=service.id,
+        service_version=service.meta.version,
+        spec=switching.forced(service.spec),
+        all_at_once=member.all_at_once,
+    )
+    service = service_writes.update(tx, request, note)
+    for task in tx.tasks.find(by.service(service.id)) if member.is_named else ():
+        if tasks.is_stopped_replica(task):
+            manual_starts.start(tx, task, times.seconds(note.time), rng)
+    return service
 
 
 def _update(
@@ -132,10 +158,15 @@ def _stop_or_start(tx: ReadTx, member: Member, service: api.Service) -> api.Serv
         stack_history.list_services(tx, stack_history.stack_of(service.spec))
     )
     if member.change == Deployment.STOP_SERVICE:
+        is_stopped = stopping.is_stopped(service.spec)
+        member.remark = "is already stopped" if is_stopped else "has already finished"
         return switching.to_stop(service, current, is_awaited=is_awaited)
-    if _is_abandoned_migration(tx, service):
+    member.remark = "is not stopped"
+    if not member.is_named and _is_abandoned_migration(tx, service):
         return None
-    spec = switching.to_start(service, current, is_awaited=is_awaited)
+    spec = switching.to_start(service, current, is_awaited=is_awaited, is_named=member.is_named)
+    if spec is None and member.is_named:
+        member.remark = switching.describe_completed(service)
     is_down = manual_starts.find_down(tx, service) or switching.is_starting(service, current)
     return spec if is_down or spec != service.spec else None
 

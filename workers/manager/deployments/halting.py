@@ -63,9 +63,9 @@ class Halt:
         revision = service_history.read(self.tx, service)[-1].number
         if revision != member.revision and service.spec_version.index != member.spec_version:
             return  # it has rolled back, or another client has changed it
-        if deployment.state == Deployment.ROLLING_BACK or deployment.action in (
-            Deployment.STOP,
-            Deployment.START,
+        if (
+            deployment.state == Deployment.ROLLING_BACK
+            or deployment.action in deployments.OPERATIONS
         ):
             if deployment.ending == Deployment.CANCELLED:
                 yield from self._pause(service)

@@ -35,7 +35,7 @@ def apply(
         fail(tx, deployment, decision, now, rng)
     elif isinstance(decision, tracking.Succeed):
         deployment.warnings.extend(decision.warnings[:_MAX_WARNINGS])
-        if deployment.members and deployment.action not in (Deployment.STOP, Deployment.START):
+        if deployment.members and deployment.action not in deployments.OPERATIONS:
             for stack in deployments.stacks(deployment):
                 if _has_confirmed(tx, deployment, stack, now):
                     record_success(

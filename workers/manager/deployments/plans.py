@@ -14,19 +14,22 @@ from swarmd.api.protos.deployments_pb2 import (
     Deployment,
     StartDeploymentRequest,
     StartDeploymentResponse,
+    StartOperationRequest,
 )
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
 from swarmd.api.releases import canaries, deployments, payload_versions
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.control import domain_checks, names, payloads, restore
-from workers.manager.deployments import changes, outcomes, rotation_checks, statuses
-from workers.manager.history import secret_rotation, stack_history
+from workers.manager.deployments import changes, operations, outcomes, rotation_checks, statuses
+from workers.manager.history import recording, secret_rotation, service_history, stack_history
 from workers.manager.orchestrators import manual_starts
 from workers.manager.placement import unfinished_updates
 
 _RETAINED_PER_SUBJECT: Final = 10
 _RETAINED: Final = 200
+_UNLISTED_SECONDS: Final = 120.0  # lets the client of an operation reconnect and read its outcome
+_MAX_PATH_CHARS: Final = 4096
 _UNSUCCESSFUL: Final = (Deployment.FAILED, Deployment.CANCELLED, Deployment.ROLLED_BACK)
 
 
@@ -38,8 +41,10 @@ class Blocked(Exception):  # noqa: N818 - not an error
 
 
 def history_of(tx: ReadTx, lock: str = "") -> list[Deployment]:
-    """Return the deployments that have a lock, or all of them, oldest first."""
-    matching = (item for item in tx.deployments.find() if not lock or lock in item.locks)
+    """Return the deployments that have a lock, or any lock, oldest first."""
+    matching = (
+        item for item in tx.deployments.find() if (lock in item.locks if lock else item.locks)
+    )
     return sorted(matching, key=lambda item: item.sequence)
 
 
@@ -69,6 +74,7 @@ class Plan:
     request: StartDeploymentRequest
     now: float
     rng: Random
+    operation: StartOperationRequest | None = None
     deployment: Deployment = field(default_factory=Deployment)
     specs: dict[str, api.ServiceSpec] = field(default_factory=dict)
 
@@ -94,17 +100,30 @@ class Plan:
         )
         if kind := rotation_checks.KINDS.get(request.action):
             self._plan_rotation(kind)
+        elif request.action in deployments.OPERATIONS:
+            whole_stack = StartOperationRequest(action=request.action, stacks=[request.subject])
+            self._plan_operation(self.operation or whole_stack)
         else:
             self._lock([deployments.stack_lock(request.subject)])
-            if request.action == Deployment.DEPLOY:
-                self._plan_deploy()
-            elif request.action == Deployment.ROLLBACK:
-                self._roll_back()
-            else:
-                self._plan_stop_or_start()
+            (self._plan_deploy if request.action == Deployment.DEPLOY else self._roll_back)()
         changes.apply_pending(tx, deployment, self.specs, self.now, self.rng)
+        if request.directory and request.action == Deployment.DEPLOY:
+            self._record_directory()
         tx.deployments.create(deployment)
         self._delete_old()
+
+    def _plan_operation(self, operation: StartOperationRequest) -> None:
+        if operation.action != Deployment.RESTART:
+            self._lock(map(deployments.stack_lock, operation.stacks))
+        operations.plan(self.tx, operation, self.deployment)
+        if operation.HasField("spec"):
+            self.specs[operation.spec.annotations.name] = operation.spec
+
+    def _record_directory(self) -> None:
+        history = stack_history.read(self.tx, self.request.subject)
+        if history.revisions and history.directory != self.request.directory:
+            history.directory = self.request.directory[:_MAX_PATH_CHARS]
+            recording.store_stack(self.tx, history)
 
     def _lock(self, locks: Iterable[str]) -> None:
         self.deployment.locks[:] = sorted(set(locks))
@@ -121,10 +140,8 @@ class Plan:
             if member.change and member.name in migrations:
                 raise Blocked(StartDeploymentResponse(migration=member.name))
 
-    def _add(
-        self, service: api.Service, change: Deployment.Change.ValueType, step: int = 0
-    ) -> None:
-        member = self.deployment.members.add(change=change, pending=bool(change), step=step)
+    def _add(self, service: api.Service, change: Deployment.Change.ValueType) -> None:
+        member = self.deployment.members.add(change=change, pending=bool(change))
         changes.observe(self.tx, member, service)
 
     def _plan_deploy(self) -> None:
@@ -173,6 +190,7 @@ class Plan:
         change = Deployment.NONE if spec == service.spec else Deployment.UPDATE
         if change:
             canaries.only_scales(service, spec)  # fail before any service is updated
+            self.deployment.warnings.extend(service_history.undone_updates(self.tx, service, spec))
         elif canaries.is_active(service):
             self.deployment.warnings.append(
                 f"only the canary of {name} has this spec: run `swarmctl service promote {name}`"
@@ -281,17 +299,6 @@ class Plan:
                 member.change, member.pending = Deployment.RETRY, True
         self._protect(migrations)
 
-    def _plan_stop_or_start(self) -> None:
-        existing = changes.by_name(self.tx, self.request.subject)
-        if not existing:
-            raise NotFoundError("stack", self.request.subject)
-        steps, change = list(dependencies.dependents_first(existing)), Deployment.STOP_SERVICE
-        if self.request.action == Deployment.START:
-            steps, change = steps[::-1], Deployment.START_SERVICE
-        for number, step in enumerate(steps):
-            for service in step:
-                self._add(service, change, number)
-
     def _plan_rotation(self, kind: str) -> None:
         tx, deployment = self.tx, self.deployment
         table: Any = getattr(tx, f"{kind}s")
@@ -345,7 +352,17 @@ class Plan:
     def _delete_old(self) -> None:
         finished = [item for item in history_of(self.tx) if not deployments.is_active(item)]
         same = [item for item in finished if item.subject == self.deployment.subject]
-        old = (*same[: 1 - _RETAINED_PER_SUBJECT], *finished[: 1 - _RETAINED])
+        old = [
+            item
+            for item in self.tx.deployments.find()
+            if not (item.locks or deployments.is_active(item))
+            and (
+                abs(self.now - times.seconds(item.since)) > _UNLISTED_SECONDS
+                or item.sequence < self.deployment.sequence - _RETAINED
+            )
+        ]
+        if self.deployment.locks:
+            old += (*same[: 1 - _RETAINED_PER_SUBJECT], *finished[: 1 - _RETAINED])
         for deployment_id in dict.fromkeys(item.id for item in old):
             self.tx.deployments.delete(deployment_id)
 

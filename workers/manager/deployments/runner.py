@@ -1,33 +1,30 @@
 """The leader component that takes each active deployment to its end."""
 
 import asyncio
-import contextlib
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from random import Random
 from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import times
+from swarmd.api.display import unclean_stops
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import deployments
 from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.store import AnyChange, Select, Store, WriteTx
+from swarmd.store import AnyChange, Select, Store, Updated, WriteTx
 from workers.manager.deployments import outcomes, tracking
+from workers.manager.log_tails import SubscribeLogs, read_tail
 from workers.manager.orchestrators.loop import MonotonicLoop
 from workers.manager.write_retry import is_store_failure
 
 log = get_logger(__name__)
-SubscribeLogs = Callable[[api.SubscribeLogsRequest, Any], AsyncIterator[api.SubscribeLogsMessage]]
 _MIN_INTERVAL_SECONDS: Final = 0.005
 _MAX_INTERVAL_SECONDS: Final = 1.0
 _AGE_PER_INTERVAL: Final = 100  # a long deployment is checked less often
 _SECONDS_PER_TASK: Final = 0.001  # keeps the checks of a large one from occupying the leader
-_LOG_LINES: Final = 15  # Node.js prints its error above ten stack frames
-_MAX_LINE_CHARS: Final = 500
 _LOG_TIMEOUT_SECONDS: Final = 3.0  # logs are optional and must not delay a rollback for long
 
 
@@ -46,10 +43,12 @@ class DeploymentRunner(MonotonicLoop):
         self._trackers: dict[str, tuple[Deployment.State.ValueType, tracking.Tracker]] = {}
         self._watched: dict[str, tuple[set[str], float]] = {}
         """The service IDs of each deployment, and the earliest time of its next check."""
+        self._stops: dict[str, tuple[set[str], unclean_stops.Collector]] = {}
+        """The service IDs of each operation, and its tasks that did not stop gracefully."""
 
     def selects(self) -> Sequence[Select[Any]]:
         def is_watching(_: object) -> bool:
-            return bool(self._watched)
+            return bool(self._watched or self._stops)
 
         return (
             Select(Deployment),
@@ -68,6 +67,10 @@ class DeploymentRunner(MonotonicLoop):
             if changed.id not in self._watched or not _is_storing(changed):
                 self.queue(changed.id)
             return
+        if isinstance(event, Updated) and isinstance(changed, api.Task):
+            for service_ids, collector in self._stops.values():
+                if changed.service_id in service_ids:
+                    collector.add(changed, event.old)
         service_id = changed.service_id if isinstance(changed, api.Task) else changed.id
         for deployment_id, (service_ids, earliest) in list(self._watched.items()):
             if service_id in service_ids:
@@ -80,6 +83,7 @@ class DeploymentRunner(MonotonicLoop):
             deployment = self.store.view().deployments.get(deployment_id)
             if deployment is None or not deployments.is_active(deployment):
                 self._trackers.pop(deployment_id, None)
+                self._stops.pop(deployment_id, None)
                 self._watched.pop(deployment_id, None)
                 self.deadlines.set(deployment_id, None)
                 continue
@@ -105,6 +109,11 @@ class DeploymentRunner(MonotonicLoop):
         self._watched[deployment.id] = {member.service_id for member in members}, earliest
         due = min(tracker.monitor_ends_at, monotonic + _MAX_INTERVAL_SECONDS)
         self.deadlines.set(deployment.id, max(earliest, min(due, tracker.deadline or due)))
+        if deployment.action in deployments.OPERATIONS:
+            new = self._watched[deployment.id][0], unclean_stops.Collector()
+            _, stops = self._stops.setdefault(deployment.id, new)
+            if isinstance(decision, tracking.Succeed):
+                decision = tracking.Succeed([*decision.warnings, *stops.warnings()])
         if decision is None:
             return
         if isinstance(decision, tracking.Fail):
@@ -137,17 +146,8 @@ class DeploymentRunner(MonotonicLoop):
     async def _add_output(self, failure: Deployment.Failure) -> None:
         if not failure.task_id or self._subscribe_logs is None:
             return
-        request = api.SubscribeLogsRequest(
-            selector=api.LogSelector(task_ids=[failure.task_id]),
-            options=api.LogSubscriptionOptions(tail=-_LOG_LINES - 1),
-        )
-        data = bytearray()
-        with contextlib.suppress(SwarmError, TimeoutError):
-            async with time_limit(_LOG_TIMEOUT_SECONDS):
-                async for response in self._subscribe_logs(request, None):
-                    data += b"".join(message.data for message in response.messages)
-        lines = [line for line in data.decode(errors="replace").splitlines() if line.strip()]
-        failure.output[:] = [line[:_MAX_LINE_CHARS] for line in lines[-_LOG_LINES:]]
+        lines = await read_tail(self._subscribe_logs, [failure.task_id], _LOG_TIMEOUT_SECONDS)
+        failure.output[:] = [line.text for line in lines]
 
 
 def _is_storing(deployment: Deployment) -> bool:

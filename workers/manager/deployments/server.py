@@ -17,7 +17,13 @@ from swarmd.api.releases import deployments
 from swarmd.api.releases.verdicts import Verdict
 from swarmd.api.settings import kinds
 from swarmd.clock import Clock
-from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError, SwarmError
+from swarmd.errors import (
+    FailedPreconditionError,
+    InvalidArgumentError,
+    NotFoundError,
+    SwarmError,
+    UnimplementedError,
+)
 from swarmd.store import ReadTx, Select, Store, WatchOverflowError, WriteTx, by
 from workers.manager.control import domain_checks, service_writes
 from workers.manager.control.handlers import Context
@@ -41,23 +47,42 @@ class DeploymentsApi(DeploymentsServicer):
     async def StartDeployment(
         self, request: messages.StartDeploymentRequest, context: Context
     ) -> messages.StartDeploymentResponse:
+        is_known = request.action in Deployment.Action.values()
+        if not (request.subject and is_known) or request.action == Deployment.RESTART:
+            raise InvalidArgumentError("a deployment needs a known action and a subject")
+        # A large deployment takes several transactions, which must not depend on the client.
+        return await asyncio.shield(self._start(request, context))
+
+    async def StartOperation(
+        self, request: messages.StartOperationRequest, context: Context
+    ) -> messages.StartDeploymentResponse:
+        has_targets = bool(request.stacks or request.service_ids or request.task_ids)
+        actions = deployments.OPERATIONS if has_targets else (Deployment.START,)
+        if request.action not in actions or has_targets == request.HasField("spec"):
+            raise InvalidArgumentError("an operation needs an action, and either targets or a spec")
+        if hosts := _outdated_managers(self._store.view(), deployments.OPERATION_KIND):
+            raise UnimplementedError(f"this needs swarmd 0.6.0 on every manager: upgrade {hosts}")
+        general = messages.StartDeploymentRequest(
+            id=request.id, action=request.action, timeout_seconds=request.timeout_seconds
+        )
+        return await asyncio.shield(self._start(general, context, request))
+
+    async def _start(
+        self,
+        request: messages.StartDeploymentRequest,
+        context: Context,
+        operation: messages.StartOperationRequest | None = None,
+    ) -> messages.StartDeploymentResponse:
         if not _ID.fullmatch(request.id):
             raise InvalidArgumentError("a deployment's ID must have 25 digits or lowercase letters")
-        if not request.subject or request.action not in Deployment.Action.values():
-            raise InvalidArgumentError("a deployment needs a known action and a subject")
         if not 0 <= request.timeout_seconds < math.inf:
             raise InvalidArgumentError("the timeout must be a number of seconds, or 0 for none")
         origin = service_writes.get_origin(self._store.view(), context)
-        # A large deployment takes several transactions, which must not depend on the client.
-        return await asyncio.shield(self._start(request, origin))
 
-    async def _start(
-        self, request: messages.StartDeploymentRequest, origin: api.Service.Origin
-    ) -> messages.StartDeploymentResponse:
         def begin(tx: WriteTx) -> tuple[Deployment, dict[str, api.ServiceSpec]]:
             if (known := tx.deployments.get(request.id)) is not None:
                 return known, {}  # the client did not receive the first response
-            plan = plans.Plan(tx, request, self._clock.now(), self._rng)
+            plan = plans.Plan(tx, request, self._clock.now(), self._rng, operation)
             plan.begin(origin)
             return plan.deployment, plan.specs
 
@@ -144,9 +169,8 @@ class DeploymentsApi(DeploymentsServicer):
         response = messages.ListDeploymentsResponse(deployments=plans.history_of(tx, lock))
         for deployment in response.deployments:
             del deployment.members[:], deployment.rollback_members[:]
-        outdated = kinds.unaware(deployments.KIND, tx.nodes.find(by.role(api.NodeRole.MANAGER)))
-        if hosts := sorted(node.description.hostname or node.id for node in outdated):
-            response.unsupported = f"upgrade {', '.join(hosts)}"
+        if hosts := _outdated_managers(tx, deployments.KIND):
+            response.unsupported = f"upgrade {hosts}"
         return response
 
     async def CancelDeployment(
@@ -172,6 +196,11 @@ class DeploymentsApi(DeploymentsServicer):
 
         change = fail_if_blocked if request.only_if_blocked else cancel
         return messages.CancelDeploymentResponse(deployment=await self._store.update(change))
+
+
+def _outdated_managers(tx: ReadTx, kind: str) -> str:
+    outdated = kinds.unaware(kind, tx.nodes.find(by.role(api.NodeRole.MANAGER)))
+    return ", ".join(sorted(node.description.hostname or node.id for node in outdated))
 
 
 def _has_unstored_specs(deployment: Deployment) -> bool:

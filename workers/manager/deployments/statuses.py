@@ -17,6 +17,8 @@ from swarmd.api.releases import canaries, reports, verdicts
 from swarmd.api.releases.payload_versions import superseded_warnings
 from swarmd.api.releases.verdicts import Progress, Verdict
 from swarmd.store import ReadTx, by
+from workers.manager import slots
+from workers.manager.deployments import replicas
 from workers.manager.history import stack_history
 from workers.manager.orchestrators import manual_starts, start_order
 from workers.manager.placement import dirty, fit, outages
@@ -31,6 +33,8 @@ class Status:
     service: api.Service
     progress: Progress
     warning: str = ""
+    headline: str = ""
+    """Names a failure, in place of the status of the service's update."""
 
     @property
     def has_error(self) -> bool:
@@ -105,10 +109,14 @@ def get_status(tx: ReadTx, deployment: Deployment, member: Deployment.Member) ->
     service = tx.services.get(member.service_id)
     if service is None or member.pending or member.change == Deployment.REMOVE:
         return None
-    if deployment.action == Deployment.START and not member.change:
+    if deployment.action in (Deployment.START, Deployment.RESTART) and not member.change:
         return None
     if member.stopped or deployment.action == Deployment.STOP:
-        return _evaluate_stop(tx, service)
+        return _evaluate_stop(tx, service, member)
+    if member.HasField("replica"):
+        return Status(service, replicas.evaluate(tx, member, service), headline="failed to start")
+    if member.change == Deployment.RESTART_SERVICE:
+        return _evaluate_restart(tx, service, times.seconds(deployment.since))
     is_update = deployment.state == Deployment.RUNNING and member.change in (
         Deployment.UPDATE,
         Deployment.RETRY,
@@ -185,7 +193,7 @@ def _evaluate(
         {node.id for node in members if nodes.can_keep_tasks(node)},
         is_rollback=is_rollback,
         breaker_reasons=(
-            [breakers.cause(breaker)] if breaker and breakers.suspends(breaker, service) else []
+            [breakers.summary(breaker)] if breaker and breakers.suspends(breaker, service) else []
         ),
         already_running={
             task.id for task in current if tasks.is_serving(task) and tasks.since(task) <= since
@@ -229,8 +237,19 @@ def _awaits_update(tx: ReadTx, service: api.Service, current: Iterable[api.Task]
     return False
 
 
-def _evaluate_stop(tx: ReadTx, service: api.Service) -> Status:
+def _evaluate_restart(tx: ReadTx, service: api.Service, since: float) -> Status:
+    status = _evaluate(tx, service, since, is_rollback=False)
+    progress = status.progress
+    if progress.desired and verdicts.awaits_restart(service, tx.tasks.find(by.service(service.id))):
+        progress = dataclasses.replace(progress, verdict=Verdict.WAITING, is_final=False)
+    return dataclasses.replace(status, progress=progress, headline="failed to restart")
+
+
+def _evaluate_stop(tx: ReadTx, service: api.Service, member: Deployment.Member) -> Status:
     current = tx.tasks.find(by.service(service.id))
+    if member.HasField("replica"):  # another client may have started it again
+        slot = slots.of(tx, service, member.replica)
+        current = [task for task in slot if not tasks.is_wanted(task)]
     remaining = [task for task in current if task.status.state <= api.TaskState.RUNNING]
     if count := sum(start_order.may_be_running(tx, task) for task in remaining):
         return Status(service, Progress(Verdict.WAITING, 0, count, goal="stopped"))

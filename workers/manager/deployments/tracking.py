@@ -230,7 +230,7 @@ def _starts_despite(tx: ReadTx, pending: Sequence[Member], failed: Collection[st
 
 
 def _has_steps(deployment: Deployment) -> bool:
-    return deployment.action in (Deployment.STOP, Deployment.START)
+    return deployment.action in deployments.OPERATIONS
 
 
 def _are_stuck(tx: ReadTx, waiting: dict[str, Status], failed: dict[str, Status]) -> bool:
@@ -275,7 +275,7 @@ def _new_failure(name: str, text: str, task_id: str = "") -> Deployment.Failure:
 def _describe_failures(tx: ReadTx, status: Status) -> Iterator[Deployment.Failure]:
     task, name = status.progress.failed_task, status.service.spec.annotations.name
     hostname = "" if task is None else hostname_of(tx, task.node_id)
-    text = reports.describe_failure(status.service, status.progress, hostname)
+    text = reports.describe_failure(status.service, status.progress, hostname, status.headline)
     task_id = task.id if task is not None and task_failures.has_output(task) else ""
     failure = _new_failure(name, text, task_id)
     failure.rolled_back = services.rollback_ended(status.service)

@@ -220,7 +220,7 @@ def _slot(tx: ReadTx, task: api.Task) -> Slot:
 
 def _is_result(service: api.Service, task: api.Task) -> bool:
     """Return whether the task records a result that decides when its slot runs again."""
-    if TaskLabel.AWAITS_BOOT.read(task):
+    if TaskLabel.AWAITS_BOOT.read(task) or tasks.is_stopped_replica(task):
         return True
     if not services.is_job(service) or TaskLabel.SUPERSEDED.read(task):
         return False

@@ -1,5 +1,6 @@
 """Read the revisions of a service."""
 
+from collections.abc import Iterator
 from typing import Final
 
 from swarmd import api
@@ -62,6 +63,22 @@ def has_failed(tx: ReadTx, service: api.Service, now: float) -> bool:
     members = {node.id: node for node in tx.nodes.find()}
     summary = Summary(Facts(service, own, members, now))
     return summary.state in (State.FAILING, State.FAILED) and not summary.other_releases
+
+
+def undone_updates(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> Iterator[str]:
+    """Describe each manual update since the last deployment that the new spec overwrites."""
+    overwritten = {change.name for change in revisions.changes(service.spec, spec)}
+    for revision in reversed(read(tx, service)):
+        note = revision.note
+        if note.origin.deploys_stack and note.cause != RevisionNote.STACK_ROLLBACK:
+            return
+        names = sorted(overwritten.intersection(revision.changes))
+        if names and note.cause in (RevisionNote.UPDATE, RevisionNote.CANARY):
+            yield (
+                f"this undoes a manual update of {spec.annotations.name} by {note.origin.author}:"
+                f" {', '.join(names)}; add it to the file to keep it"
+            )
+        overwritten -= set(names)
 
 
 def following(last: Revision | None, service: api.Service, note: RevisionNote) -> Revision:

@@ -4,15 +4,32 @@ Placing ten thousand tasks at once produces one line of output and one row in th
 """
 
 from collections.abc import Iterable
+from enum import StrEnum
 from typing import Final, NamedTuple
 
 from swarmd.api import times
-from swarmd.api.protos.journal_pb2 import JournalEntry
+from swarmd.api.protos.journal_pb2 import JournalEntry, JournalPage
 
 MAX_LISTED_TASKS: Final = 50  # per entry; further tasks are only counted
 MAX_ENTRIES_PER_OWNER: Final = 100  # per flush; further reasons are merged
 MAX_REASON_LENGTH: Final = 300
 VARIOUS: Final = "for various reasons"
+
+
+class Category(StrEnum):
+    """The kinds of events. Each has its own limits, so that no other kind evicts a failure."""
+
+    FAILURE = "failures"
+    ROUTINE = "routine"
+    CHANGE = "changes"
+
+    def owner_id(self, service_id: str) -> str:
+        return f"{service_id}/{self}"
+
+
+def has_events(page: JournalPage) -> bool:
+    """Return whether a page has events, as opposed to the trace of the manager's decisions."""
+    return "/" in page.owner_id
 
 
 class Note(NamedTuple):
@@ -27,10 +44,14 @@ class Note(NamedTuple):
     slot: int = 0
     task_node_id: str = ""
     successor_id: str = ""
+    uptime_seconds: float = 0.0
+    category: Category | None = None  # set for an event
 
     @property
     def owner_id(self) -> str:
         """The ID of the service or node whose pages store this note."""
+        if self.category:
+            return self.category.owner_id(self.service_id)
         return self.service_id or self.node_id or self.task_node_id
 
 
@@ -71,6 +92,7 @@ class EntryBuffer:
                     slot=note.slot,
                     node_id=note.task_node_id,
                     successor_id=note.successor_id,
+                    uptime_seconds=note.uptime_seconds,
                 )
 
 

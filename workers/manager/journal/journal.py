@@ -17,7 +17,7 @@ from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Committed, Event, ReadTx, Select, Store, WatchOverflowError, WriteTx
 from workers.manager.guard import Guard, is_fault
-from workers.manager.journal import cluster_notes, task_notes
+from workers.manager.journal import cluster_notes, event_notes, task_notes
 from workers.manager.journal.entries import EntryBuffer, Note
 from workers.manager.journal.pages import PageIndex, split
 
@@ -54,7 +54,7 @@ class Journal:
 
     async def _follow(self) -> None:
         async with self._store.watch(
-            self._guard.select(Select(api.Task, where=task_notes.is_relevant)),
+            self._guard.select(Select(api.Task, where=_is_relevant)),
             self._guard.select(Select(api.Node, where=cluster_notes.is_relevant_node_event)),
             Select(api.Service),
             Select(Breaker),
@@ -63,6 +63,9 @@ class Journal:
         ) as watcher:
             async for events in watcher:
                 self._record(derive_notes(events, self._store.view(), self._guard))
+                for event in events:
+                    with self._guard:
+                        self._record(event_notes.describe(event, self._store.view()))
 
     def _record(self, notes: Iterable[Note]) -> None:
         self._buffer.add(notes, self._clock.now())
@@ -135,6 +138,10 @@ class Journal:
         details = fields(reason=reason, retry_seconds=seconds)
         log.warning("failed to write the journal; retrying", extra=details)
         await self._clock.sleep(seconds)
+
+
+def _is_relevant(event: Any) -> bool:
+    return task_notes.is_relevant(event) or event_notes.is_relevant(event)
 
 
 def derive_notes(events: Iterable[Event], tx: ReadTx, guard: Guard) -> Iterable[Note]:

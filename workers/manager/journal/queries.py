@@ -6,6 +6,7 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.journal_pb2 import JournalEntry, JournalPage
 from swarmd.store import ReadTx, by
+from workers.manager.journal.entries import has_events
 
 
 def service_entries(tx: ReadTx, service_id: str) -> list[JournalEntry]:
@@ -37,7 +38,7 @@ def task_entries(
 
 
 def sort_entries(pages: Iterable[JournalPage]) -> list[JournalEntry]:
-    entries = [entry for page in pages for entry in page.entries]
+    entries = [entry for page in pages if not has_events(page) for entry in page.entries]
     return sorted(entries, key=lambda entry: (entry.at.seconds, entry.at.nanos))
 
 

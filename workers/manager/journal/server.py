@@ -16,6 +16,7 @@ from swarmd.api.protos.journal_pb2_grpc import JournalServicer
 from swarmd.errors import InvalidArgumentError
 from swarmd.store import Committed, Created, Event, Select, Store, Updated
 from workers.manager.journal import queries
+from workers.manager.journal.entries import has_events
 
 DEFAULT_LIMIT: Final = 100
 MAX_LIMIT: Final = 1_000
@@ -38,7 +39,7 @@ class JournalApi(JournalServicer):
         self, request: WatchJournalRequest, context: Any
     ) -> AsyncIterator[WatchJournalResponse]:
         resume_from = request.resume_from or None
-        pages = Select(JournalPage, {Created, Updated})
+        pages = Select(JournalPage, {Created, Updated}, lambda event: not has_events(event.object))
         async with self._store.watch(pages, resume_from=resume_from) as watcher:
             yield WatchJournalResponse(version=self._store.version)
             async for events in watcher:

@@ -5,6 +5,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import conditions, defaults, nodes, services, tasks
+from swarmd.api.display import unclean_stops
 from swarmd.api.display.words import counted
 from swarmd.api.enums import enum_name
 from swarmd.api.jobs import runs
@@ -36,7 +37,7 @@ def is_relevant(event: Any) -> bool:
         return True
     status = new.status
     state = status.state
-    if state >= _RUNNING and (_new_local_restarts(new, old) or _unclean_stop(new, old)):
+    if state >= _RUNNING and (new_local_restarts(new, old) or unclean_stops.reason(new, old)):
         return True
     if state in _RECORDED_STATES:
         return bool(state != old.status.state)
@@ -56,70 +57,69 @@ def describe_transaction(changes: Sequence[Any], tx: ReadTx) -> Iterable[Note]:
         elif isinstance(change, Deleted):
             yield from _describe_deletion(change.object, tx)
     for task in created.values():  # new tasks that replace no other task
-        yield _note(task, "created", _creation_reason(task, tx.services.get(task.service_id)))
+        yield task_note(task, "created", _creation_reason(task, tx.services.get(task.service_id)))
 
 
 def _describe_update(
     change: Updated[api.Task], created: dict[_Replica, api.Task], tx: ReadTx
 ) -> Iterable[Note]:
     new, old = change.object, change.old
-    if count := _new_local_restarts(new, old):
-        yield _note(new, "restarted", f"{counted(count, 'time')} by its node, without a manager")
-    if reason := _unclean_stop(new, old):
-        yield _note(new, "stopped", reason)
+    if count := new_local_restarts(new, old):
+        yield task_note(
+            new, "restarted", f"{counted(count, 'time')} by its node, without a manager"
+        )
+    if reason := unclean_stops.reason(new, old):
+        yield task_note(new, "stopped", reason)
     if new.desired_state > _COMPLETE >= old.desired_state:
         # A replacement that was prepared in advance is named in the event.
         successor = created.pop(_replica(tx, new), None) or tx.tasks.get(change.reason)
         if successor is not None and moves.source_id(successor) == new.id:
-            yield _describe_move(new, successor)
+            yield describe_move(new, successor)
         else:
             yield _describe_stop(new, successor, tx)
     elif new.status.state == _ASSIGNED > old.status.state:
         reasons = (local_data.left_behind(tx, new), change.reason)
-        yield _note(new, "placed", "; ".join(filter(None, reasons)))
+        yield task_note(new, "placed", "; ".join(filter(None, reasons)))
     elif new.status.state == _ORPHANED > old.status.state:
-        yield _note(new, "orphaned", "its node was removed or was down for too long")
+        yield task_note(new, "orphaned", "its node was removed or was down for too long")
     elif new.status.state == _PENDING and new.status.err not in ("", old.status.err):
-        yield _note(new, "waits", new.status.err)
+        yield task_note(new, "waits", new.status.err)
 
 
-def _unclean_stop(new: api.Task, old: api.Task) -> str:
-    is_new = new.status.err and new.status.state != old.status.state
-    return conditions.TaskCondition.UNCLEAN_STOP.detail(new.status) if is_new else ""
-
-
-def _new_local_restarts(new: api.Task, old: api.Task) -> int:
+def new_local_restarts(new: api.Task, old: api.Task) -> int:
     count = conditions.local_restarts(new.status)
     return max(0, count - conditions.local_restarts(old.status)) if count else 0
 
 
-def _describe_move(task: api.Task, successor: api.Task) -> Note:
+def describe_move(task: api.Task, successor: api.Task) -> Note:
     requested = TaskLabel.MOVE.read(task)
     if not requested:
-        return _note(task, "restarted", "its node is drained", task.node_id, successor)
+        return task_note(task, "restarted", "its node is drained", task.node_id, successor)
     if requested == moves.Reason.REBALANCE:
-        return _note(task, "moved", "the service was rebalanced", successor=successor)
+        return task_note(task, "moved", "the service was rebalanced", successor=successor)
     is_too_large = causes.of_move(task, None) is causes.Cause.MEMORY_LIMIT
     reason = "it exceeded its memory threshold" if is_too_large else "requested by user"
-    return _note(task, "restarted", reason, successor=successor)
+    return task_note(task, "restarted", reason, successor=successor)
 
 
 def _describe_stop(task: api.Task, successor: api.Task | None, tx: ReadTx) -> Note:
     service = tx.services.get(task.service_id)
-    node_loss = _node_loss_reason(task, tx.nodes.get(task.node_id))
+    node_loss = node_loss_reason(task, tx.nodes.get(task.node_id))
     node_id = task.node_id if node_loss else ""
     if successor is not None and tasks.was_skipped(task):
-        return _note(task, "moved", _exit_reason(task), successor=successor)
+        return task_note(task, "moved", _exit_reason(task), successor=successor)
     if successor is None and tasks.was_stopped_by_shutdown(task):
-        return _note(task, "stopped", _exit_reason(task), node_id)
+        return task_note(task, "stopped", _exit_reason(task), node_id)
     if successor is not None and TaskLabel.UPDATE.is_set(successor):
-        return _note(task, "replaced", _update_reason(successor, service), successor=successor)
+        return task_note(task, "replaced", _update_reason(successor, service), successor=successor)
     if successor is not None:
         reason = _exit_reason(task) or node_loss or "it was shut down"
-        return _note(task, "restarted", reason + _restart_suffix(successor, tx), node_id, successor)
+        return task_note(
+            task, "restarted", reason + _restart_suffix(successor, tx), node_id, successor
+        )
     if service is not None and task.desired_state != _REMOVE and tasks.is_terminal(task):
-        return _note(task, "given up", f"{_exit_reason(task)}; {_no_restart_reason(task)}")
-    return _note(task, "stopped", _stop_reason(task, service, node_loss), node_id)
+        return task_note(task, "given up", f"{_exit_reason(task)}; {_no_restart_reason(task)}")
+    return task_note(task, "stopped", _stop_reason(task, service, node_loss), node_id)
 
 
 def _stop_reason(task: api.Task, service: api.Service | None, node_loss: str) -> str:
@@ -135,11 +135,11 @@ def _describe_deletion(task: api.Task, tx: ReadTx) -> Iterable[Note]:
     if task.desired_state > _COMPLETE or tasks.is_terminal(task):
         return
     if tx.services.get(task.service_id) is None and task.service_id:
-        yield _note(task, "removed", "its service was removed")
+        yield task_note(task, "removed", "its service was removed")
     elif task.node_id and tx.nodes.get(task.node_id) is None:
-        yield _note(task, "removed", "its node was removed", task.node_id)
+        yield task_note(task, "removed", "its node was removed", task.node_id)
     else:
-        yield _note(task, "removed", "requested by user")
+        yield task_note(task, "removed", "requested by user")
 
 
 def _creation_reason(task: api.Task, service: api.Service | None) -> str:
@@ -173,7 +173,7 @@ def _exit_reason(task: api.Task) -> str:
     return "completed" if status.state == _COMPLETE else ""
 
 
-def _node_loss_reason(task: api.Task, node: api.Node | None) -> str:
+def node_loss_reason(task: api.Task, node: api.Node | None) -> str:
     if not task.node_id:
         return ""
     if node is None:
@@ -219,7 +219,7 @@ def _replica(tx: ReadTx, task: api.Task) -> _Replica:
     return task.service_id, slots.key(tx.services.get(task.service_id), task)
 
 
-def _note(
+def task_note(
     task: api.Task, action: str, reason: str, node_id: str = "", successor: api.Task | None = None
 ) -> Note:
     return Note(

@@ -1,13 +1,26 @@
-"""Start a replica again although its restart policy has given up."""
+"""Stop a replica, and start one that is stopped or whose restart policy has given up."""
 
 from random import Random
 
 from swarmd import api, ids
-from swarmd.api import services
+from swarmd.api import services, tasks
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import WriteTx, get_cluster
 from workers.manager import slots
-from workers.manager.orchestrators import last_runs, new_task
+from workers.manager.orchestrators import last_runs, new_task, restarts
+
+
+def stop(tx: WriteTx, slot: slots.Slot) -> bool:
+    """Keep a replica stopped until it starts over. Return False if it already is."""
+    if not slot or any(map(tasks.is_stopped_replica, slot)):
+        return False
+    last = tx.tasks.copy(slots.newest(slot).id)
+    TaskLabel.STOPPED.write(last, True)
+    TaskLabel.AWAITS_BOOT.clear(last)
+    tx.tasks.update(last)
+    for task in slots.desired(slot):
+        restarts.retire(tx, task)
+    return True
 
 
 def refill(tx: WriteTx, task_id: str, now: float, rng: Random) -> bool:

@@ -56,7 +56,11 @@ def awaiting_boot(tx: ReadTx, service: api.Service) -> list[api.Task]:
         return []
     grouped = slots.group(service, tx.tasks.find(by.service(service.id)))
     last = (of_slot(tx, service, slots.of(tx, service, slot[0])) for slot in grouped.values())
-    return [task for task in last if task is not None and tasks.is_terminal(task)]
+    return [
+        task
+        for task in last
+        if task is not None and tasks.is_terminal(task) and not tasks.is_stopped_replica(task)
+    ]
 
 
 def is_due(task: api.Task) -> bool:

@@ -25,10 +25,10 @@ def find_down(tx: ReadTx, service: api.Service) -> list[api.Task]:
     if services.is_job(service) or stopping.is_off(service.spec):
         return []
     grouped = slots.group(service, tx.tasks.find(by.service(service.id)))
-    return [task for slot in grouped.values() if (task := _find_in_slot(tx, service, slot))]
+    return [task for slot in grouped.values() if (task := find_in_slot(tx, service, slot))]
 
 
-def _find_in_slot(tx: ReadTx, service: api.Service, slot: slots.Slot) -> api.Task | None:
+def find_in_slot(tx: ReadTx, service: api.Service, slot: slots.Slot) -> api.Task | None:
     match slots.desired(slot):
         case []:
             return last_runs.of_slot(tx, service, slots.of(tx, service, slot[0]))
@@ -50,6 +50,7 @@ def find_failed(tx: ReadTx, service: api.Service) -> list[api.Task]:
             else task.status.state in _FAILED
         )
         and not is_dirty(service, task, tx.nodes.get(task.node_id))
+        and not tasks.is_stopped_replica(task)
         and not stays_exited(tx, service, task)
     ]
 

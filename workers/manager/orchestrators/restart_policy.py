@@ -101,6 +101,8 @@ def occupants(slot: Sequence[api.Task], service: api.Service) -> slots.Slot:
         for task in slot
         if task.desired_state != api.TaskState.REMOVE and not TaskLabel.SUPERSEDED.read(task)
     ]
+    if not desired and (stopped := list(filter(tasks.is_stopped_replica, kept))):
+        return stopped
     if desired or not kept or services.rolling_back(service):
         return desired
     last = slots.newest(kept)

@@ -1,6 +1,7 @@
 """Detection of tasks that no longer match their service's spec."""
 
 from swarmd import api
+from swarmd.api import tasks
 from swarmd.api.replicas.releases import with_placement_of
 from workers.manager.placement import fit
 
@@ -13,6 +14,8 @@ def is_dirty(service: api.Service, task: api.Task, node: api.Node | None) -> boo
     """
     has_versions = service.HasField("spec_version") and task.HasField("spec_version")
     if has_versions and service.spec_version == task.spec_version:
+        return False
+    if tasks.is_stopped_replica(task):
         return False
     desired = api.TaskSpec()
     desired.CopyFrom(service.spec.task)

@@ -1,15 +1,22 @@
 """Dashboard actions. Each one makes the same API calls as the equivalent swarmctl command."""
 
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from random import SystemRandom
 from typing import Any, Final
 
-from swarmd import api
+from swarmd import api, ids
 from swarmd.api.lifecycle import stopping
+from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
+from swarmd.api.protos.deployments_pb2_grpc import DeploymentsStub
 from swarmd.rpc import restarts
+from swarmd.rpc.lists import if_supported
 from swarmd.rpc.updates import update_object
 from workers.web.cluster import Cluster
 from workers.web.dashboard import rollbacks
 from workers.web.http.messages import HttpError
+
+_NO_REPLICA: Final = "no replica is running: roll back the service, or deploy it again"
 
 
 async def _scale(cluster: Cluster, object_id: str, body: Mapping[str, Any]) -> None:
@@ -25,6 +32,22 @@ async def _scale(cluster: Cluster, object_id: str, body: Mapping[str, Any]) -> N
     await _update(cluster, object_id, change)
 
 
+async def _operate(
+    action: Deployment.Action.ValueType, cluster: Cluster, object_id: str, body: Mapping[str, Any]
+) -> None:
+    """Stop, start or restart a service on the manager, or from here if one is older than 0.6.0."""
+    service = await cluster.find("service", object_id)
+    request = StartOperationRequest(
+        id=ids.new_id(SystemRandom()), action=action, service_ids=[service.id]
+    )
+    call = cluster.change(DeploymentsStub(cluster.channel).StartOperation, request)
+    if (response := await if_supported(call)) is None:
+        fallbacks = {Deployment.STOP: _stop, Deployment.START: _start}
+        await fallbacks.get(action, _restart)(cluster, object_id, body)
+    elif action == Deployment.RESTART and not response.deployment.members[0].change:
+        raise HttpError(409, _NO_REPLICA)
+
+
 async def _restart(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> None:
     def change(spec: api.ServiceSpec) -> None:
         spec.task.force_update += 1
@@ -34,7 +57,7 @@ async def _restart(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> No
     if current is None:
         await _update(cluster, object_id, change)
     elif not current:
-        raise HttpError(409, "no replica is running: roll back the service, or deploy it again")
+        raise HttpError(409, _NO_REPLICA)
     else:
         await cluster.replace_tasks(current)
 
@@ -84,9 +107,9 @@ async def _set_availability(
 
 ACTIONS: Final[Mapping[str, Callable[[Cluster, str, Mapping[str, Any]], Awaitable[None]]]] = {
     "scale": _scale,
-    "restart": _restart,
-    "stop": _stop,
-    "start": _start,
+    "restart": partial(_operate, Deployment.RESTART),
+    "stop": partial(_operate, Deployment.STOP),
+    "start": partial(_operate, Deployment.START),
     "roll back": rollbacks.roll_back_service,
     "roll back stack": rollbacks.roll_back_stack,
     "drain": _drain,

@@ -32,6 +32,7 @@ from swarmd.ctl.client.references import (
 )
 from swarmd.ctl.client.resolve import list_all, resolve
 from swarmd.ctl.client.updating import update_service
+from swarmd.ctl.commands.service import host_hints
 from swarmd.ctl.commands.service.flags.definitions import (
     create_options,
     update_options,
@@ -40,9 +41,8 @@ from swarmd.ctl.commands.service.flags.definitions import (
 from swarmd.ctl.commands.service.flags.ports import fall_back_to_host_mode
 from swarmd.ctl.commands.service.flags.service_mode import set_replicas
 from swarmd.ctl.commands.service.flags.service_spec import check_command, merge, new_spec
-from swarmd.ctl.commands.service.releases import restore_revision, start_canary
+from swarmd.ctl.commands.service.releases import roll_back_service, start_canary
 from swarmd.ctl.completion import complete_names, name_arguments
-from swarmd.ctl.output.history import format_differences
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.advice import check_constraints, check_listen_addresses
 from swarmd.ctl.rollout.converge import converge
@@ -54,6 +54,7 @@ from swarmd.rpc import rollbacks
 @click.command(
     cls=SwarmCommand,
     context_settings={"allow_interspersed_args": False},
+    common=("--name", "--replicas", "--user", "--workdir", "--env", "--publish", "--secret"),
     examples="""
     swarmctl service create --name web --replicas 2 host sleep 1000
     swarmctl service create --name db --image postgres:16 --constraint node.labels.disk==ssd
@@ -74,6 +75,7 @@ async def create(
     """
     spec = new_spec(flags)
     check_command(spec)
+    _print_warnings(await host_hints.suggest(control, spec))
     await _resolve_references(control, spec, flags)
     if not (flags["no_resolve_image"] or is_pinning_disabled()):
         await pin_images([(spec, None)])
@@ -86,7 +88,9 @@ async def create(
     return (
         0
         if detach
-        else await converge(control, [response.service.id], timeout_seconds, quiet=quiet)
+        else await converge(
+            control, [response.service.id], timeout_seconds, quiet=quiet, done="Created"
+        )
     )
 
 
@@ -190,9 +194,9 @@ async def update(
     """
     service = await resolve(control, "service", service_name)
     if flags["rollback"] and not (canary or _has_other_flags(flags)):
-        await _roll_back(control, service)
+        done = await roll_back_service(control, service) and "Rolled back"
     else:
-        await _update_if_changed(control, service, flags, canary)
+        done = "Updated" * await _update_if_changed(control, service, flags, canary)
     click.echo(service.id)
     if stopping.is_stopped(service.spec) and flags["replicas"] is None:
         name = service.spec.annotations.name
@@ -205,7 +209,7 @@ async def update(
         current = await resolve(control, "service", service.id)
         is_rollback = current.spec_version == service.spec_version
     return await converge(
-        control, [service.id], timeout_seconds, quiet=quiet, is_rollback=is_rollback
+        control, [service.id], timeout_seconds, quiet=quiet, is_rollback=is_rollback, done=done
     )
 
 
@@ -217,8 +221,8 @@ def _has_other_flags(flags: dict[str, Any]) -> bool:
 
 async def _update_if_changed(
     control: Control, service: api.Service, flags: dict[str, Any], canary: int | None
-) -> None:
-    """Apply the flags, and update the service if its spec changed.
+) -> bool:
+    """Apply the flags, and return whether they changed the service.
 
     Repeating an update succeeds, so scripts can be rerun. Removing an entry that does not exist is
     an error if nothing else changes, and a warning otherwise.
@@ -249,6 +253,11 @@ async def _update_if_changed(
         hint = "; use --force to restart its tasks" if flags["image"] else ""
         click.echo(f"{name} is already up to date: nothing changed{hint}", err=True)
     _print_warnings(service_warnings.of_spec(spec))
+    stack = spec.annotations.labels.get(labels.STACK)
+    if stack and not revisions.is_same(spec, service.spec):
+        note = f"Note: the next deployment of {stack} undoes this, unless you also change its file"
+        click.echo(printable(note), err=True)
+    return spec != service.spec
 
 
 async def _apply_flags(
@@ -287,19 +296,6 @@ async def _update(control: Control, service: api.Service, spec: api.ServiceSpec)
         await _warn_about_placement_and_ports(control, response.service.spec)
 
 
-async def _roll_back(control: Control, service: api.Service) -> None:
-    target = await rollbacks.find_target(control.releases, service)
-    if target.nothing_to_undo:
-        _print_warnings([target.nothing_to_undo])
-        return
-    warnings = await rollbacks.roll_back(
-        control.call, control.releases.RestoreService, service, target
-    )
-    headline = f"Rolling back {service.spec.annotations.name} to {target.name}"
-    click.echo("\n".join([headline, *format_differences(target.changes(service))]), err=True)
-    _print_warnings(warnings)
-
-
 @click.command(
     cls=SwarmCommand,
     examples="""
@@ -328,14 +324,13 @@ async def rollback(
 ) -> int:
     """Roll back a service to the last revision that did not fail"""
     service = await resolve(control, "service", service_name)
-    if revision is None:
-        await _roll_back(control, service)
-    else:
-        await restore_revision(control, service, revision)
+    done = await roll_back_service(control, service, revision) and "Rolled back"
     click.echo(service.id)
     if detach:
         return 0
-    return await converge(control, [service.id], timeout_seconds, quiet=quiet, is_rollback=True)
+    return await converge(
+        control, [service.id], timeout_seconds, quiet=quiet, is_rollback=True, done=done
+    )
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl service scale web=3 worker=5")

@@ -4,7 +4,7 @@ from typing import Final
 
 import click
 
-from swarmd.ctl.click_extensions import PROCESS_MANAGER_COMMANDS, AliasedGroup, LazyCommand
+from swarmd.ctl.click_extensions import AliasedGroup, LazyCommand
 
 _PACKAGE: Final = "swarmd.ctl.commands.service"
 _CHANGE: Final = f"{_PACKAGE}.change"
@@ -39,7 +39,7 @@ _COMMANDS: Final = {
         _RELEASES, "Continue a canary update with the remaining replicas", _LIFECYCLE
     ),
     "resume": LazyCommand(
-        f"{_PACKAGE}.resume", "Start tasks delayed by a circuit breaker or backoff", _LIFECYCLE
+        f"{_PACKAGE}.resume", "Start tasks that wait for a restart delay", _LIFECYCLE
     ),
     "remove": LazyCommand(_LISTING, "Remove services and stop their tasks", _LIFECYCLE),
     "ls": LazyCommand(_LISTING, "List services", _MONITORING),
@@ -50,6 +50,8 @@ _COMMANDS: Final = {
 }
 
 
-@click.group(cls=AliasedGroup, lazy_commands=_COMMANDS, suggestions=PROCESS_MANAGER_COMMANDS)
+@click.group(
+    cls=AliasedGroup, lazy_commands=_COMMANDS, suggestions={"delete": "swarmctl service rm"}
+)
 def service() -> None:
     """Manage services"""

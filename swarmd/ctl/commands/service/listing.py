@@ -60,7 +60,13 @@ async def show_services(
     if output_format == "json":  # omit an empty NextRun, which Docker's output does not have
         rows = [{key: row[key] for key in row if row[key] or key != "NextRun"} for row in rows]
     show_list(
-        output_format, SERVICE_TITLES, rows, objects=services, default_columns=columns, quiet=quiet
+        output_format,
+        SERVICE_TITLES,
+        rows,
+        objects=services,
+        default_columns=columns,
+        optional_columns=("ID", "Mode", "Image"),
+        quiet=quiet,
     )
     if output_format == "table" and not quiet:
         states.print_notes(await states.get_states(control, counts))

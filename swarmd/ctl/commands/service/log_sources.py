@@ -8,9 +8,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.runtime import task_logs
+from swarmd.ctl.client import programs
 from swarmd.ctl.client.connection import CALL_TIMEOUT_SECONDS, Control
 from swarmd.ctl.client.resolve import (
     display_name,
+    list_all,
     list_named,
     list_stack_objects,
     list_tasks,
@@ -37,7 +39,16 @@ class Sources:
 async def find_sources(control: Control, kinds: Sequence[str], names: Sequence[str]) -> Sources:
     """Look up each name in `kinds`, in order, and then among the removed tasks."""
     sources = Sources()
-    for name in names:
+    if not names:
+        sources.services = {
+            item.id: display_name(item) for item in await list_all(control, "service")
+        }
+    for typed in names:
+        match = await programs.find(control, typed) if "program" in kinds else None
+        if match and not match.replica:
+            sources.services |= {item.id: display_name(item) for item in match.services}
+            continue
+        name = match.name if match else typed
         if "stack" in kinds:
             await _add_stack(control, name, sources)
             continue
@@ -45,7 +56,7 @@ async def find_sources(control: Control, kinds: Sequence[str], names: Sequence[s
             await _add_service(control, name, sources) or await _add_replica(control, name, sources)
         )
         if not (found or await _add_task(control, name, sources)):
-            raise NotFoundError(" or ".join(kinds), name)
+            raise NotFoundError("program" if "program" in kinds else " or ".join(kinds), name)
     return sources
 
 

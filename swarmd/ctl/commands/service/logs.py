@@ -4,15 +4,12 @@ Each line is prefixed with its task, and a task's stderr is written to stderr. I
 unavailable, the command prints the rest, reports the error and exits with a non-zero status.
 """
 
-import itertools
-import json
 import math
 import re
 import sys
 import time
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, BinaryIO, Final
-from urllib.parse import quote
+from collections.abc import Callable, Sequence
+from typing import Any, Final
 
 import click
 
@@ -22,28 +19,29 @@ from swarmd.api.runtime import task_logs
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.reconnection import wait_for_manager
-from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks
+from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
 from swarmd.ctl.commands.service.log_order import in_order
+from swarmd.ctl.commands.service.log_printers import JsonPrinter, TextPrinter, create_printer
 from swarmd.ctl.commands.service.log_resume import LogPositions
 from swarmd.ctl.commands.service.log_sources import find_sources
 from swarmd.ctl.commands.service.log_times import parse_time
 from swarmd.ctl.completion import name_arguments
-from swarmd.ctl.output.render import use_color
-from swarmd.ctl.output.table import printable
 from swarmd.errors import ExitStatus
 
-_COLORS: Final = ("cyan", "yellow", "green", "magenta", "blue", "bright_cyan", "bright_yellow")
-_SHORT_ID_LENGTH: Final = 12
 _DELIVERY_SECONDS: Final = 2.0  # for lines written just before --until
-_STDERR: Final = api.LogStream.LOG_STREAM_STDERR
 _BUFFERING_HINT: Final = "the program may be buffering its output (for Python, use -u)"
-_STREAMS: Final = {"stdout": api.LogStream.LOG_STREAM_STDOUT, "stderr": _STDERR}
+_STREAMS: Final = {
+    "stdout": api.LogStream.LOG_STREAM_STDOUT,
+    "stderr": api.LogStream.LOG_STREAM_STDERR,
+}
 
 _OPTIONS: Final = (
     click.option("-f", "--follow", is_flag=True, help="Keep streaming new output"),
     click.option(
         "-n",
         "--tail",
+        "--lines",
+        "tail",
         default="all",
         show_default=True,
         help="Number of recent lines to show per task",
@@ -100,12 +98,15 @@ async def show_logs(
     sources = await find_sources(control, kinds, names)
     services, tasks = sources.services, sources.tasks
     task_ids = [*(task.id for task in tasks), *sources.removed]
+    if not (services or task_ids):
+        click.echo("no programs yet", err=True)
+        return 0
     selector = api.LogSelector(service_ids=services, task_ids=task_ids)
     request = api.SubscribeLogsRequest(selector=selector, options=subscription_options(flags))
     request.options.follow &= bool(services or tasks)  # removed tasks write nothing more
     if request.options.follow:
         await _warn_about_down_nodes(control, list(services), tasks)
-    printer = _create_printer(control, services, flags)
+    printer = create_printer(control, services, flags)
     try:
         printed = await _print_logs(control, request, printer)
     except asyncio.CancelledError:  # Ctrl+C is the usual way to stop --follow
@@ -116,12 +117,12 @@ async def show_logs(
         await _note_down_nodes(control)
     if not printed and sys.stderr.isatty():
         hint = " in this period" if flags["since"] or flags["until"] else f"; {_BUFFERING_HINT}"
-        click.echo(f"no output from {', '.join(names)}{hint}", err=True)
+        click.echo(f"no output from {', '.join(names) or 'any program'}{hint}", err=True)
     return 0
 
 
 async def _print_logs(
-    control: Control, request: api.SubscribeLogsRequest, printer: "TextPrinter | JsonPrinter"
+    control: Control, request: api.SubscribeLogsRequest, printer: TextPrinter | JsonPrinter
 ) -> bool:
     """Print the available lines before raising any error. Return whether there were any."""
     from grpc import StatusCode, aio  # noqa: PLC0415 - deferred for startup time
@@ -154,24 +155,6 @@ async def _print_logs(
             positions.rewind(request.options)
         else:
             return printed
-
-
-def _create_printer(
-    control: Control, service_names: Mapping[str, str], flags: dict[str, Any]
-) -> "TextPrinter | JsonPrinter":
-    if flags["output_format"] == "json":
-        return JsonPrinter()
-    prefixes = PrefixFormatter(
-        control,
-        timestamps=flags["timestamps"],
-        raw=flags["raw"],
-        with_ids=not flags["no_task_ids"],
-        full_ids=flags["no_trunc"],
-        resolve_names=not (flags["no_resolve"] or control.settings.no_resolve),
-        details=flags["details"],
-        service_names=service_names,
-    )
-    return TextPrinter(prefixes)
 
 
 def subscription_options(flags: dict[str, Any]) -> api.LogSubscriptionOptions:
@@ -223,137 +206,3 @@ async def _note_down_nodes(control: Control) -> None:
     if down:
         count = "1 node is" if down == 1 else f"{down} nodes are"
         click.echo(f"Note: {count} down; logs of removed tasks there are not shown", err=True)
-
-
-class PrefixFormatter:
-    """A formatter for log line prefixes. On a terminal, it assigns a color to each task."""
-
-    def __init__(
-        self,
-        control: Control,
-        *,
-        timestamps: bool,
-        raw: bool,
-        with_ids: bool,
-        full_ids: bool,
-        resolve_names: bool = True,
-        details: bool = False,
-        service_names: Mapping[str, str],
-    ) -> None:
-        self._service_names = service_names
-        self._control = control
-        self._resolve_names = resolve_names
-        self._details = details
-        self._names = NameCache(control)
-        self._timestamps = timestamps
-        self._raw = raw
-        self._with_ids = with_ids
-        self._id_length = None if full_ids else _SHORT_ID_LENGTH
-        self._colors = itertools.cycle(_COLORS if use_color() else ("",))
-        self._cache: dict[str, tuple[str, str]] = {}
-        self._width = 0
-
-    async def format(self, message: api.LogMessage) -> bytes:
-        """Return the message's prefix: its timestamp, source and attributes, as enabled."""
-        timestamp = f"{message.timestamp.ToJsonString()} " if self._timestamps else ""
-        source = "" if self._raw else await self._format_source(message)
-        return (
-            timestamp + source + (_format_attributes(message) if self._details else "")
-        ).encode()
-
-    async def _format_source(self, message: api.LogMessage) -> str:
-        context = message.context
-        if context.task_id not in self._cache:
-            text = await self._source_name(context, task_logs.removed_slot(message))
-            self._cache[context.task_id] = text, next(self._colors)
-            self._width = max(self._width, len(text))
-        text, color = self._cache[context.task_id]
-        padded = f"{text:<{self._width}} |"
-        return (click.style(padded, fg=color) if color else padded) + " "
-
-    async def _source_name(self, context: api.LogContext, removed_slot: int | None) -> str:
-        """Return SERVICE.SLOT.TASK@NODE, falling back to IDs if names are unavailable."""
-        nodes = await self._names.by_id("node") if self._resolve_names else {}
-        task = await self._task_name(context, removed_slot)
-        if self._with_ids and self._resolve_names:
-            task += f".{context.task_id[: self._id_length]}"
-        return printable(f"{task}@{nodes.get(context.node_id, context.node_id)}")
-
-    async def _task_name(self, context: api.LogContext, removed_slot: int | None) -> str:
-        if not self._resolve_names:
-            return context.task_id
-        if removed_slot is not None:
-            names = self._service_names
-            if context.service_id not in names:
-                names = await self._names.by_id("service")
-            service = names.get(context.service_id, context.service_id)
-            return f"{service}.{removed_slot or context.node_id}"
-        filters = api.ListTasksRequest.Filters(id_prefixes=[context.task_id])
-        response = await self._control.api.ListTasks(api.ListTasksRequest(filters=filters))
-        if response.tasks:
-            return display_name(response.tasks[0])
-        return context.service_id or "task"  # the task has been removed
-
-
-def _format_attributes(message: api.LogMessage) -> str:
-    pairs = sorted(
-        f"{quote(key)}={quote(value)}" for key, value in task_logs.details(message).items()
-    )
-    return ",".join(pairs) + " " if pairs else ""
-
-
-class TextPrinter:
-    """A log printer that terminates a partial line before printing another task's output."""
-
-    def __init__(self, prefixes: PrefixFormatter) -> None:
-        self._prefixes = prefixes
-        self._partial_lines: dict[BinaryIO, str] = {}  # task ID of each unterminated line
-        self._stream: BinaryIO | None = None
-
-    async def show(self, message: api.LogMessage) -> None:
-        """Print a message. Raise BrokenPipeError if the reader has closed the stream."""
-        out = (sys.stderr if message.stream == _STDERR else sys.stdout).buffer
-        task_id = message.context.task_id
-        if out is not self._stream:
-            self.flush()
-            self._stream = out
-        if any(other != task_id for other in self._partial_lines.values()):
-            self.close()  # both streams, because they usually share a terminal or a file
-        if self._partial_lines.pop(out, None) is None:
-            out.write(await self._prefixes.format(message))
-        out.write(message.data)
-        if not message.data.endswith(b"\n"):
-            self._partial_lines[out] = task_id
-
-    def flush(self) -> None:
-        sys.stdout.flush()
-        sys.stderr.flush()
-
-    def close(self) -> None:
-        """Terminate any partial lines and flush the output."""
-        for out in self._partial_lines:
-            out.write(b"\n")
-        self._partial_lines.clear()
-        self.flush()
-
-
-class JsonPrinter:
-    """A log printer that writes one JSON object per message to stdout."""
-
-    async def show(self, message: api.LogMessage) -> None:
-        context = message.context
-        record = {
-            "time": message.timestamp.ToJsonString(),
-            "service_id": context.service_id,
-            "task_id": context.task_id,
-            "node_id": context.node_id,
-            "stream": "stderr" if message.stream == _STDERR else "stdout",
-            "text": message.data.decode(errors="replace"),
-        }
-        sys.stdout.write(json.dumps(record, ensure_ascii=False) + "\n")
-
-    def flush(self) -> None:
-        sys.stdout.flush()
-
-    def close(self) -> None:
-        self.flush()

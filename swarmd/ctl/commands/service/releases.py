@@ -17,10 +17,11 @@ from swarmd.ctl.commands.service.flags.definitions import wait_options
 from swarmd.ctl.completion import complete_names
 from swarmd.ctl.output import history as output
 from swarmd.ctl.output.formats import list_format_option
-from swarmd.ctl.output.render import format_age
+from swarmd.ctl.output.render import echo_wrapped, format_age
 from swarmd.ctl.output.rows import short_image
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.converge import converge
+from swarmd.rpc import rollbacks
 from swarmd.rpc.updates import send_update
 
 _service_argument: Final = click.argument(
@@ -68,7 +69,27 @@ def _summarize(revision: messages.Revision) -> str:
     return ", ".join(image if name == "image" else name for name in revision.changes or ["image"])
 
 
-async def restore_revision(control: Control, service: api.Service, number: int) -> bool:
+async def roll_back_service(
+    control: Control, service: api.Service, number: int | None = None
+) -> str:
+    """Begin a rollback, and return the name of its target, or "" if nothing changes."""
+    if number is not None:
+        return f"revision {number}" if await _restore_revision(control, service, number) else ""
+    target = await rollbacks.find_target(control.releases, service)
+    if target.nothing_to_undo:
+        echo_wrapped(target.nothing_to_undo, "Warning: ", err=True)
+        return ""
+    warnings = await rollbacks.roll_back(
+        control.call, control.releases.RestoreService, service, target
+    )
+    headline = f"Rolling back {service.spec.annotations.name} to {target.name}"
+    click.echo("\n".join([headline, *output.format_differences(target.changes(service))]), err=True)
+    for warning in warnings:
+        echo_wrapped(warning, "Warning: ", err=True)
+    return target.name
+
+
+async def _restore_revision(control: Control, service: api.Service, number: int) -> bool:
     """Roll a service back to a revision, and return whether that changed it."""
     request = messages.RestoreServiceRequest(service_id=service.id, number=number)
     response = await call_releases(control, "RestoreService", request)
@@ -122,4 +143,8 @@ async def promote(
     request = messages.PromoteCanaryRequest(service_id=service.id, force=force)
     await call_releases(control, "PromoteCanary", request)
     click.echo(service.id)
-    return 0 if detach else await converge(control, [service.id], timeout_seconds, quiet=quiet)
+    return (
+        0
+        if detach
+        else await converge(control, [service.id], timeout_seconds, quiet=quiet, done="Promoted")
+    )

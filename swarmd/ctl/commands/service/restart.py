@@ -1,25 +1,22 @@
 """The `swarmctl service restart` command."""
 
-import functools
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import click
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.releases import payload_versions
+from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.ctl.click_extensions import SwarmCommand
-from swarmd.ctl.client import maintenance, replicas
+from swarmd.ctl.client import replicas
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.resolve import list_all
-from swarmd.ctl.client.updating import update_service
+from swarmd.ctl.commands.service import older_managers
 from swarmd.ctl.commands.service.flags.definitions import wait_options
 from swarmd.ctl.completion import name_arguments
-from swarmd.ctl.rollout import moves
-from swarmd.ctl.rollout.converge import converge
+from swarmd.ctl.rollout.following import run_operation
+from swarmd.ctl.rollout.options import Options
 from swarmd.errors import FailedPreconditionError
-from swarmd.rpc import restarts
 
 all_at_once_option: Final = click.option(
     "--all-at-once",
@@ -36,7 +33,7 @@ all_at_once_option: Final = click.option(
     swarmctl service restart --all-at-once worker
     """,
 )
-@click.argument("names", metavar="SERVICE[.SLOT]...", **name_arguments("service"))
+@click.argument("names", metavar="SERVICE[.REPLICA]...", **name_arguments("service"))
 @all_at_once_option
 @wait_options
 @with_control
@@ -51,7 +48,7 @@ async def restart(
 ) -> int:
     """Perform a rolling restart of services or replicas
 
-    Tasks are replaced according to each service's update settings. For a global service, SLOT is
+    Tasks are replaced according to each service's update settings. For a global service, REPLICA is
     the name of a node.
     """
     selections = [await replicas.select(control, name) for name in names]
@@ -61,70 +58,46 @@ async def restart(
         raise click.UsageError(f"--all-at-once needs a service, but {partial[0].name} is a replica")
     current = [await _current_task(control, entry) for entry in partial]
     old_tasks = list({task.id: task for task in current}.values())
-    await _replace(control, old_tasks)
-    for service in whole.values():
-        old_tasks += await restart_service(control, service, all_at_once=all_at_once)
-    for identifier in (*whole, *(entry.name for entry in partial)):
-        click.echo(identifier)
-    if detach:
-        return 0
-    return await wait_restarted(control, list(whole), old_tasks, timeout_seconds, quiet=quiet)
 
+    def announce() -> None:
+        click.echo("\n".join([*whole, *(entry.name for entry in partial)]))
 
-async def wait_restarted(
-    control: Control,
-    service_ids: Sequence[str],
-    old_tasks: Sequence[api.Task],
-    timeout_seconds: float | None,
-    *,
-    quiet: bool,
-) -> int:
-    """Wait for the replacement of these tasks, and for the updates of the other services."""
-    if old_tasks:
-        await moves.follow(control, old_tasks, timeout_seconds, quiet=quiet)
-    moved = {task.service_id for task in old_tasks}
-    if not (updated := [key for key in service_ids if key not in moved]):
-        return 0
-    return await converge(control, updated, timeout_seconds, quiet=quiet, is_restart=True)
-
-
-async def restart_service(
-    control: Control, service: api.Service, *, all_at_once: bool
-) -> list[api.Task]:
-    """Restart a service. If its latest release is held back, replace and return its tasks."""
-    current = await restarts.tasks_to_replace(functools.partial(list_all, control), service)
-    if current is None:
-        await _force_update(control, service, all_at_once=all_at_once)
-        return []
-    name = service.spec.annotations.name
-    effect = "gets a rolling restart of its running replicas, which keep their release"
-    click.echo(
-        f"Warning: {name} {effect if current else 'has no running replica to restart'}: its latest"
-        " update has failed or waits for a migration",
-        err=True,
+    options = Options(detach, quiet, timeout_seconds)
+    return await restart_all(
+        control, list(whole.values()), old_tasks, options, announce, all_at_once=all_at_once
     )
-    for warning in payload_versions.held_warnings(service, (task.spec for task in current)):
-        click.echo(f"Warning: {warning}", err=True)
-    await _replace(control, current)
-    return current
 
 
-async def _replace(control: Control, old_tasks: Sequence[api.Task]) -> None:
-    for request in restarts.requests(old_tasks):
-        await maintenance.call(control, "ReplaceTasks", request)
+async def restart_all(
+    control: Control,
+    whole: Sequence[api.Service],
+    old_tasks: list[api.Task],
+    options: Options,
+    announce: Callable[[], None],
+    *,
+    all_at_once: bool,
+) -> int:
+    """Restart services and single replicas. `announce` prints the command's standard output."""
 
-
-async def _force_update(control: Control, service: api.Service, *, all_at_once: bool) -> None:
-    """Request the replacement of all of a service's tasks."""
-    request = api.UpdateServiceRequest(spec=service.spec, all_at_once=all_at_once)
-    request.spec.task.force_update += 1
-    response = await update_service(control, service, request)
-    if all_at_once and not services.updates_all_at_once(response.service):
-        click.echo(
-            f"Warning: {service.spec.annotations.name} restarts by its update settings:"
-            " --all-at-once needs swarmd 0.5.0 on the leader",
-            err=True,
+    async def restart_from_client() -> int:
+        announce()
+        return await older_managers.restart_all(
+            control,
+            whole,
+            old_tasks,
+            options.timeout_seconds,
+            all_at_once=all_at_once,
+            detach=options.detach,
+            quiet=options.quiet,
         )
+
+    request = StartOperationRequest(
+        action=Deployment.RESTART,
+        service_ids=[service.id for service in whole],
+        task_ids=[task.id for task in old_tasks],
+        all_at_once=all_at_once,
+    )
+    return await run_operation(control, request, options, restart_from_client, announce)
 
 
 async def _current_task(control: Control, replica: replicas.Selection) -> api.Task:

@@ -33,11 +33,10 @@ async def list_breakers(control: Control, service_ids: Iterable[str]) -> list[Br
 @click.argument("names", metavar="SERVICE...", **name_arguments("service"))
 @with_control
 async def resume(control: Control, names: tuple[str, ...]) -> None:
-    """Start tasks delayed by a circuit breaker or backoff
+    """Start tasks that wait for a restart delay
 
-    The circuit breaker suspends restarts if a service's tasks fail in the same way on every node.
-    Backoff delays restarts if a single slot fails repeatedly. Updating the service also resets
-    both.
+    Restarts are delayed if a replica fails repeatedly, or if all replicas fail in the same way.
+    Updating the service also resets the delay.
     """
     for name in names:
         service = await resolve(control, "service", name)

@@ -7,7 +7,7 @@ from typing import Final
 import click
 
 from swarmd import api
-from swarmd.api import tasks
+from swarmd.api import nodes, tasks
 from swarmd.api.lifecycle import reloads
 from swarmd.api.protos.signals_pb2 import SignalReply, SignalRequest
 from swarmd.api.runtime import signals
@@ -15,7 +15,7 @@ from swarmd.api.settings import options
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client import replicas
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.resolve import display_name
+from swarmd.ctl.client.resolve import display_name, list_all
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.output.table import printable
 from swarmd.errors import FailedPreconditionError, SwarmError
@@ -40,18 +40,20 @@ def _parse_signal(_ctx: click.Context, _param: click.Parameter, text: str) -> in
     """,
 )
 @click.argument("signum", metavar="SIGNAL", callback=_parse_signal)
-@click.argument("names", metavar="SERVICE[.SLOT]...", **name_arguments("service"))
+@click.argument("names", metavar="SERVICE[.REPLICA]...", **name_arguments("service"))
 @with_control
 async def signal(control: Control, signum: int, names: tuple[str, ...]) -> int:
     """Send a signal to services or replicas
 
-    The main process of each running task receives the signal. If it exits, the restart policy
-    applies. For a global service, SLOT is the name of a node.
+    The main process of each running or stopping task receives the signal. If it exits, the restart
+    policy applies. For a global service, REPLICA is the name of a node.
     """
     targets = []
     for name in names:
-        selection = await replicas.select(control, name)
-        targets += [(task, signum) for task in await _running_tasks(control, selection)]
+        selection = await replicas.select(control, name, may_be_stopped=True)
+        targets += [
+            (task, signum) for task in await _running_tasks(control, selection, is_signal=True)
+        ]
     return await _send_all(control, targets)
 
 
@@ -62,14 +64,14 @@ async def signal(control: Control, signum: int, names: tuple[str, ...]) -> int:
     swarmctl service reload web.2 proxy
     """,
 )
-@click.argument("names", metavar="SERVICE[.SLOT]...", **name_arguments("service"))
+@click.argument("names", metavar="SERVICE[.REPLICA]...", **name_arguments("service"))
 @with_control
 async def reload(control: Control, names: tuple[str, ...]) -> int:
     """Reload services or replicas without restarting them
 
     Each running task runs its --reload-command, or else its main process receives the
     --reload-signal. If the command fails or takes more than a minute, the task keeps running. For
-    a global service, SLOT is the name of a node.
+    a global service, REPLICA is the name of a node.
     """
     targets = []
     for name in names:
@@ -116,10 +118,23 @@ async def _send_all(control: Control, targets: list[tuple[api.Task, int]]) -> in
     return 1 if errors else 0
 
 
-async def _running_tasks(control: Control, selection: replicas.Selection) -> list[api.Task]:
+async def _running_tasks(
+    control: Control, selection: replicas.Selection, *, is_signal: bool = False
+) -> list[api.Task]:
+    """Return the tasks to reload. A signal also reaches those that are stopping."""
     selected = await replicas.selected_tasks(control, selection)
-    running = [task for task in selected if tasks.is_running(task) and tasks.is_wanted_job(task)]
+    running = [
+        task
+        for task in filter(tasks.is_running, selected)
+        if tasks.is_wanted_job(task) or is_signal
+    ]
+    if not all(map(tasks.is_wanted_job, running)):  # the old tasks of a lost node never stop
+        down = {node.id for node in await list_all(control, "node") if nodes.is_down(node)}
+        running = [
+            task for task in running if tasks.is_wanted_job(task) or task.node_id not in down
+        ]
     if not running:
+        replicas.require_started(selection.service)
         raise FailedPreconditionError(f"{selection.name} has no running task")
     return sorted(running, key=lambda task: (task.slot, task.node_id))
 

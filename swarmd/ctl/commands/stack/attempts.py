@@ -58,15 +58,20 @@ def reported(command: Command) -> Command:
         try:
             status = await command(control, name, **flags)
         except Exception:
-            with contextlib.suppress(aio.AioRpcError, ValueError):  # the name may be invalid
-                request = RejectDeploymentRequest(name=name)
-                await control.deployments.RejectDeployment(request, timeout=_REPORT_SECONDS)
-                forget(control.settings, name)
+            await reject(control, name)
             raise
         forget(control.settings, name)
         return status
 
     return run
+
+
+async def reject(control: Control, stack: str) -> None:
+    """Record the failure on the manager, if that is possible."""
+    with contextlib.suppress(aio.AioRpcError, ValueError):  # the name may be invalid
+        request = RejectDeploymentRequest(name=stack)
+        await control.deployments.RejectDeployment(request, timeout=_REPORT_SECONDS)
+        forget(control.settings, stack)
 
 
 async def is_unreported(control: Control, stack: str) -> bool:

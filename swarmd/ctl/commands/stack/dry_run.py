@@ -85,6 +85,19 @@ async def describe_deployment(
     return lines
 
 
+async def list_differences(
+    control: Control, stack: Stack, desired: Mapping[str, api.ServiceSpec]
+) -> dict[str, list[str]]:
+    """Return the lines with the changed settings of each service that exists."""
+    existing = await list_stack_objects(control, "service", stack.name)
+    network_names = {item.id: display_name(item) for item in await list_all(control, "network")}
+    return {
+        name: list(_diff(old.spec, manual_changes.keep(desired[name], old), network_names, stack))
+        for name, old in existing.items()
+        if desired.get(name, old.spec) != old.spec
+    }
+
+
 async def _plan_payloads(
     control: Control, kind: str, stack: Stack, referenced: dict[str, Any]
 ) -> list[str]:

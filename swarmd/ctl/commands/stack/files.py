@@ -3,10 +3,10 @@
 import asyncio
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import click
 
@@ -29,6 +29,7 @@ from swarmd.ctl.commands.stack.deploy import (
     network_warnings,
     prepare,
 )
+from swarmd.ctl.commands.stack.dry_run import describe_deployment, list_differences
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.network_support import excluded_node_warnings, with_cluster_networks
@@ -37,7 +38,8 @@ from swarmd.ctl.compose.stack import Stack, build_stack
 from swarmd.ctl.compose.text import MAX_FILE_BYTES
 from swarmd.ctl.compose.yaml_writer import with_absolute_paths, write
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.following import Options, deployment_options, run_deployment
+from swarmd.ctl.rollout.following import run_deployment
+from swarmd.ctl.rollout.options import Options, deployment_options
 from swarmd.ctl.values import Strings, flatten
 from swarmd.errors import InvalidArgumentError, SwarmError
 
@@ -75,6 +77,38 @@ _COMPOSE_KEYS: Final = {
     "privileges.credential_spec": "credential_spec",
 }
 """The Compose key for each spec field that has a different name."""
+_DEPLOY_OPTIONS: Final = (
+    _env_files_option,
+    click.option(
+        "--prune", is_flag=True, help="Remove services that are no longer in the Compose files"
+    ),
+    click.option(
+        "--with-registry-auth",
+        is_flag=True,
+        help="Send your `docker login` credentials to the nodes",
+    ),
+    click.option(
+        "--resolve-image",
+        type=click.Choice(("always", "changed", "never")),
+        default="always",
+        show_default=True,
+        envvar=RESOLVE_IMAGE_ENV,
+        show_envvar=True,
+        help="When to pin image tags to digests",
+    ),
+    click.option(
+        "--dry-run",
+        is_flag=True,
+        help="Show what would change and which tasks would be replaced, and change nothing",
+    ),
+)
+
+
+def deploy_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the flags that `deploy` and `stack deploy` share."""
+    for option in reversed(_DEPLOY_OPTIONS):
+        command = option(command)
+    return command
 
 
 @click.command(
@@ -88,29 +122,7 @@ _COMPOSE_KEYS: Final = {
 )
 @click.argument("name", metavar="STACK")
 @_files_option
-@_env_files_option
-@click.option(
-    "--prune", is_flag=True, help="Remove services that are no longer in the Compose files"
-)
-@click.option(
-    "--with-registry-auth",
-    is_flag=True,
-    help="Send your `docker login` credentials to the nodes",
-)
-@click.option(
-    "--resolve-image",
-    type=click.Choice(("always", "changed", "never")),
-    default="always",
-    show_default=True,
-    envvar=RESOLVE_IMAGE_ENV,
-    show_envvar=True,
-    help="When to pin image tags to digests",
-)
-@click.option(
-    "--dry-run",
-    is_flag=True,
-    help="Show what would change and which tasks would be replaced, and change nothing",
-)
+@deploy_options
 @click.option(
     "--rollback-on-failure",
     is_flag=True,
@@ -118,12 +130,23 @@ _COMPOSE_KEYS: Final = {
 )
 @deployment_options
 @with_control
-@attempts.reported
 async def deploy_command(
+    control: Control, name: str, files: tuple[tuple[str, ...], ...], **flags: Any
+) -> int:
+    """Create or update a stack and wait for it to converge
+
+    The leader runs the deployment, so it continues if this command is interrupted. If another
+    deployment of the stack is running, this one waits for it.
+    """
+    return await deploy(control, name, files=flatten(files), **flags)
+
+
+@attempts.reported
+async def deploy(
     control: Control,
     name: str,
-    files: tuple[tuple[str, ...], ...],
     *,
+    files: list[str],
     env_paths: tuple[str, ...],
     prune: bool,
     with_registry_auth: bool,
@@ -132,14 +155,10 @@ async def deploy_command(
     rollback_on_failure: bool,
     options: Options,
 ) -> int:
-    """Create or update a stack and wait for it to converge
-
-    The leader runs the deployment, so it continues if this command is interrupted. If another
-    deployment of the stack is running, this one waits for it.
-    """
+    """Deploy Compose files as a stack, and return the exit status."""
     if dry_run and options.is_json:
         raise click.UsageError("--dry-run has no JSON output: omit --format")
-    context = await asyncio.to_thread(_load_context, flatten(files), env_paths)
+    context = await asyncio.to_thread(_load_context, files, env_paths)
     members = await wait_for_reports(lambda: list_all(control, "node"))
     networks = await list_all(control, "network")
     context = with_cluster_networks(context, members, networks)
@@ -147,27 +166,30 @@ async def deploy_command(
         current = await list_stack_objects(control, "service", name)
         specs = {key.removeprefix(f"{name}_"): service.spec for key, service in current.items()}
         context = replace(context, deployed=specs)
-    desired = await asyncio.to_thread(_read_stack, name, flatten(files), context)
+    desired = await asyncio.to_thread(_read_stack, name, files, context)
     for notice in (*desired.notices, *excluded_node_warnings(desired, members, networks)):
         click.echo(f"warning: {printable(notice)}", err=True)
     credentials = await _find_credentials(desired) if with_registry_auth else {}
     settings = DeploySettings(prune, credentials, resolve_image)
     settings = await limited.check(control, desired, settings)
     if dry_run:
-        from swarmd.ctl.commands.stack.dry_run import describe_deployment  # noqa: PLC0415
-
         for line in await describe_deployment(control, desired, settings):
             click.echo(printable(line))
         await _print_deploy_warnings(control, desired, members)
         return 0
 
     request = StartDeploymentRequest(
-        action=Deployment.DEPLOY, subject=name, prune=prune, rollback_on_failure=rollback_on_failure
+        action=Deployment.DEPLOY,
+        subject=name,
+        prune=prune,
+        rollback_on_failure=rollback_on_failure,
+        directory=source_directory(files),
     )
 
     async def add_specs(request: StartDeploymentRequest) -> None:
         attempts.remember(control.settings, name, request.id)
         specs = await prepare(control, desired, settings, options.report)
+        options.differences.update(await list_differences(control, desired, specs))
         request.ClearField("specs")
         request.specs.extend(specs.values())
         await _print_deploy_warnings(control, desired, members)
@@ -180,6 +202,17 @@ async def deploy_command(
         return await older_managers.deploy(control, request, options)
 
     return await run_deployment(control, request, options, deploy_from_client, add_specs)
+
+
+def source_directory(files: Sequence[str]) -> str:
+    """Return the real directory of the first file, which identifies a project."""
+    directory = os.path.realpath(Path(files[0]).parent)
+    return os.fsencode(directory).decode(errors="backslashreplace")
+
+
+def declared_name(files: list[str], env_paths: Sequence[str]) -> str:
+    """Return the top-level `name` of the files, or ""."""
+    return str(_read_project(files, _load_context(files, env_paths)).value.get("name", ""))
 
 
 async def _find_credentials(desired: Stack) -> dict[str, str]:
@@ -208,6 +241,9 @@ def _read_stack(name: str, files: list[str], context: LoadContext) -> Stack:
     project = _read_project(files, context)
     desired = build_stack(name, project, context)
     check_host_services(desired, project, context)
+    if (declared := project.value.get("name", name)) != name:
+        notice = f"ignoring the name {declared} in the file, because the command names the stack"
+        return replace(desired, notices=(notice, *desired.notices))
     return desired
 
 
@@ -267,7 +303,7 @@ def config(
         raise click.ClickException(str(error)) from error
     for notice in project.notices:
         click.echo(f"warning: {notice}", err=True)
-    value = project.value
+    value = {key: item for key, item in project.value.items() if key != "name"}  # as in Docker
     if context.directory != Path.cwd() and not skip_interpolation:
         value = with_absolute_paths(value, context)
     click.echo(write(value, escape=not skip_interpolation), nl=False)

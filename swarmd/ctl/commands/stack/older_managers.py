@@ -20,7 +20,7 @@ from swarmd.ctl.client.updating import update_service
 from swarmd.ctl.commands.stack.deploy import Reporter, remove, wrap_rpc_error
 from swarmd.ctl.output.table import printable, printable_text
 from swarmd.ctl.rollout.converge import converge
-from swarmd.ctl.rollout.following import Options
+from swarmd.ctl.rollout.options import Options
 from swarmd.errors import ExitStatus, FailedPreconditionError, SwarmError
 
 _START_SECONDS: Final = 15.0  # an update that takes longer to start waits for something else

@@ -13,7 +13,8 @@ from swarmd.ctl.commands.stack import attempts, older_managers
 from swarmd.ctl.output.formats import list_format_option
 from swarmd.ctl.output.history import show_history
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.following import Options, deployment_options, run_deployment
+from swarmd.ctl.rollout.following import run_deployment
+from swarmd.ctl.rollout.options import Options, deployment_options
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl stack history shop")
@@ -62,7 +63,11 @@ async def rollback(control: Control, name: str, *, revision: int | None, options
     Replica counts do not change, and rotated secrets are kept. After a deployment that was
     rejected or has already been rolled back, nothing changes unless you pass --to.
     """
-    revision = revision or 0
+    return await roll_back_stack(control, name, revision or 0, options)
+
+
+async def roll_back_stack(control: Control, name: str, revision: int, options: Options) -> int:
+    """Restore a revision, or for 0 the last one that worked. Return the exit status."""
     request = StartDeploymentRequest(action=Deployment.ROLLBACK, subject=name, revision=revision)
     follows_failure = not revision and await _follows_failure(control, name)
 

@@ -11,6 +11,7 @@ from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_stack_objects
 from swarmd.ctl.commands.stack.deploy import (
     KINDS,
+    Reporter,
     remove,
 )
 from swarmd.ctl.rollout.stopped_tasks import wait_for_tasks_to_stop
@@ -34,26 +35,43 @@ async def remove_command(
     status = 0
     detach = detach and timeout_seconds is None  # --timeout implies waiting
     for name in names:
-        objects = {kind: await list_stack_objects(control, kind, name) for kind in KINDS}
-        if not any(objects.values()):
+        if not any((objects := await list_stack(control, name)).values()):
             click.echo(f"Nothing found in stack: {name}", err=True)
-        for batch in dependents_first(objects.pop("service")):
-            for service in batch:
-                status |= await _try_remove(control, "service", service)
-            if not detach:
-                status |= await wait_for_tasks_to_stop(
-                    control, [service.id for service in batch], timeout_seconds
-                )
-        for kind, by_name in objects.items():
-            for _, obj in sorted(by_name.items()):
-                status |= await _try_remove(control, kind, obj)
+        status |= await remove_objects(control, objects, click.echo, timeout_seconds, detach=detach)
     return status
 
 
-async def _try_remove(control: Control, kind: str, obj: Any) -> int:
+async def list_stack(control: Control, name: str) -> dict[str, dict[str, Any]]:
+    """Return a stack's objects by kind and name."""
+    return {kind: await list_stack_objects(control, kind, name) for kind in KINDS}
+
+
+async def remove_objects(
+    control: Control,
+    objects: dict[str, dict[str, Any]],
+    report: Reporter,
+    timeout_seconds: float | None,
+    *,
+    detach: bool,
+) -> int:
+    """Remove services before their dependencies, and then the rest. Return the exit status."""
+    status = 0
+    for batch in dependents_first(objects.pop("service")):
+        for service in batch:
+            status |= await _try_remove(control, "service", service, report)
+        if not detach:
+            service_ids = [service.id for service in batch]
+            status |= await wait_for_tasks_to_stop(control, service_ids, timeout_seconds)
+    for kind, by_name in objects.items():
+        for _, obj in sorted(by_name.items()):
+            status |= await _try_remove(control, kind, obj, report)
+    return status
+
+
+async def _try_remove(control: Control, kind: str, obj: Any, report: Reporter) -> int:
     """Remove an object and return an exit status, so that a failure does not stop the caller."""
     try:
-        await remove(control, kind, obj, click.echo)
+        await remove(control, kind, obj, report)
     except SwarmError as error:
         click.echo(str(error), err=True)
         return 1

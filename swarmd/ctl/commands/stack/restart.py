@@ -1,5 +1,7 @@
 """The `swarmctl stack restart` command."""
 
+from functools import partial
+
 import click
 
 from swarmd.api import labels, services
@@ -8,7 +10,8 @@ from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_labelled
 from swarmd.ctl.commands.service.flags.definitions import wait_options
-from swarmd.ctl.commands.service.restart import all_at_once_option, restart_service, wait_restarted
+from swarmd.ctl.commands.service.restart import all_at_once_option, restart_all
+from swarmd.ctl.rollout.options import Options
 from swarmd.errors import FailedPreconditionError, NotFoundError
 
 
@@ -36,20 +39,21 @@ async def restart(
         raise NotFoundError("stack", name)
     by_name = {service.spec.annotations.name: service for service in members}
     graph = {key: dependencies.read(by_name[key].spec) for key in sorted(by_name)}
-    restarted, old_tasks = [], []
+    restarted, lines = [], []
     for key in dependencies.in_order(graph):
         service = by_name[key]
         if stopping.is_stopped(service.spec):
-            click.echo(f"Leaving service {key} stopped")
+            lines.append(f"Leaving service {key} stopped")
         elif not services.is_job(service):
-            click.echo(f"Restarting service {key}")
-            old_tasks += await restart_service(control, service, all_at_once=all_at_once)
-            restarted.append(service.id)
+            lines.append(f"Restarting service {key}")
+            restarted.append(service)
     if not restarted:
         raise FailedPreconditionError(
             f"{name} has only jobs and stopped services: use `swarmctl stack start {name}` or"
             " `swarmctl service run JOB`"
         )
-    if detach:
-        return 0
-    return await wait_restarted(control, restarted, old_tasks, timeout_seconds, quiet=quiet)
+    options, announce = (
+        Options(detach, quiet, timeout_seconds),
+        partial(click.echo, "\n".join(lines)),
+    )
+    return await restart_all(control, restarted, [], options, announce, all_at_once=all_at_once)

@@ -1,4 +1,4 @@
-"""The order in which `service stop` and `service start` change dependent services."""
+"""The order in which a client of an older manager stops and starts dependent services."""
 
 from types import SimpleNamespace
 
@@ -6,7 +6,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.lifecycle import stopping
-from swarmd.ctl.commands.service import stopping as commands
+from swarmd.ctl.commands.service import older_managers as commands
 from tests.support import builders
 
 

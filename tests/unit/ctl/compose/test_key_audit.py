@@ -136,7 +136,7 @@ def remove(value: Any, key: KeyPath) -> bool:
 
 def test_every_supported_key_changes_the_result():
     complete = build(EVERY_KEY)
-    for key in keys(FILE):
+    for key in set(keys(FILE)) - {("name",)}:  # `deploy` reads that one
         document = copy.deepcopy(EVERY_KEY)
         assert remove(document, key), f"add {format_path(key)} to EVERY_KEY"
         try:

@@ -106,10 +106,9 @@ def test_docker_compose_config_output_is_accepted():
     assert 8080 == spec.endpoint.ports[0].published_port
     assert (2, 256 << 20) == (spec.replicated.replicas, spec.task.resources.limits.memory_bytes)
     assert (
-        "ignoring unsupported option name",
         "ignoring unsupported option platform (web)",
         "depends_on of web: undefined service db",
-    ) == result.notices[:3]
+    ) == result.notices[:2]
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from google.protobuf import json_format
 
 from swarmd import api
 from swarmd.clock import Clock
-from swarmd.state.mirror import MirroredFile
+from swarmd.state.mirror_writer import MirroredFile
 
 _PLUGIN_TTL_SECONDS: Final = 60.0
 

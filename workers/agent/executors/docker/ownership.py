@@ -9,6 +9,7 @@ from typing import Final
 from swarmd import ids
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.state import mirror
+from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import PRIVATE_DIR, StateDir
 from workers.agent.problems import Problems
 
@@ -59,7 +60,7 @@ def _read(path: Path) -> str:
 
 
 def _store(path: Path, text: str) -> None:
-    file, data = mirror.MirroredFile(path), text.encode(errors="surrogateescape")
+    file, data = MirroredFile(path), text.encode(errors="surrogateescape")
     with contextlib.suppress(OSError):
         path.parent.mkdir(mode=PRIVATE_DIR, parents=True, exist_ok=True)
         if file.load() == data:

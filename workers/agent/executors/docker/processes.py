@@ -17,7 +17,7 @@ from typing import Final
 
 from swarmd.clock import Clock
 from swarmd.concurrency import wait_readable
-from swarmd.state.mirror import MirroredFile
+from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import StateDir
 from swarmd.system import libc
 from workers.agent.executors.docker.state import ContainerState

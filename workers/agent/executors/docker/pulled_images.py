@@ -19,7 +19,7 @@ from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.state.mirror import MirroredFile
+from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import StateDir
 from workers.agent.executors import FindUnusedImages
 from workers.agent.executors.docker import images

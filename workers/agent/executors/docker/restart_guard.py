@@ -12,7 +12,7 @@ from typing import Final
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
-from swarmd.state.mirror import MirroredFile
+from swarmd.state.mirror_writer import MirroredFile
 from workers.agent.executors.docker.container import TASK_ID_LABEL
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.errors import ExecutorError

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from swarmd.state.mirror import MirroredFile
+from swarmd.state.mirror_writer import MirroredFile
 
 _IPV4: Final = Path("/proc/sys/net/ipv4")
 _BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")

@@ -11,7 +11,7 @@ from swarmd.clock import Clock
 from swarmd.concurrency import Watched, background
 from swarmd.errors import SwarmError
 from swarmd.state import cache_files
-from swarmd.state.mirror import MirroredFile
+from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import StateDir
 from workers.agent.networks.proxy import containment
 from workers.agent.networks.proxy.nginx import Nginx, RefusedError

@@ -1,0 +1,81 @@
+"""Resolve the names that the daily commands accept: stacks, services and replicas."""
+
+import difflib
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from swarmd import api
+from swarmd.api import labels
+from swarmd.errors import InvalidArgumentError, Status, SwarmError
+
+_MAX_NAME_CHARS: Final = 320  # a service's name and a hostname
+_MAX_CANDIDATES: Final = 10
+
+
+class UnknownNameError(SwarmError):
+    status = Status.NOT_FOUND
+
+
+class Match(NamedTuple):
+    """The full name, and its services. `replica` is a number or the name of a node."""
+
+    name: str
+    services: list[api.Service]
+    is_stack: bool = False
+    replica: str = ""
+
+
+class Names:
+    """The names of some services, and of their stacks."""
+
+    def __init__(self, members: Iterable[api.Service]) -> None:
+        self._full: dict[str, api.Service] = {}
+        self._short: dict[str, list[api.Service]] = {}
+        self._stacks: dict[str, list[api.Service]] = {}
+        for service in sorted(members, key=name_of):
+            name = name_of(service).lower()
+            self._full[name] = service
+            if stack := service.spec.annotations.labels.get(labels.STACK):
+                self._stacks.setdefault(stack, []).append(service)
+                self._short.setdefault(name.removeprefix(f"{stack.lower()}_"), []).append(service)
+
+    def has_service(self, name: str) -> bool:
+        return name.lower() in self._full
+
+    def resolve(self, name: str, *, exact: bool = False) -> Match:
+        """Return the match, or raise UnknownNameError or InvalidArgumentError.
+
+        Unless `exact` is set, `web` also matches the only service that is named STACK_web.
+        """
+        if not name.strip() or len(name) > _MAX_NAME_CHARS:
+            problem = "too long" if name.strip() else "empty"
+            raise InvalidArgumentError(f"a name is {problem}: `swarmd status` lists the programs")
+        if name in self._stacks:
+            if self.has_service(name):
+                raise InvalidArgumentError(
+                    f"{name} is both a stack and a service: use the commands of swarmctl for"
+                    " stacks or for services"
+                )
+            return Match(name, self._stacks[name], is_stack=True)
+        base, dot, replica = name.partition(".")  # the name of a service has no dots
+        service = self._full.get(base.lower()) or self._find_short(base, name, exact=exact)
+        if dot and not replica:
+            raise UnknownNameError(f"{name} lacks the number of a replica, as in {name}1")
+        return Match(name_of(service) + dot + replica, [service], replica=replica)
+
+    def _find_short(self, base: str, name: str, *, exact: bool) -> api.Service:
+        found = self._short.get(base.lower(), [])
+        choices = " or ".join(name_of(item) + name[len(base) :] for item in found[:_MAX_CANDIDATES])
+        if found and exact:
+            raise InvalidArgumentError(f"this command needs the full name of {name}: {choices}")
+        if found[1:]:
+            raise InvalidArgumentError(f"{name} is ambiguous: use {choices}")
+        if found:
+            return found[0]
+        similar = difflib.get_close_matches(base, [*self._full, *self._stacks, *self._short], n=1)
+        hint = f"did you mean {similar[0]}?" if similar else "`swarmd status` lists the programs"
+        raise UnknownNameError(f"no program is named {name}: {hint}")
+
+
+def name_of(service: api.Service) -> str:
+    return service.spec.annotations.name

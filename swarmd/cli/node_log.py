@@ -1,0 +1,105 @@
+"""Print and follow the log that supervisord writes for the node."""
+
+import contextlib
+import os
+import re
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Final
+
+import click
+
+from swarmd.cli.node_report import NodeReport
+from swarmd.errors import ExitStatus
+from swarmd.state.state_dir import StateDir, supervisord_socket
+
+_POLL_SECONDS: Final = 0.05
+_RECORD: Final = re.compile(r'\d{4}-\S+\s+\w+\s+(\w+)|\{.*?"process": "(\w+)"')
+
+
+def show(state_dir: Path, lines: int, worker: str | None, *, follow: bool) -> None:
+    """Print the last lines of the log of swarmd, or of one of its subprocesses."""
+    directory = StateDir(state_dir)
+    path = log_path(directory)
+    if not path.is_file():
+        path = _external_log_path(directory) or path
+    if not path.is_file() and not read_log(directory):
+        message = f"{path} does not exist: a node in the foreground logs to its terminal"
+        raise click.ClickException(message)
+    matches = _process_filter(worker)
+    selected = list(filter(matches, read_log(directory, path)))
+    for line in selected[len(selected) - min(lines, len(selected)) :]:
+        click.echo(line)
+    if not follow:
+        return
+    try:
+        for line in filter(matches, _follow(path)):
+            click.echo(line)
+    except KeyboardInterrupt:
+        raise SystemExit(ExitStatus.INTERRUPTED) from None
+
+
+def log_path(state_dir: StateDir) -> Path:
+    return state_dir.root / "log" / "swarmd.log"
+
+
+def _external_log_path(state_dir: StateDir) -> Path | None:
+    """Return the log path configured in the operator's own supervisord, if any."""
+    from swarmd.cli.supervisord import find_supervisord  # noqa: PLC0415 - rarely needed
+
+    supervisord = find_supervisord(state_dir, NodeReport.read(state_dir).facts)
+    info = supervisord.program() if supervisord.is_responding() else None
+    return Path(info["logfile"]) if info and info["logfile"] else None
+
+
+def _process_filter(worker: str | None) -> Callable[[str], bool]:
+    """Return a filter for one process's records, including continuation lines (tracebacks)."""
+    if worker is None:
+        return lambda _: True
+    process = ""
+
+    def matches(line: str) -> bool:
+        nonlocal process
+        if record := _RECORD.match(line):
+            process = record[1] or record[2]
+        return process == worker
+
+    return matches
+
+
+def read_log(state_dir: StateDir, path: Path | None = None) -> list[str]:
+    """Return the log's lines, followed by the latest ones that supervisord could not write."""
+    from swarmd.cli.supervisord import Supervisord  # noqa: PLC0415 - the parent imports this module
+
+    path, text = path or log_path(state_dir), ""
+    with contextlib.suppress(FileNotFoundError):
+        text = path.read_text(encoding="utf-8", errors="replace")
+    supervisord = Supervisord(supervisord_socket(state_dir.root))
+    return (text + supervisord.unwritten_log(path)).splitlines()
+
+
+def _follow(path: Path) -> Iterator[str]:
+    """Yield new lines indefinitely, reopening the file when it is rotated."""
+    file = path.open(encoding="utf-8", errors="replace")
+    file.seek(0, os.SEEK_END)
+    partial = ""
+    while True:
+        chunk = file.readline()
+        if chunk.endswith("\n"):
+            yield (partial + chunk).rstrip("\n")
+            partial = ""
+        elif chunk:
+            partial += chunk
+        elif _was_rotated(path, file.fileno()):
+            file.close()
+            file = path.open(encoding="utf-8", errors="replace")
+        else:
+            time.sleep(_POLL_SECONDS)
+
+
+def _was_rotated(path: Path, descriptor: int) -> bool:
+    try:
+        return path.stat().st_ino != os.fstat(descriptor).st_ino
+    except FileNotFoundError:
+        return False

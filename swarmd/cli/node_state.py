@@ -1,0 +1,138 @@
+"""Decide whether the node is ready, with only the standard library."""
+
+import contextlib
+import socket
+from pathlib import Path
+from typing import Any, Final
+
+from swarmd.cli.node_report import NodeReport, describe_stale_node
+from swarmd.errors import ExitStatus
+from swarmd.state.state_dir import StateDir, supervisord_socket
+from swarmd.system import disks
+from swarmd.system.file_limits import exhausted_file_limit
+
+_NO_QUORUM: Final = "no quorum: more than half of the managers must be running and reachable"
+_DISK_SECONDS: Final = 5.0
+_KILLED: Final = "it was killed, or its host went down; `swarmd start` recovers it and its tasks"
+_STALL_SECONDS: Final = 5.0
+_TAIL_BYTES: Final = 4096
+
+
+def check(report: NodeReport, state_dir: StateDir) -> tuple[str, str]:
+    """Return the node's state, and the reason if it is not ready."""
+    if stall := stall_error(state_dir):
+        return "degraded", stall
+    state, reason = _state(report, state_dir)
+    if state == "ready" and report.refused:
+        return "degraded", report.refused
+    if state == "ready" and report.lacks_quorum:
+        away = report.fact("etcd", "away")
+        return "degraded", _NO_QUORUM + (f" ({away} cannot be reached)" if away else "")
+    manager_error = report.fact("agent", "manager_error")
+    if manager_error and report.facts.get("role") == "worker" and state in ("ready", "starting"):
+        return "degraded" if state == "ready" else state, manager_error
+    return state, reason
+
+
+def has_supervisord(state_dir: StateDir) -> bool:
+    return supervisord_socket(state_dir.root).exists() or state_dir.own_supervisord_socket.exists()
+
+
+def exit_status(state: str) -> ExitStatus:
+    """Return the exit status for a node state."""
+    known = {"ready": ExitStatus.CLEAN, "stopped": ExitStatus.STOPPED}
+    return known.get(state, ExitStatus.DEGRADED)
+
+
+def _state(report: NodeReport, state_dir: StateDir) -> tuple[str, str]:
+    if not report.alive:
+        return "stopped", describe_stale_node(state_dir) or _stop_reason(report.facts)
+    if report.ready:
+        problem = (
+            _check_supervisord(report, state_dir)
+            or "; ".join(report.errors)
+            or _check_control_socket(report)
+            or _check_descriptors(report)
+            or _check_disk(state_dir)
+        )
+        return ("degraded", problem) if problem else ("ready", "")
+    return report.facts.get("phase", "degraded"), report.facts.get("reason", "")
+
+
+def _stop_reason(facts: dict[str, Any]) -> str:
+    if not facts or facts.get("phase") == "stopped":
+        return str(facts.get("reason", ""))
+    return _KILLED
+
+
+def _check_supervisord(report: NodeReport, state_dir: StateDir) -> str:
+    """Return an error if supervisord's socket was removed, so that tasks cannot be controlled."""
+    if supervisord_socket(state_dir.root).exists() or not report.facts.get("supervisord"):
+        return ""
+    from swarmd.cli import supervisord as sv  # noqa: PLC0415 - loads supervisor
+
+    pid = sv.supervisord_pid(state_dir)
+    return sv.unreachable_message(pid, supervisord_socket(state_dir.root)) if pid else ""
+
+
+def _check_control_socket(report: NodeReport) -> str:
+    path = report.facts.get("control_api")
+    if report.facts.get("role") != "manager" or not path or Path(path).is_socket():
+        return ""
+    return (
+        f"the control socket {path} is missing: swarmd creates it again once its directory is"
+        " writable and no other file has its name"
+    )
+
+
+def _check_descriptors(report: NodeReport) -> str:
+    """Return an error if a process cannot open files. The parent then cannot update its report."""
+    for process in ({"name": "swarmd", "pid": report.pid}, *report.facts.get("processes", ())):
+        if (pid := process["pid"]) and (limit := exhausted_file_limit(pid)) is not None:
+            return (
+                f"{process['name']} (PID {pid}) has reached its limit of {limit} open files:"
+                " raise the limit, for example with prlimit"
+            )
+    return ""
+
+
+def _check_disk(state_dir: StateDir) -> str:
+    """Return an error if the disk accepts no writes. The node only notices on a write."""
+    directories = (state_dir.node_report.parent, state_dir.store.parent, state_dir.etcd)
+    try:
+        return disks.write_error_within(directories, _DISK_SECONDS)
+    except TimeoutError:
+        return f"the disk of {state_dir.root} did not complete a write in {_DISK_SECONDS:g} s"
+    except OSError:
+        return ""  # The host is out of processes or descriptors, which the agent reports.
+
+
+def stall_error(state_dir: StateDir) -> str:
+    """Return an error if a supervisord accepts connections but does not answer."""
+    for path in (supervisord_socket(state_dir.root), state_dir.own_supervisord_socket):
+        with socket.socket(socket.AF_UNIX) as probe, contextlib.suppress(OSError):
+            probe.settimeout(_STALL_SECONDS)
+            try:
+                probe.connect(str(path))
+                probe.sendall(b"GET /none HTTP/1.0\r\n\r\n")
+                probe.recv(1)
+            except (TimeoutError, BlockingIOError):
+                return (
+                    f"the supervisord at {path} did not respond in {_STALL_SECONDS:g} s:"
+                    " it may be suspended or out of file descriptors"
+                )
+    return ""
+
+
+def last_line(directory: Path) -> str:
+    """Return a task's last line of stderr, or else stdout, with control characters replaced."""
+    for name in ("stderr.log", "stdout.log"):
+        try:
+            with (directory / name).open("rb") as file:
+                file.seek(max(0, file.seek(0, 2) - _TAIL_BYTES))
+                tail = file.read().decode(errors="replace")
+        except OSError:
+            continue
+        if lines := [line.strip() for line in tail.splitlines() if line.strip()]:
+            return "".join(char if char.isprintable() else "·" for char in lines[-1])
+    return ""

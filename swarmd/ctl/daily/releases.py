@@ -1,0 +1,81 @@
+"""The `rollback` and `rm` commands."""
+
+import click
+
+from swarmd.api.program_names import Match, name_of
+from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
+from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.client.programs import read_names
+from swarmd.ctl.commands.service.releases import roll_back_service
+from swarmd.ctl.commands.stack.releases import roll_back_stack
+from swarmd.ctl.commands.stack.remove import list_stack, remove_objects
+from swarmd.ctl.daily import words
+from swarmd.ctl.daily.client import complete_names, names_argument
+from swarmd.ctl.output.render import echo_wrapped
+from swarmd.ctl.rollout.converge import converge
+from swarmd.ctl.rollout.options import Options
+from swarmd.errors import InvalidArgumentError
+
+
+@click.command(cls=SwarmCommand, examples="swarmctl rollback shop\nswarmctl rollback --to 3 web")
+@click.argument("name", shell_complete=complete_names)
+@click.option(
+    "--to", "revision", type=click.IntRange(min=1), help="Restore the revision with this number"
+)
+@OPTIONAL_TIMEOUT
+@with_control
+async def rollback(
+    control: Control, name: str, revision: int | None, timeout_seconds: float | None
+) -> int:
+    """Return to the previous release
+
+    NAME is a stack or a service. Releases that have failed are skipped.
+    """
+    match = _whole((await read_names(control)).resolve(name), "rolled back")
+    if match.is_stack:
+        options = Options(
+            timeout_seconds=timeout_seconds, lock_timeout=timeout_seconds, is_daily=True
+        )
+        return await roll_back_stack(control, match.name, revision or 0, options)
+    if not (target := await roll_back_service(control, match.services[0], revision)):
+        echo_wrapped(f"Nothing to roll back: {match.name} is unchanged")
+        return 0
+    status = await converge(control, [match.services[0].id], timeout_seconds, is_rollback=True)
+    outcome = "Did not finish rolling back" if status else "Rolled back"
+    echo_wrapped(f"{outcome} {match.name} to {target}", err=bool(status))
+    return status
+
+
+@click.command(cls=SwarmCommand, examples="swarmctl rm bot\nswarmctl rm shop_worker")
+@names_argument("NAME...")
+@OPTIONAL_TIMEOUT
+@with_control
+async def rm(control: Control, names: tuple[str, ...], timeout_seconds: float | None) -> int:
+    """Stop and remove programs
+
+    NAME is the full name of a stack or a service. A stack's secrets, configs and networks are
+    removed with it. Data directories and volumes are kept.
+    """
+    known = await read_names(control)
+    matches = [_whole(known.resolve(name, exact=True), "removed") for name in dict.fromkeys(names)]
+    objects = {"service": {name_of(item): item for match in matches for item in match.services}}
+    for stack in (match.name for match in matches if match.is_stack):
+        for kind, by_name in (await list_stack(control, stack)).items():
+            objects.setdefault(kind, {}).update(by_name)
+    report = click.echo if len(objects) > 1 else lambda _: None
+    status = await remove_objects(control, objects, report, timeout_seconds, detach=False)
+    subject = words.listed([match.name for match in matches])
+    echo_wrapped(
+        f"{'Did not finish removing' if status else 'Removed'} {subject}", err=bool(status)
+    )
+    return status
+
+
+def _whole(match: Match, action: str) -> Match:
+    if match.replica:
+        raise InvalidArgumentError(
+            f"{match.name} is a replica, which cannot be {action} alone: name"
+            f" {name_of(match.services[0])}, or run `{words.command(f'stop {match.name}')}`"
+        )
+    return match

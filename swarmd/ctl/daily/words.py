@@ -1,0 +1,60 @@
+"""Format times, amounts and events for people. Times are local."""
+
+import re
+import time
+from collections.abc import Sequence
+from typing import Any, Final
+
+import click
+
+LITERAL_BRACES: Final = '{{"{{"}}'
+"""The template that expands to two opening braces."""
+_MAX_NAMES: Final = 3
+_UNITS: Final = ((86400, "d"), (3600, "h"), (60, "min"))
+
+
+def command(text: str) -> str:
+    """Prefix a daily command with the program that the user is running."""
+    ctx = click.get_current_context(silent=True)
+    return f"{'swarmd' if ctx and ctx.find_root().info_name == 'swarmd' else 'swarmctl'} {text}"
+
+
+def clock(at: float) -> str:
+    """Format a time as "03:02:11", with the date unless it is today."""
+    moment, now = time.localtime(at), time.localtime(time.time())
+    date = "" if moment[:3] == now[:3] else "%b %d " if moment[0] == now[0] else "%Y-%m-%d "
+    return time.strftime(f"{date}%H:%M:%S", moment)
+
+
+def span(seconds: float) -> str:
+    """Format a duration as "8 s", "12 min", "3 h" or "2 d"."""
+    size, unit = next((item for item in _UNITS if seconds >= 2 * item[0]), (1, "s"))
+    return f"{max(0, int(seconds // size))} {unit}"
+
+
+def counted(number: int, thing: str) -> str:
+    return f"{number} {thing}{'s' * (number != 1)}"
+
+
+def listed(names: Sequence[str]) -> str:
+    """Join the first few names."""
+    more = len(names) - _MAX_NAMES
+    return f"{', '.join(names[:_MAX_NAMES])} and {more} more" if more > 1 else ", ".join(names)
+
+
+def brief_error(error: str) -> str:
+    """Collapse an error to one line, shortening "task: non-zero exit (3)" to "exit 3"."""
+    return re.sub(r"\btask: non-zero exit \((\d+)\)", r"exit \1", " ".join(error.split()))
+
+
+def event_details(event: dict[str, Any]) -> str:
+    """Return text such as "exit 1 after 6 h: KeyError", for a ProgramEvent message."""
+    entry = event["entry"]
+    text = brief_error(entry.get("why", ""))
+    uptime = entry.get("tasks", [{}])[0].get("uptime_seconds", 0)
+    if event["count"] > 1:
+        since = f" since {clock(event['first_at'])}" * (entry["at"] - event["first_at"] > 1)
+        text += f"{', ' * bool(text)}{event['count']} times{since}"
+    elif text and uptime >= 1:
+        text += f" after {span(uptime)}"
+    return ": ".join(filter(None, (text, event.get("said"))))

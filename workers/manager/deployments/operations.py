@@ -1,0 +1,123 @@
+"""Plan the deployments that stop, start or restart stacks, services and replicas."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from swarmd import api
+from swarmd.api import services
+from swarmd.api.lifecycle import dependencies, held_releases, stopping
+from swarmd.api.program_names import name_of
+from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
+from swarmd.errors import AlreadyExistsError, FailedPreconditionError, NotFoundError
+from swarmd.store import ReadTx, by
+from workers.manager.control import service_writes
+from workers.manager.deployments import changes, replicas
+from workers.manager.history import stack_history
+
+_CHANGES: Final = {
+    Deployment.STOP: Deployment.STOP_SERVICE,
+    Deployment.START: Deployment.START_SERVICE,
+    Deployment.RESTART: Deployment.RESTART_SERVICE,
+}
+_MAX_NAMES: Final = 5
+
+
+def plan(tx: ReadTx, request: StartOperationRequest, deployment: Deployment) -> None:
+    """Set the subject and members of a new deployment. Raise SwarmError if a target is invalid."""
+    if request.HasField("spec"):
+        _plan_creation(tx, request.spec, deployment)
+        return
+    named = [service_writes.get_service(tx, key) for key in dict.fromkeys(request.service_ids)]
+    stacks = list(dict.fromkeys(request.stacks))
+    of_stacks = [item for stack in stacks for item in _of_stack(tx, stack, deployment)]
+    whole = {name_of(service): service for service in (*of_stacks, *named)}
+    for step, service in _in_order(whole, request.action):
+        for member in _members(tx, service, deployment):
+            member.step, member.all_at_once = step, request.all_at_once
+            member.is_named = service.id in request.service_ids
+            deployment.members.append(member)
+    parts = {}
+    for task_id in request.task_ids:
+        if (task := tx.tasks.get(task_id)) is None:
+            raise NotFoundError("task", task_id)
+        service = service_writes.get_service(tx, task.service_id)
+        if name_of(service) not in whole:
+            member = _new_member(tx, service, _CHANGES[request.action], task)
+            member.step = max((item.step for item in deployment.members), default=0)
+            parts[member.name] = member
+    deployment.members.extend(parts.values())
+    names = [*stacks, *map(name_of, named), *parts]
+    deployment.subject = " ".join(names) if len(names) <= _MAX_NAMES else f"{len(names)} programs"
+    involved = (service_writes.get_service(tx, item.service_id) for item in deployment.members)
+    deployment.scope[:] = sorted({stack_history.stack_of(item.spec) for item in involved})
+
+
+def _plan_creation(tx: ReadTx, spec: api.ServiceSpec, deployment: Deployment) -> None:
+    name = deployment.subject = spec.annotations.name
+    if name and (tx.services.find(by.name(name)) or stack_history.list_services(tx, name)):
+        raise AlreadyExistsError(
+            f"{name} already exists: choose another name, or remove it with `swarmd rm {name}`"
+        )
+    deployment.scope.append(stack_history.stack_of(spec))
+    deployment.members.add(name=name, change=Deployment.CREATE, pending=True)
+
+
+def _of_stack(tx: ReadTx, stack: str, deployment: Deployment) -> list[api.Service]:
+    """Return the services to change. A restart starts a stack only if all of it is stopped."""
+    if not (stack and (members := stack_history.list_services(tx, stack))):
+        raise NotFoundError("stack", stack)
+    if deployment.action != Deployment.RESTART:
+        return members
+    stopped = [item for item in members if stopping.is_stopped(item.spec)]
+    running = [item for item in members if not services.is_job(item) and item not in stopped]
+    if running and stopped:
+        deployment.warnings.append(f"still stopped: {', '.join(sorted(map(name_of, stopped)))}")
+    if not (running or stopped):
+        raise FailedPreconditionError(f"{stack} has only jobs: name the job to run again")
+    return running or stopped
+
+
+def _in_order(
+    by_name: dict[str, api.Service], action: Deployment.Action.ValueType
+) -> Iterator[tuple[int, api.Service]]:
+    """Yield each service with its step. The orchestrators keep the order of a rolling restart."""
+    steps = list(dependencies.dependents_first(by_name))
+    is_rolling = action == Deployment.RESTART and not any(
+        stopping.is_stopped(item.spec) for item in by_name.values()
+    )
+    for number, step in enumerate(steps if action == Deployment.STOP else reversed(steps)):
+        yield from ((0 if is_rolling else number, service) for service in step)
+
+
+def _members(tx: ReadTx, service: api.Service, deployment: Deployment) -> list[Deployment.Member]:
+    change = _CHANGES[deployment.action]
+    if deployment.action != Deployment.RESTART:
+        return [_new_member(tx, service, change)]
+    if stopping.is_stopped(service.spec):
+        return [_new_member(tx, service, Deployment.START_SERVICE)]
+    jobs = (
+        job for name in dependencies.awaited([service]) for job in tx.services.find(by.name(name))
+    )
+    held = held_releases.tasks_to_replace(
+        service,
+        tx.tasks.find(by.service(service.id)),
+        [(job, tx.tasks.find(by.service(job.id))) for job in jobs],
+    )
+    if held is None:
+        return [_new_member(tx, service, change)]
+    deployment.warnings.extend(held_releases.warnings(service, held))
+    members = [_new_member(tx, service, change, task) for task in held]
+    return members or [_new_member(tx, service, Deployment.NONE)]
+
+
+def _new_member(
+    tx: ReadTx,
+    service: api.Service,
+    change: Deployment.Change.ValueType,
+    task: api.Task | None = None,
+) -> Deployment.Member:
+    member = Deployment.Member(change=change, pending=bool(change))
+    changes.observe(tx, member, service)
+    if task is not None:
+        replicas.select(tx, member, service, task)
+    return member

@@ -1,0 +1,1 @@
+"""Answer `swarmd status` and `explain`, so that the commands only print."""
