@@ -12,7 +12,7 @@ from click.core import ParameterSource
 
 from swarmd import locations
 from swarmd.cli.node_report import NodeReport
-from swarmd.ctl import settings
+from swarmd.ctl import daily, settings
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.state.state_dir import StateDir
 
@@ -41,7 +41,7 @@ def _is_lenient(ctx: click.Context, opts: Mapping[str, Any]) -> bool:
     """Return whether an unknown key is only a warning, because the command starts no node."""
     if ctx.command.name in ("start", "restart"):
         return isinstance(opts.get("names"), tuple) and bool(opts["names"])
-    return isinstance(ctx.command, SwarmCommand)
+    return ctx.command.name in daily.COMMANDS
 
 
 def _default_config(state_dir: str | None) -> Path | None:

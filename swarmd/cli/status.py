@@ -20,6 +20,12 @@ from swarmd.errors import SwarmError, UnavailableError, UnimplementedError
 from swarmd.state.state_dir import StateDir
 
 _MANAGER_SECONDS: Final = 5.0
+_WARNING_FACTS: Final = (
+    ("agent", "ports", "ports not open on this node: "),
+    ("agent", "exposed", ""),
+    ("etcd", "away", "unreachable managers: "),
+    ("etcd", "etcd alarms", "etcd alarms: "),
+)
 
 
 @click.command(cls=SwarmCommand, examples="swarmd status\nswarmd status web")
@@ -143,8 +149,7 @@ def _local_answer(report: NodeReport, state_dir: StateDir) -> Answer:
 def _warnings(ctx: click.Context, report: NodeReport) -> list[str]:
     warnings = [*report.errors, *report.warnings]
     if report.alive:
-        ports = report.fact("agent", "ports")
-        warnings += (ports and f"ports are not open: {ports}", report.fact("agent", "exposed"))
+        warnings += (title + text for *key, title in _WARNING_FACTS if (text := report.fact(*key)))
         if (version := report.facts.get("version", __version__)) != __version__:
             warnings.append(f"swarmd {version} is running: `swarmd restart` starts {__version__}")
     with contextlib.suppress(click.ClickException):

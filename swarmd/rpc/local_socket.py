@@ -67,7 +67,10 @@ def describe_connect_error(path: str, error: OSError) -> str:
     if manager := _find_worker_manager(path):
         return f"this node is a worker: run swarmctl on a manager ({manager})"
     reason = error.strerror or error
-    return f"cannot connect to swarmd at {path}: is it running? Check `swarmd status` ({reason})"
+    return (
+        f"cannot connect to swarmd at {path}: is it running? Check `swarmd status`, or"
+        f" run `swarmd start` ({reason})"
+    )
 
 
 def _find_worker_manager(path: str) -> str:

@@ -148,7 +148,7 @@ def test_node_ls_shows_one_leader_and_two_followers(managers: DocumentedCluster)
 
 def test_status_shows_quorum_details(managers: DocumentedCluster) -> None:
     for node in managers.nodes:
-        _, *details = quorum_line(node.run_documented("swarmd status").stdout)
+        _, *details = quorum_line(node.run_documented("swarmd status --all").stdout)
         # A busy machine can trigger alarms.
         details = [detail for detail in details if not detail.startswith("etcd alarms")]
         assert ["etcd disk", "etcd memory", "lag"] == sorted(
@@ -156,7 +156,9 @@ def test_status_shows_quorum_details(managers: DocumentedCluster) -> None:
         )
 
     def roles() -> list[str]:
-        return sorted(quorum_line(node.swarmd("status").stdout)[0] for node in managers.nodes)
+        return sorted(
+            quorum_line(node.swarmd("status", "--all").stdout)[0] for node in managers.nodes
+        )
 
     # Leadership can change between the status calls.
     wait(lambda: ["etcd follower", "etcd follower", "etcd leader"] == roles(), "exactly one leader")
@@ -387,7 +389,7 @@ def test_force_new_cluster_keeps_acknowledged_writes(managers: DocumentedCluster
         load.wait_written()
     load.check()
     wait(lambda: 0 == one.swarmd("status").returncode, "the next report of the quorum")
-    output = one.run_documented("swarmd status").stdout
+    output = one.run_documented("swarmd status --all").stdout
     assert "forced new cluster without" in output
     assert lost in output
     assert "the others were demoted to workers" in one.log

@@ -133,7 +133,7 @@ def test_hung_replica_gets_no_new_connection(cluster, image, action):
                 "Unhealthy"
                 in cluster.ctl("service", "ps", "web", "--format={{.CurrentState}}").splitlines()
             )
-            assert "2 RUNNING, 1 UNHEALTHY" in cluster.ctl("explain", "web")
+            assert "2 RUNNING, 1 UNHEALTHY" in cluster.ctl("explain", "--trace", "web")
             wait(lambda: cluster.local_states(hung.node_id) == ["unhealthy"], "swarmd status")
             if action == "withdraw":
                 send_signal(hung, signal.SIGCONT)

@@ -22,7 +22,7 @@ _PACKAGES = {
     "bookworm": (_TOOLS, f"{_DEPENDENCIES} python3-venv"),
     "trixie": (
         f"{_TOOLS},systemd-sysv,systemd-resolved,dbus,sudo,curl,busybox-static",
-        f"{_DEPENDENCIES} python3-venv {_SERVERS} {_EXAMPLES} {MIGRATED_PROGRAMS}",
+        f"{_DEPENDENCIES} python3-venv pipx {_SERVERS} {_EXAMPLES} {MIGRATED_PROGRAMS}",
     ),
 }
 """The packages that each release has installed, and those that it can install."""

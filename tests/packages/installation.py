@@ -1,5 +1,6 @@
 """Follow each method of the installation guide on a new Debian 13 server."""
 
+import re
 import shlex
 import subprocess
 
@@ -74,14 +75,26 @@ def test_clone(cloud, server):
 def test_quickstart(server):
     start, remove = GUIDE.blocks("Try swarmd")
     server.check("apt update; apt install python3-venv")
-    run_as_user(server, start)
+    assert not re.search("swarmctl|task|slot|node(?!1)", run_as_user(server, start))
     assert "Running" in run_as_user(server, ". ~/.local/state/*/env; swarmctl node ps")
     run_as_user(server, remove)
     assert server.run("pgrep -u anna; ls /home/anna/.local/state")[1] == ""
 
 
-def test_without_root(server):
-    (start,) = GUIDE.blocks("Run without root")
-    server.check("apt update; apt install python3-venv")
-    run_as_user(server, f"{start} swarmctl service create --name app host sleep 1d")
-    server.check("pgrep -u anna -fx 'sleep 1d'")
+def test_without_root(cloud, server):
+    start, at_boot = GUIDE.blocks("Run without root")
+    page = "curl -fsS http://127.0.0.1:{}/ | grep 'Directory listing'"
+    server.check("apt update; apt install pipx cron curl; useradd --create-home ben")
+    run_as_user(server, f"PATH=~/.local/bin:$PATH; {start}{at_boot}")
+    server.wait(page.format(8000), 30)
+    server.check("cd /root; tar -xf swarmd-*.tar.gz; cp $(find . -name 'swarmd-*.whl') /home/ben")
+    second = (
+        "pipx install ./swarmd-*.whl; .local/bin/swarmd start web -- python3 -m http.server 8001"
+    )
+    server.check(f"runuser -l ben -c {shlex.quote(second)}")
+    server.wait(page.format(8001), 30)
+    public = server.check("ss -Hltnp | grep -v 127.0.0. | grep -E 'python|swarmd'")
+    assert sorted(line.split()[3][-4:] for line in public.splitlines()) == ["8000", "8001"]
+    cloud.power_off(server)
+    cloud.power_on(server)
+    server.wait(page.format(8000), 120)

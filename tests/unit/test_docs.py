@@ -97,3 +97,9 @@ def test_index_lists_every_page():
 def test_command_reference_includes_simulation_flags_and_aliases():
     assert "--seeds" in generate.render("swarmd.md")
     assert "| `--memory-limit` | `--limit-memory` |" in generate.render("swarmctl.md")
+
+
+def test_first_pages_need_only_swarmd_and_no_cluster_terms():
+    guide = (ROOT / "docs/getting-started/one-server.md").read_text()
+    example = (ROOT / "README.md").read_text().partition("![")[0]
+    assert re.findall(r"(?i)\b(?:swarmctl|task|slot|node)", guide + example) == []

@@ -269,6 +269,7 @@ class ListProgramsResponse(_message.Message):
     PROGRAMS_FIELD_NUMBER: _builtins.int
     TARGETS_FIELD_NUMBER: _builtins.int
     DOWN_HOSTS_FIELD_NUMBER: _builtins.int
+    DEGRADED_HOSTS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def programs(self) -> _containers.RepeatedCompositeFieldContainer[Global___Program]: ...
     @_builtins.property
@@ -277,16 +278,21 @@ class ListProgramsResponse(_message.Message):
     def down_hosts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The names of the nodes that are down and not drained."""
 
+    @_builtins.property
+    def degraded_hosts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Those of the nodes that cannot run programs normally."""
+
     def __init__(
         self,
         *,
         programs: _abc.Iterable[Global___Program] | None = ...,
         targets: _abc.Iterable[Global___Target] | None = ...,
         down_hosts: _abc.Iterable[_builtins.str] | None = ...,
+        degraded_hosts: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["down_hosts", b"down_hosts", "programs", b"programs", "targets", b"targets"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["degraded_hosts", b"degraded_hosts", "down_hosts", b"down_hosts", "programs", b"programs", "targets", b"targets"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -37,9 +37,11 @@ class Answer:
     def __init__(self, response: Fields) -> None:
         self.programs: list[Fields] = response.get("programs", [])
         self.targets: list[Fields] = response.get("targets", [])
-        hosts = response.get("down_hosts", [])
-        down = f"{words.listed(hosts)} {'are' if hosts[1:] else 'is'} down"
-        self.problems = [down] if hosts else []
+        self.problems = [
+            f"{words.listed(sorted(hosts))} {'are' if hosts[1:] else 'is'} {state}"
+            for state in ("down", "degraded")
+            if (hosts := response.get(f"{state}_hosts"))
+        ]
         self.warnings: list[str] = []
         self.is_local = False
         """Whether the programs are only those of one node."""

@@ -8,6 +8,7 @@ completes.
 
 import asyncio
 import contextlib
+import sys
 import time
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
@@ -65,7 +66,7 @@ async def converge(
     The same applies to the `unchanged` services, whose rollbacks precede this command.
     `failed_slots` has the replicas to ignore, by service, if an update was already paused.
     If `is_restart` is set, the old tasks do not count while the update has yet to begin.
-    `done`, such as "Updated", begins the line that reports a success.
+    `done`, such as "Updated", begins the line that reports a success on a terminal.
     """
     display = ProgressDisplay(quiet=quiet)
     waiters = [
@@ -116,7 +117,7 @@ async def converge(
 
 
 def _report_success(verb: str, display: ProgressDisplay) -> None:
-    for service, progress in display.last.values() if verb else ():
+    for service, progress in display.last.values() if verb and sys.stderr.isatty() else ():
         counts = f": {summarize(service, progress)}" if progress.desired else ""
         click.echo(f"{verb} {service.spec.annotations.name}{counts}", err=True)
 

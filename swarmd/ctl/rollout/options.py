@@ -1,6 +1,7 @@
 """The flags of the commands that follow a deployment."""
 
 import functools
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -35,8 +36,8 @@ class Options:
             click.echo(printable(line), err=self.is_json)
 
     def remark(self, line: str, prefix: str = "") -> None:
-        """Print a line that Docker's commands lack, and that must stay out of their output."""
-        if not self.quiet:
+        """Print a line for a person. The piped output of Docker's commands does not have it."""
+        if not self.quiet and (self.is_daily or sys.stderr.isatty()):
             echo_wrapped(line, prefix, err=self.is_json or not self.is_daily)
 
 

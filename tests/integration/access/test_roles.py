@@ -155,11 +155,15 @@ def test_viewer_sees_no_output_of_a_health_check(node, users):
     path = node.root / "sick.yml"
     path.write_text(json.dumps({"services": {"web": web}}))
     assert PASSWORD in node.ctl("stack", "deploy", "-c", str(path), "sick").stderr
-    wait(lambda: "restart condition" in ctl(node, "explain", "sick_web"), "the journal entry")
+    wait(
+        lambda: "restart condition" in ctl(node, "explain", "--trace", "sick_web"),
+        "the journal entry",
+    )
     viewer = users[0].grant("viewer", "--stack=sick")
     (task,) = node.tasks(stored(node, "sick_web").id)
     deployment = viewer.ctl("deployment", "ls", "--quiet").stdout.strip()
     for command in (
+        *("status", "status sick_web", "explain sick", "explain --trace sick_web"),
         *("explain sick_web", f"explain {task.id}", "deployment ls --format=json"),
         *(f"deployment inspect {deployment}", f"deployment attach {deployment}"),
     ):

@@ -24,9 +24,8 @@ def test_commands_of_other_process_managers(node):
     arguments = ("--name=run", "--detach", "host", "sleep", "1000")
     follow(node, refusal(node, "run"), "swarmctl service create", *arguments)
     wait_replicas(node, "run", "1/1")
-    follow(node, refusal(node, "stop run"), "swarmctl service stop", "run")
-    wait_replicas(node, "run", "0/")
-    follow(node, refusal(node, "delete run"), "swarmctl service rm", "run")
+    assert "run " in follow(node, refusal(node, "ls"), "swarmctl status")
+    follow(node, refusal(node, "service delete run"), "swarmctl service rm", "run")
     assert "not found" in refusal(node, "service ps run")
 
 

@@ -14,8 +14,7 @@ def wait_served(directory, version):
 
 
 def test_stack_name_in_a_service_command(node, tmp_path):
-    deploy = write_release(tmp_path, 1).split()[2:]
-    follow(node, refusal(node, "deploy"), "swarmctl stack deploy", *deploy, "named")
+    ctl(node, f"{write_release(tmp_path, 1)} named")
     error = refusal(node, "service inspect named")
     assert "named_web" in follow(node, error, "swarmctl stack services")
     follow(node, refusal(node, "service stop named"), "swarmctl stack stop")

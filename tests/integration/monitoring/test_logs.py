@@ -225,12 +225,11 @@ def test_stack_logs_show_only_the_services_of_the_stack(node: RealNode):
             (f"service {verb} api", "did you mean shop_api?")
             for verb in ("ps", "rm", "stop", "start", "restart", "inspect", "history", "update")
         ),
-        *((f"{verb} api", "did you mean shop_api?") for verb in ("ps", "logs", "stats", "explain")),
-        ("exec api true", "did you mean shop_api?"),
+        *((f"{verb} api", "did you mean shop_api?") for verb in ("ps", "service logs", "stats")),
         ("service scale api=2", "did you mean shop_api?"),
         ("service restart api.1", "did you mean shop_api.1?"),
         ("service restart shop_*", "for the whole stack, run `swarmctl stack restart shop`"),
-        ("logs shop", "for the whole stack, run `swarmctl stack logs shop`"),
+        ("service logs shop", "for the whole stack, run `swarmctl stack logs shop`"),
     ],
 )
 def test_unknown_service_has_a_suggestion(node: RealNode, command: str, hint: str):

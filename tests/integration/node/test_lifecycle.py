@@ -107,7 +107,7 @@ def test_start_deploy_restart_and_stop(node):
 
     node.control_node("restart")
     assert tasks == node.settled()
-    assert "ready" in node.control_node("status")
+    assert "No problems: 1 program running" in node.control_node("status")
     node.control_node("stop", "--tasks")
     wait(lambda: not node.processes(), "all processes to exit")
     assert "Traceback" not in node.control_node("logs")

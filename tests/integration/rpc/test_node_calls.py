@@ -133,6 +133,22 @@ async def test_messages_flow_in_both_directions(client):
         assert [b"first", b"", b"last"] == await read_all(stream)
 
 
+async def test_cancelled_call_leaves_no_pending_write(client):
+    async def hold():
+        async with open_call(client, "w", "echo"):
+            await asyncio.Event().wait()
+
+    pending = set()
+    for steps in range(1, 8):
+        caller = asyncio.create_task(hold())
+        for _ in range(steps):
+            await asyncio.sleep(0)
+        pending |= {task for task in asyncio.all_tasks() if "rpc/node_calls.py" in repr(task)}
+        caller.cancel()
+        await asyncio.gather(caller, return_exceptions=True)
+    assert set() == (await asyncio.wait(pending, timeout=30))[1]
+
+
 async def test_error_follows_output_while_client_is_still_sending(client):
     async with open_call(client, "w", "fail") as stream:
         for _ in range(MAX_BUFFERED_CHUNKS):

@@ -164,6 +164,7 @@ def test_alerts_task_errors_and_dumps(tmp_path):
             assert text not in alerts.read_text()
         for name in ("health", "notify"):
             check(node.ctl("explain", name), "private")
+            check(node.ctl("status", name), "private")
         check(node.ctl("service", "history", "shop_web"), "artifact")
         assert MARKER not in node.log
         assert 0 == node.swarmd("stop").returncode

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -319,7 +320,7 @@ def test_status_explains_programs_that_are_not_running(node: RealNode):
 
     expected = ["failed", "backoff", "pending", "waiting", "stopped", (1, 6, 137)]
     wait(lambda: summary() == expected, "the reasons", SECONDS)
-    assert "non-zero exit (137): SIGKILL; not restarted" in node.swarmd("status").stdout
+    assert re.search("exit 137: SIGKILL at .*, not restarted", node.swarmd("status").stdout)
     ctl(node, "service rm", *reversed(commands))
 
 
@@ -328,7 +329,7 @@ def test_kills_are_reported(node: RealNode):
     flags = "--name hungry --limit-memory 16M --stop-grace-period 1s"
     create(node, flags, "sh", "-c", "trap '' TERM; tail /dev/zero; sleep 1000")
     message = "out of memory: 1 child process was killed"
-    wait(lambda: message in node.swarmd("status").stdout, "the OOM kill", SECONDS)
+    wait(lambda: message in node.swarmd("status", "hungry").stdout, "the OOM kill", SECONDS)
     assert message in node.ctl("stats", "hungry").stderr
     assert message in ctl(node, "explain hungry")
     message = "killed after the stop grace period (1s)"

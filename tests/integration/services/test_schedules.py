@@ -52,7 +52,7 @@ def test_job_runs_repeatedly_on_schedule(node: RealNode):
     marks = node.root / "ran"
     create(node, "often", f"echo x >> {marks}", "@every 1s")
     wait(lambda: marks.exists() and len(marks.read_text()) >= 4, "two runs")
-    explanation = node.ctl("explain", "often").stdout
+    explanation = node.ctl("explain", "--trace", "often").stdout
     assert "started on schedule" in explanation
     assert "completed after" in explanation
 

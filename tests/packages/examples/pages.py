@@ -83,6 +83,11 @@ class TestShop:
         assert '"version":1' in server.check(f"cd /srv/dist; {install}{copy}{deploy}")
         assert fetch(cloud, f"{SITE}/orders -X POST") == {"order": 1}
 
+    def test_guide_single_program(self, server):
+        start, remove = GUIDE["Keep a program running"]
+        assert "clock: running" in server.check(start)
+        assert server.check(remove) == "Removed clock"
+
     def test_guide_excerpts_match_the_example(self, server):
         (minimal,) = GUIDE["Describe your programs"]
         (job, _), (secret, variable, _) = GUIDE["Schedule a job"], GUIDE["Use secrets"]
@@ -95,7 +100,7 @@ class TestShop:
         )
 
     def test_guide_status_and_logs(self, server):
-        (status,), (logs,) = GUIDE["Check the status"], GUIDE["Read the logs"]
+        (status, _), (logs,) = GUIDE["Check the status"], GUIDE["Read the logs"]
         assert re.search("shop_worker .*2/2", server.check(status))
         assert "POST /orders" in server.check(logs)
 

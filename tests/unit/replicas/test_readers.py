@@ -79,7 +79,8 @@ async def test_readers_agree(name, monkeypatch, capsys):
         assert problems == [text for text, _ in views.find_problems({}, {"web": view})]
 
         listed = {row.state for row in absences.not_working([answer])}
-        assert listed == {word} or not (listed or problems)
+        is_partial = name == "one of two is stopped"
+        assert listed == {"stopped" if is_partial else word} or not (listed or problems)
 
         monkeypatch.setattr(metrics, "time", SimpleNamespace(time=clock.now))
         collector = metrics.StoreCollector(

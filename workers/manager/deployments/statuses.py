@@ -10,12 +10,14 @@ from typing import Final
 from swarmd import api
 from swarmd.api import defaults, nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition
+from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers, dependencies, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import StackRevision
 from swarmd.api.releases import canaries, reports, verdicts
 from swarmd.api.releases.payload_versions import superseded_warnings
 from swarmd.api.releases.verdicts import Progress, Verdict
+from swarmd.api.replicas import failures
 from swarmd.store import ReadTx, by
 from workers.manager import slots
 from workers.manager.deployments import replicas
@@ -238,6 +240,8 @@ def _awaits_update(tx: ReadTx, service: api.Service, current: Iterable[api.Task]
 
 
 def _evaluate_restart(tx: ReadTx, service: api.Service, since: float) -> Status:
+    if runs.has_schedule(service):
+        return Status(service, _evaluate_run(tx, service), headline="the run failed")
     status = _evaluate(tx, service, since, is_rollback=False)
     progress = status.progress
     if progress.desired and verdicts.awaits_restart(service, tx.tasks.find(by.service(service.id))):
@@ -245,15 +249,28 @@ def _evaluate_restart(tx: ReadTx, service: api.Service, since: float) -> Status:
     return dataclasses.replace(status, progress=progress, headline="failed to restart")
 
 
+def _evaluate_run(tx: ReadTx, service: api.Service) -> Progress:
+    if runs.is_running(service):
+        return Progress(Verdict.WAITING, 0, 1, goal="complete")
+    if not runs.has_failed(service):
+        return Progress(Verdict.CONVERGED, 1, 1, is_final=True)
+    failed = filter(failures.has_failed, tx.tasks.find(by.service(service.id)))
+    run, reasons = services.job_iteration(service), (service.update_status.message,)
+    task = next((item for item in failed if item.job_iteration.index == run), None)
+    return Progress(Verdict.FAILED, 0, 1, reasons=reasons, is_final=True, failed_task=task)
+
+
 def _evaluate_stop(tx: ReadTx, service: api.Service, member: Deployment.Member) -> Status:
-    current = tx.tasks.find(by.service(service.id))
-    if member.HasField("replica"):  # another client may have started it again
-        slot = slots.of(tx, service, member.replica)
-        current = [task for task in slot if not tasks.is_wanted(task)]
+    current, warning = tx.tasks.find(by.service(service.id)), ""
+    if member.HasField("replica"):
+        current = slots.of(tx, service, member.replica)
+    elif member.stopped and not stopping.is_stopped(service.spec):
+        warning = f"another client has started {member.name} again"
+    if not stopping.is_stopped(service.spec):
+        current = [task for task in current if not tasks.is_wanted_job(task)]
     remaining = [task for task in current if task.status.state <= api.TaskState.RUNNING]
     if count := sum(start_order.may_be_running(tx, task) for task in remaining):
         return Status(service, Progress(Verdict.WAITING, 0, count, goal="stopped"))
-    warning = ""
     if hosts := sorted(
         {hostname_of(tx, task.node_id) for task in remaining if tasks.is_assigned(task)}
     ):

@@ -62,17 +62,20 @@ Decision = Continue | Succeed | Fail
 
 def find_interference(tx: ReadTx, deployment: Deployment) -> Fail | None:
     """Return a failure if another client has changed one of the deployment's services."""
+    has_lock = bool(deployment.locks)
+    if deployment.action == Deployment.STOP and not has_lock:
+        return None  # a deployment may have been waiting for this stop
     members = deployments.current_members(deployment)
-    return next(filter(None, (_find_change(tx, member) for member in members)), None)
+    return next(filter(None, (_find_change(tx, item, has_lock=has_lock) for item in members)), None)
 
 
-def _find_change(tx: ReadTx, member: Member) -> Fail | None:
+def _find_change(tx: ReadTx, member: Member, *, has_lock: bool) -> Fail | None:
     if member.change == Deployment.REMOVE or not member.service_id:
         return None
     service = tx.services.get(member.service_id)
     if service is None:
         return Fail(f"another client removed {member.name}", is_interrupted=True)
-    if service.spec_version.index != member.spec_version:
+    if has_lock and service.spec_version.index != member.spec_version:
         last = service_history.read(tx, service)[-1]
         if last.number != member.revision and last.note.cause != RevisionNote.AUTOMATIC_ROLLBACK:
             author = last.note.origin.author or "another client"

@@ -17,6 +17,7 @@ from swarmd.api.replicas import failures
 from swarmd.store import Event, ReadTx, Updated, by
 from workers.manager.journal import task_notes
 from workers.manager.journal.entries import Category, Note
+from workers.manager.placement import local_data
 
 _Happening = tuple[Category, str, str]
 
@@ -81,6 +82,9 @@ def _of_decision(new: api.Task, old: api.Task, tx: ReadTx) -> Iterator[_Happenin
     node = tx.nodes.get(new.node_id)
     if tasks.is_stopped_replica(new) != tasks.is_stopped_replica(old):
         yield Category.CHANGE, "started" if tasks.is_stopped_replica(old) else "stopped", ""
+    elif new.status.state == api.TaskState.ASSIGNED > old.status.state:
+        if notice := local_data.left_behind(tx, new):
+            yield Category.FAILURE, "moved", notice
     elif tasks.is_wanted_job(old) and not (tasks.is_wanted_job(new) or tasks.is_terminal(new)):
         if moves.reason(old, node):
             note = task_notes.describe_move(new, new)

@@ -16,6 +16,7 @@ from swarmd.api.protos.programs_pb2_grpc import ProgramsServicer
 from swarmd.api.replicas.messages import program
 from swarmd.api.replicas.state import Replica
 from swarmd.api.replicas.summary import Summary
+from swarmd.api.scheduling import node_problems
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
@@ -71,11 +72,7 @@ class ProgramsApi(ProgramsServicer):
         else:
             visible = [service.id for service in self._visible(context)]
             selected = list(map(_Selection, await self._states.read(now, visible)))
-            response.down_hosts[:] = sorted(
-                node.description.hostname or node.id
-                for node in self._store.view().nodes.find()
-                if nodes.is_down(node) and not nodes.is_drained(node)
-            )
+            self._add_nodes(response)
         async for selection in iter_cooperatively(selected):
             response.programs.append(self._row(selection))
             if isinstance(due := find_next_run(selection.summary.service, now), float):
@@ -100,6 +97,14 @@ class ProgramsApi(ProgramsServicer):
         return messages.ListEventsResponse(
             events=await self._with_causes(kept), omitted=len(rows) - len(kept)
         )
+
+    def _add_nodes(self, response: messages.ListProgramsResponse) -> None:
+        for node in self._store.view().nodes.find():
+            name = node.description.hostname or node.id
+            if nodes.is_down(node):
+                response.down_hosts.extend(() if nodes.is_drained(node) else [name])
+            elif not all(kind.is_warning for kind in node_problems.of(node)):
+                response.degraded_hosts.append(name)
 
     def _visible(self, context: Any) -> list[api.Service]:
         """Return the caller's services, so that no error can name another stack's."""

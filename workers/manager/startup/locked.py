@@ -69,13 +69,14 @@ async def wait_unlocked(link: ParentLink, clock: Clock, rng: Random) -> None:
         await asyncio.to_thread(key_file.read, path)
     except LockedError as error:
         log.warning("this manager is locked", extra=fields(reason=error))
-        link.report(Locked(f"LOCKED: {error}"))
-        await _serve_until_unlocked(link, path, clock, rng)
+        await _serve_until_unlocked(link, path, Locked(f"LOCKED: {error}"), clock, rng)
         log.info("this manager is unlocked")
         link.report(UnlockKey(unlock_key.encode(unlock_key.get_cached(path))))
 
 
-async def _serve_until_unlocked(link: ParentLink, path: Path, clock: Clock, rng: Random) -> None:
+async def _serve_until_unlocked(
+    link: ParentLink, path: Path, news: Locked, clock: Clock, rng: Random
+) -> None:
     servicer = LockedServicer(path)
     server = make_server(
         [servicer],
@@ -86,6 +87,7 @@ async def _serve_until_unlocked(link: ParentLink, path: Path, clock: Clock, rng:
         unavailable_error=lambda: FailedPreconditionError(_LOCKED_MESSAGE),
     )
     server.listen_control(link.config.listen_control_api, link.config.control_group)
+    link.report(news)  # `swarmd unlock` may follow at once
     await first_of(server.run(), servicer.unlocked.wait())
 
 

@@ -7,6 +7,7 @@ import click
 
 from swarmd import api
 from swarmd.api import services, tasks
+from swarmd.api.jobs import runs
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client import replicas
@@ -62,7 +63,8 @@ async def restart(
     def announce() -> None:
         click.echo("\n".join([*whole, *(entry.name for entry in partial)]))
 
-    options = Options(detach, quiet, timeout_seconds)
+    only_runs = all(runs.has_schedule(entry.service) for entry in selections)  # `service run` waits
+    options = Options(detach or only_runs, quiet, timeout_seconds)
     return await restart_all(
         control, list(whole.values()), old_tasks, options, announce, all_at_once=all_at_once
     )

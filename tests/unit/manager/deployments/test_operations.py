@@ -1,0 +1,126 @@
+"""Stops, starts and restarts that the leader stores and runs."""
+
+from random import Random
+
+import pytest
+
+from swarmd import ids
+from swarmd.api import labels, tasks
+from swarmd.api.protos.deployments_pb2 import (
+    Deployment,
+    ListDeploymentsRequest,
+    StartOperationRequest,
+)
+from swarmd.errors import NotFoundError
+from swarmd.store import by
+from tests.unit.manager.control_plane import State
+from tests.unit.manager.deployments.stacks import member, release
+from tests.unit.manager.history.releases import client
+
+STOP, START, RESTART = Deployment.STOP, Deployment.START, Deployment.RESTART
+
+
+async def begin(plane, action, **targets):
+    key = ids.new_id(Random(plane.store.version))
+    request = StartOperationRequest(id=key, action=action, **targets)
+    return (await plane.deployments.StartOperation(request, client())).deployment
+
+
+async def operate(plane, action, **targets):
+    result = await plane.finish(await begin(plane, action, **targets))
+    assert result.state == Deployment.SUCCEEDED, result.cause
+    return result
+
+
+def running(plane, name="web"):
+    own = plane.store.view().tasks.find(by.service(plane.service(name).id))
+    return {task.slot or task.node_id: task.id for task in own if tasks.is_running(task)}
+
+
+@pytest.mark.parametrize(("replicas", "key"), [(2, 2), (None, "b")])
+async def test_stopped_replica_outlasts_updates_rollbacks_and_its_leader(plane, replicas, key):
+    await plane.connect("b")
+    await plane.run(member("web", 1, replicas=replicas))
+    task_id = running(plane)[key]
+    await operate(plane, STOP, task_ids=[task_id])
+    assert (await plane.run(member("web", 2, replicas=replicas))).state == Deployment.SUCCEEDED
+    plane.broken.add(("web", 3))
+    failed = await plane.run(member("web", 3, replicas=replicas), rollback_on_failure=True)
+    assert failed.state == Deployment.ROLLED_BACK
+    await operate(plane, RESTART, stacks=["shop"])
+    await plane.stop()
+    await plane.start_leader()
+    await plane.connect("a", "b")
+    assert (len(running(plane)), key in running(plane)) == (1, False)
+    await operate(plane, START, task_ids=[task_id])
+    assert list(plane.versions()) == [2, 2]
+
+
+async def test_restart_of_a_broken_replica_fails_and_spares_the_other(plane):
+    await plane.run(member("web", 1, replicas=2))
+    before = running(plane)
+    plane.behaviour = lambda task: State.RUNNING if task.id in before.values() else State.FAILED
+    result = await plane.finish(await begin(plane, RESTART, task_ids=[before[2]]))
+    assert result.cause.startswith("web: failed to start: web.2")
+    assert running(plane) == {1: before[1]}
+
+
+async def test_restart_starts_a_stopped_stack_without_its_migration(plane):
+    await plane.run(*release(1))
+    await operate(plane, STOP, stacks=["shop"])
+    plane.started.clear()
+    await operate(plane, RESTART, stacks=["shop"])
+    assert (plane.started, len(running(plane))) == ({("web", 1)}, 2)
+
+
+async def test_restart_does_not_roll_out_a_release_whose_migration_failed(plane):
+    await plane.run(*release(1))
+    plane.broken.add(("migrate", 2))
+    await plane.run(*release(2))
+    before = running(plane)
+    await operate(plane, RESTART, stacks=["shop"])
+    assert list(plane.versions()) == [1, 1]
+    assert set(before.values()).isdisjoint(running(plane).values())
+
+
+async def test_new_leader_finishes_an_ordered_stop(plane):
+    await plane.run(member("db", 1), member("web", 1, {labels.DEPENDS_ON: "db"}))
+    await plane.stop()
+    operation = await begin(plane, STOP, service_ids=[plane.service(n).id for n in ("db", "web")])
+    assert plane.service("db").spec.replicated.replicas == 1
+    await plane.start_leader()
+    await plane.connect("a")
+    assert (await plane.finish(operation)).state == Deployment.SUCCEEDED
+    assert running(plane, "db") == {}
+
+
+async def test_unknown_target_changes_nothing(plane):
+    await plane.run(member("web", 1))
+    with pytest.raises(NotFoundError):
+        await begin(plane, STOP, stacks=["shop"], service_ids=["gone"])
+    assert plane.service().spec.replicated.replicas == 1
+
+
+async def test_operations_are_not_listed_and_do_not_accumulate(plane):
+    deployed = await plane.run(member("web", 1))
+    await operate(plane, RESTART, stacks=["shop"])
+    await plane.wait(130)
+    last = await operate(plane, RESTART, stacks=["shop"])
+    listed = await plane.deployments.ListDeployments(ListDeploymentsRequest(), None)
+    assert [item.id for item in listed.deployments] == [deployed.id]
+    assert {item.id for item in plane.store.view().deployments.find()} == {deployed.id, last.id}
+
+
+async def test_stop_succeeds_if_a_waiting_deployment_follows_at_once(plane):
+    plane.slow.add(("migrate", 1))
+    await plane.cancel(await plane.begin(*release(1)))
+    await plane.stop()
+    operation = await begin(plane, STOP, service_ids=[plane.service("migrate").id])
+    await plane.apply(release(2)[0])
+    await plane.start_leader()
+    await plane.connect("a")
+    result = await plane.finish(operation)
+    assert (result.state, result.warnings) == (
+        Deployment.SUCCEEDED,
+        ["another client has started migrate again"],
+    )

@@ -1,0 +1,66 @@
+"""The rows of `explain`, and the line that explains a crash."""
+
+from random import Random
+
+import pytest
+
+from swarmd.api.lifecycle import switching
+from swarmd.api.protos.programs_pb2 import OutputLine
+from swarmd.concurrency import background
+from tests.unit.manager.deployments.stacks import Stacks, member, migration, report
+from workers.manager.journal import pages
+from workers.manager.journal.journal import Journal
+from workers.manager.log_tails import likely_cause
+from workers.manager.programs import events
+
+
+@pytest.fixture
+async def plane():
+    async with Stacks() as plane:
+        await plane.start_leader()
+        await plane.connect("a")
+        async with background(Journal(plane.store, plane.clock, Random(1)).run()):
+            yield plane
+
+
+def rows(plane, name, limit=20, **filters):
+    found = events.newest(events.read(plane.store.view(), plane.service(name), **filters), limit)
+    return [(row.event.entry.what, row.event.count) for row in found]
+
+
+async def test_later_changes_do_not_hide_a_crash(plane):
+    await plane.run(member("web", 1))
+    await plane.crash(plane.service())
+    await plane.wait(10)
+    since = plane.clock.now()
+    for version in (2, 3):
+        await plane.run(member("web", version))
+        await plane.apply(switching.forced(plane.service().spec))
+        await plane.wait(10)
+    assert rows(plane, "web", limit=2) == [("crashed", 1), ("restarted", 1)]
+    assert rows(plane, "web", since=since) == [("deployed", 1), ("restarted", 1)] * 2
+
+
+async def test_successful_runs_share_a_row_and_evict_no_failure(plane, monkeypatch):
+    monkeypatch.setattr(pages, "MAX_OWNER_ENTRIES", 3)
+    monkeypatch.setattr(pages, "PAGE_BYTES", 1)
+    plane.broken.add(("report", 1))
+    await plane.run(migration(1), report(1))
+    await plane.wait(70)
+    plane.broken.clear()
+    await plane.wait(300)
+    assert rows(plane, "report") == [("deployed", 1), ("failed", 1), ("ran", 3)]
+
+
+@pytest.mark.parametrize(
+    ("output", "cause"),
+    [
+        ("", ""),
+        ("OSError: handled\nno database", "no database"),
+        ("Traceback:\n  File x\nKeyError: 'a'", "KeyError: 'a'"),
+        ("TypeError: x\n    at f (a.js:1)\nNode.js v20.1.0", "TypeError: x"),
+        ("ImportError: a\n[2027] [7] [ERROR] Reason: Worker failed to boot.", "ImportError: a"),
+    ],
+)
+def test_likely_cause(output, cause):
+    assert likely_cause([OutputLine(text=line) for line in output.splitlines()]) == cause
