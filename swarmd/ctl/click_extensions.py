@@ -233,7 +233,11 @@ class AliasedGroup(MaskedGroup):
 
         names = [name for name in self.list_commands(ctx) if name.startswith(incomplete)]
         summaries = {name: lazy.summary for name, lazy in self._lazy_commands.items()}
-        items = [CompletionItem(name, help=summaries.get(name)) for name in names]
+        items = [
+            CompletionItem(name, help=summaries.get(name))
+            for name in names
+            if summaries.get(name) != ""
+        ]
         return [*items, *click.Command.shell_complete(self, ctx, incomplete)]
 
     def resolve_command(

@@ -43,7 +43,8 @@ class Manager:
             self.close()
             if self._has_answered or line.startswith(b"{"):
                 raise UnavailableError("the connection to the manager was lost")
-            raise UnimplementedError(_OUTDATED)  # it expects a TLS handshake
+            # An older manager expects a TLS handshake.
+            raise UnimplementedError(f"the manager closed the connection; {_OUTDATED}")
         self._has_answered, answer = True, json.loads(line)
         if answer.get("status") == Status.UNIMPLEMENTED:
             raise UnimplementedError(_OUTDATED)

@@ -219,6 +219,16 @@ def test_files_and_streams(site: Site):
     assert (laptop.home / "cluster.backup").stat().st_size
 
 
+def test_daily_commands_through_a_follower(site: Site):
+    swarmd = f"SWARM_HOST={site.second.url(site.admin)}", "swarmd"
+    site.as_root("service", "create", "--name=idle", "--update-monitor=1ms", "host", "sleep", "1d")
+    assert site.laptop.run(*swarmd, "stop", "idle").stdout.startswith("Stopped idle on node2")
+    assert site.laptop.run(*swarmd, "status", "idle", status=3).stdout.startswith("idle: stopped")
+    assert "remote" in site.laptop.run(*swarmd, "start", "x", "--", "true", status=2).stderr
+    assert site.laptop.run(*swarmd, "rm", "idle").stdout == "Removed idle\n"
+    assert "on this server" in site.worker.node.swarmd("status").stdout
+
+
 def test_exec_has_a_terminal(site: Site):
     with site.terminal("exec", "-it", "counter", "sh") as child:
         child.expect("# ")

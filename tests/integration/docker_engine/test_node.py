@@ -173,3 +173,13 @@ def test_api_1_52_has_swap_limits_and_disk_usage_with_any_engine(node: RealNode)
         client.create_service(template, name="swap", mode={"Replicated": {"Replicas": 0}})
         assert resources == client.inspect_service("swap")["Spec"]["TaskTemplate"]["Resources"]
         assert len(client.images()) == client.df()["ImageUsage"]["TotalCount"]
+
+
+def test_daily_commands_control_a_container(node: RealNode):
+    flags = ("--name=box", "--update-monitor=100ms", "--stop-signal=KILL")
+    node.ctl("service", "create", *flags, IMAGE, "sh", "-c", "echo up; sleep 999")
+    assert node.ctl("restart", "box").stdout.startswith("Restarted box")
+    wait(lambda: "| up" in node.swarmd("status", "box").stdout, "the output")
+    assert node.swarmd("stop", "box").returncode == 0
+    status = node.swarmd("status", "box")
+    assert (3, True) == (status.returncode, f"Image     {IMAGE}" in status.stdout)
