@@ -75,6 +75,12 @@ class InvalidOptionError(InvalidArgumentError, ValueError):
         self.name, self.reason = name, reason
 
 
+class UnknownNameError(SwarmError):
+    """No stack, service or replica has the name."""
+
+    status = Status.NOT_FOUND
+
+
 class NotFoundError(SwarmError):
     status = Status.NOT_FOUND
     kind = object_id = ""  # unknown if the error came from another process

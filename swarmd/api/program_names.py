@@ -6,14 +6,10 @@ from typing import Final, NamedTuple
 
 from swarmd import api
 from swarmd.api import labels
-from swarmd.errors import InvalidArgumentError, Status, SwarmError
+from swarmd.errors import InvalidArgumentError, UnknownNameError
 
 _MAX_NAME_CHARS: Final = 320  # a service's name and a hostname
 _MAX_CANDIDATES: Final = 10
-
-
-class UnknownNameError(SwarmError):
-    status = Status.NOT_FOUND
 
 
 class Match(NamedTuple):

@@ -14,13 +14,13 @@ from google.protobuf.json_format import ParseDict
 from swarmd import api
 from swarmd.api import json_form, labels, services
 from swarmd.api.display import absences
-from swarmd.api.program_names import Names, UnknownNameError
+from swarmd.api.program_names import Names
 from swarmd.api.protos.pages_pb2_grpc import PagesStub
 from swarmd.api.protos.states_pb2 import ListStatesRequest, ServiceState
 from swarmd.api.replicas.state import WORKING
 from swarmd.cli.node_report import NodeReport
 from swarmd.concurrency import time_limit
-from swarmd.errors import SwarmError
+from swarmd.errors import SwarmError, UnknownNameError
 from swarmd.rpc.channel import dial_control
 from swarmd.rpc.lists import read_list
 from swarmd.rpc.states import read_states

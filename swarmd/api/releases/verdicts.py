@@ -114,6 +114,7 @@ def evaluate(
     any_running = any(slot.state is SlotState.RUNNING for slot in slots)
     goal = "complete" if services.is_job(service) or (converged and not any_running) else "running"
     task_ids = frozenset(slot.last.id for slot in slots if not slot.is_proven)
+    converged = [slot for slot in converged if not tasks.is_stopped_replica(slot.last)]
     updated = sum(_is_current(service, slot.last) for slot in converged)
     return Progress(
         verdict,

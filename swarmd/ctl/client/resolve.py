@@ -76,7 +76,7 @@ async def _find_by_name(control: Control, kind: str, name: str) -> list[Any]:
     if kind == "task":  # the API cannot filter by task names such as web.1
         matches = [task for task in await _list(control, kind) if display_name(task) == name]
         live = [task for task in matches if task.desired_state <= api.TaskState.RUNNING]
-        return live or matches
+        return live or sorted(matches, key=lambda task: task.meta.created_at.ToNanoseconds())[-1:]
     return [obj for obj in matches if display_name(obj).lower() == name.lower()]
 
 

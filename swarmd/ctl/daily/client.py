@@ -11,13 +11,21 @@ import click
 
 from swarmd.ctl.output.table import printable_text
 from swarmd.ctl.settings import Settings, current_settings
-from swarmd.errors import ExitStatus, Status, SwarmError, UnavailableError, UnimplementedError
+from swarmd.errors import (
+    ExitStatus,
+    Status,
+    SwarmError,
+    UnavailableError,
+    UnimplementedError,
+    UnknownNameError,
+)
 from swarmd.rpc import local_socket
 
 Fields = dict[str, Any]
 """A message in the form of `swarmd.api.json_form`, which omits default values."""
 _TIMEOUT_SECONDS: Final = 30.0
 _COMPLETION_SECONDS: Final = 2.0
+_ERRORS: Final = {Status.UNAVAILABLE: UnavailableError, Status.NOT_FOUND: UnknownNameError}
 _OUTDATED: Final = (
     "this command needs swarmd 0.6.0 on every manager: finish the upgrade with `swarmd restart`,"
     " or use the service and stack commands of swarmctl"
@@ -49,8 +57,7 @@ class Manager:
         if answer.get("status") == Status.UNIMPLEMENTED:
             raise UnimplementedError(_OUTDATED)
         if "error" in answer:
-            is_temporary = answer["status"] == Status.UNAVAILABLE
-            raise (UnavailableError if is_temporary else SwarmError)(answer["error"])
+            raise _ERRORS.get(answer["status"], SwarmError)(answer["error"])
         response: Fields = answer["response"]
         return response
 

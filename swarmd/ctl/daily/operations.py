@@ -14,7 +14,7 @@ from swarmd.ctl.daily import words
 from swarmd.ctl.daily.client import Fields, Manager, connect, names_argument, reporting_errors
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.ctl.settings import current_settings
-from swarmd.errors import ExitStatus, SwarmError, UnavailableError
+from swarmd.errors import ExitStatus, SwarmError, UnavailableError, UnknownNameError
 
 PROGRAM_LINE: Final = "swarmd.program_line"
 """The `Context.meta` key of the arguments after `--`."""
@@ -88,7 +88,7 @@ def run(verb: str, names: Sequence[str], timeout_seconds: float | None) -> NoRet
             if settings.first_start is not None:
                 new_program.start_node(settings.first_start)
         with connect(settings) as manager:
-            found = manager.call("Programs/GetTargets", names=() if program else names)
+            found = _find(manager, verb, () if program else names)
             targets, hostname = found.get("targets", ()), found.get("hostname", "this server")
             full_names = [target["name"] for target in targets] or names
             place = f" on {hostname}" if settings.hosts else ""
@@ -98,6 +98,16 @@ def run(verb: str, names: Sequence[str], timeout_seconds: float | None) -> NoRet
             if program:
                 program.show(hostname)
             sys.exit(operation.report(operation.follow(deployment)))
+
+
+def _find(manager: Manager, verb: str, names: Sequence[str]) -> Fields:
+    try:
+        return manager.call("Programs/GetTargets", names=names)
+    except UnknownNameError as error:
+        if verb != "start":
+            raise
+        usage = words.command("start NAME -- COMMAND")
+        raise UnknownNameError(f"{error}\nTo add a program, run `{usage}`") from error
 
 
 def _select(targets: Sequence[Fields]) -> Fields:

@@ -2,7 +2,9 @@
 
 import click
 
+from swarmd import api
 from swarmd.api.program_names import Match, name_of
+from swarmd.api.releases import revisions
 from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
@@ -15,7 +17,8 @@ from swarmd.ctl.daily.client import complete_names, names_argument
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.ctl.rollout.converge import converge
 from swarmd.ctl.rollout.options import Options
-from swarmd.errors import InvalidArgumentError
+from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.rpc import rollbacks
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl rollback shop\nswarmctl rollback --to 3 web")
@@ -38,6 +41,8 @@ async def rollback(
             timeout_seconds=timeout_seconds, lock_timeout=timeout_seconds, is_daily=True
         )
         return await roll_back_stack(control, match.name, revision or 0, options)
+    if revision is None:
+        await _require_earlier_release(control, match.services[0])
     if not (target := await roll_back_service(control, match.services[0], revision)):
         echo_wrapped(f"Nothing to roll back: {match.name} is unchanged")
         return 0
@@ -79,3 +84,10 @@ def _whole(match: Match, action: str) -> Match:
             f" {name_of(match.services[0])}, or run `{words.command(f'stop {match.name}')}`"
         )
     return match
+
+
+async def _require_earlier_release(control: Control, service: api.Service) -> None:
+    """Refuse to undo only a restart, a stop or a change of scale, as Docker's rollback would."""
+    target = await rollbacks.find_target(control.releases, service)
+    if revisions.is_same(target.spec, service.spec) and not target.nothing_to_undo:
+        raise FailedPreconditionError(f"{name_of(service)} has no earlier release to roll back to")

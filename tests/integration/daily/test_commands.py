@@ -69,6 +69,8 @@ def shell(node):
         ("stop web --tasks", 2, "--tasks applies to the node"),
         ("start web --autolock", 2, "--autolock applies to the node"),
         ("start shop -- sleep 1d", 1, "shop already exists"),
+        ("start new sleep 1d", 1, "start NAME -- COMMAND"),
+        ("logs wbe", 1, "no program is named wbe: did you mean web?"),
         ("start -- sleep 1d", 2, "start NAME -- COMMAND"),
         ("start new -- 'sleep 1d'", 1, "remove the quotes"),
     ],
@@ -102,6 +104,21 @@ def test_concurrent_restarts_all_succeed(node, shell):
     assert node.ctl("service", "restart", "shop_web").returncode == 0
     assert [client.communicate()[0][:18] for client in clients] == ["Restarted shop_web"] * 3
     assert len(node.settled().keys() - before.keys()) == 2
+
+
+def test_rollback_does_not_undo_a_restart(node, shell):
+    shell.run("restart feed")
+    before = node.settled()
+    assert "blog_feed has no earlier release" in shell.run("rollback feed", 1)
+    assert node.settled() == before
+
+
+def test_stopped_replica_keeps_its_name(shell):
+    shell.run("restart feed.2")
+    shell.run("stop feed.2")
+    wait(lambda: "stopped" in shell.run("explain feed.2"))
+    assert "blog_feed.2 is not running" in shell.run("exec feed.2 true", 1)
+    shell.run("start feed.2")
 
 
 def test_stop_outlives_its_client_and_a_signal_ends_it(node):

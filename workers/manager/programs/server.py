@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.display.next_run import find_next_run
 from swarmd.api.lifecycle import stopping
-from swarmd.api.program_names import Match, Names, UnknownNameError
+from swarmd.api.program_names import Match, Names
 from swarmd.api.protos import programs_pb2 as messages
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.programs_pb2_grpc import ProgramsServicer
@@ -19,7 +19,7 @@ from swarmd.api.replicas.summary import Summary
 from swarmd.api.scheduling import node_problems
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
-from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.errors import FailedPreconditionError, InvalidArgumentError, UnknownNameError
 from swarmd.store import Store
 from workers.manager.access.permissions import Permissions, stack_of
 from workers.manager.journal.entries import Category

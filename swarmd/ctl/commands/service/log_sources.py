@@ -56,7 +56,9 @@ async def find_sources(control: Control, kinds: Sequence[str], names: Sequence[s
             await _add_service(control, name, sources) or await _add_replica(control, name, sources)
         )
         if not (found or await _add_task(control, name, sources)):
-            raise NotFoundError("program" if "program" in kinds else " or ".join(kinds), name)
+            if "program" in kinds:
+                (await programs.read_names(control)).resolve(name)  # its error suggests a name
+            raise NotFoundError("replica" if "program" in kinds else " or ".join(kinds), name)
     return sources
 
 

@@ -83,6 +83,13 @@ def test_mix_of_completed_and_running_tasks_is_converged():
     assert (Verdict.CONVERGED, False) == (progress.verdict, progress.is_final)
 
 
+def test_stopped_replica_is_not_counted_as_running():
+    stopped = make_task(2, State.SHUTDOWN)
+    stopped.annotations.labels["swarmd.replica-stopped"] = "true"
+    progress = evaluate(make_service(), [make_task(1), stopped])
+    assert (Verdict.CONVERGED, 1, 2) == (progress.verdict, progress.converged, progress.desired)
+
+
 def test_failure_without_successor_fails_service():
     progress = evaluate(make_service(), [make_task(1, State.FAILED, "exit 3"), make_task(2)])
     assert (Verdict.FAILED, ("exit 3",)) == (progress.verdict, progress.reasons)
