@@ -113,7 +113,7 @@ class NodeConfig:
         for item in fields(self):
             value = getattr(self, item.name)
             try:
-                default = socket.gethostname() if item.name == "hostname" else item.default
+                default = "" if item.name == "hostname" else item.default
                 values[item.name] = config_checks.convert(item.name, value, default)
             except ValueError as error:
                 raise InvalidOptionError(item.name, str(error)) from error

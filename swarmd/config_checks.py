@@ -143,7 +143,7 @@ TEXT_CHECKS: Final[Mapping[str, Callable[[str], Any]]] = {
 def convert(name: str, value: Any, default: Any) -> Any:
     """Return the value of an option in the type of its default."""
     if value is None:
-        return default
+        return _hostname("") if name == "hostname" else default
     if isinstance(default, tuple):
         entries = value if isinstance(value, list | tuple | set | frozenset) else [value]
         return tuple(_convert_text(name, entry, "") for entry in entries)
