@@ -102,6 +102,8 @@ def _of_service(new: api.Service, old: api.Service, tx: ReadTx) -> Iterator[_Hap
     elif new.spec.task.force_update > old.spec.task.force_update:
         if not services.is_job(new) and revisions.is_same(new.spec, old.spec):
             yield Category.CHANGE, "restarted", ""
+    elif services.update_paused(new) and not (services.update_paused(old) or services.is_job(new)):
+        yield Category.CHANGE, "paused", "the update replaces no more replicas"
     elif runs.has_failed(new) and not runs.has_failed(old):
         run = services.job_iteration(new)
         own = (
