@@ -89,7 +89,7 @@ def test_without_root(cloud, server, tmp_path):
     server.check("apt update; apt install pipx cron curl; useradd --create-home ben")
     run_as_user(server, f"PATH=~/.local/bin:$PATH; {start}{at_boot}")
     server.wait(page.format(8000), 30)
-    server.check("cd /root; tar -xf swarmd-*.tar.gz; cp $(find . -name 'swarmd-*.whl') /home/ben")
+    server.check("cp /root/swarmd-*.whl /home/ben")
     second = (
         "pipx install ./swarmd-*.whl; .local/bin/swarmd start web -- python3 -m http.server 8001"
     )
