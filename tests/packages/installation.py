@@ -95,8 +95,9 @@ def test_without_root(cloud, server, tmp_path):
     )
     server.check(f"runuser -l ben -c {shlex.quote(second)}")
     server.wait(page.format(8001), 30)
-    public = server.check("ss -Hltnp | grep -v 127.0.0. | grep -E 'python|swarmd'")
-    assert sorted(line.split()[3][-4:] for line in public.splitlines()) == ["8000", "8001"]
+    listeners = server.check("""awk '$4 == "0A" && $8 >= 1000 {print $2}' /proc/net/tcp*""")
+    public = [address for address in listeners.split() if "0100007F:" not in address]
+    assert sorted(int(address[-4:], 16) for address in public) == [8000, 8001]
     cloud.power_off(server)
     cloud.power_on(server)
     server.wait(page.format(8000), 120)
