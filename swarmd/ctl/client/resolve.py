@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import nodes
+from swarmd.api import nodes, tasks
 from swarmd.api.labels import ONE_OFF, STACK
 from swarmd.ctl.client.connection import Control
 from swarmd.errors import InvalidArgumentError, NotFoundError
@@ -76,7 +76,7 @@ async def _find_by_name(control: Control, kind: str, name: str) -> list[Any]:
     if kind == "task":  # the API cannot filter by task names such as web.1
         matches = [task for task in await _list(control, kind) if display_name(task) == name]
         live = [task for task in matches if task.desired_state <= api.TaskState.RUNNING]
-        return live or sorted(matches, key=lambda task: task.meta.created_at.ToNanoseconds())[-1:]
+        return live or sorted(matches, key=tasks.created)[-1:]
     return [obj for obj in matches if display_name(obj).lower() == name.lower()]
 
 
