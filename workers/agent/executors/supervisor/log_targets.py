@@ -10,11 +10,12 @@ from typing import Final
 from swarmd import api
 from swarmd.api.runtime import host_tasks, log_drivers
 from swarmd.errors import InvalidArgumentError
+from swarmd.system import log_paths
 from swarmd.system.file_access import User
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import HungPathError, TaskCalls, accessing
-from workers.agent.executors.supervisor import log_paths, program
-from workers.agent.executors.supervisor.messages import LogTarget, ProgramSettings
+from workers.agent.executors.supervisor import program
+from workers.agent.executors.supervisor.messages import LogTarget, ProgramSettings, link_user
 
 _DISK_ERRORS: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO})
 _CHECK_SECONDS: Final = 1.0
@@ -46,7 +47,7 @@ def _files(driver: api.Driver, task: api.Task, node: api.Node) -> list[LogTarget
 
 async def check_files(settings: ProgramSettings, calls: TaskCalls) -> ProgramSettings:
     """Return the settings with `log_links`, or raise RejectedError if a file cannot be written."""
-    user, targets = log_paths.link_user(settings), settings.log_targets
+    user, targets = link_user(settings), settings.log_targets
     with contextlib.suppress(HungPathError):  # A stalled disk must not stop the task.
         for path in sorted(
             {target.address for target in targets if target.protocol == log_drivers.FILE}

@@ -19,6 +19,8 @@ from dataclasses import MISSING, dataclass, field, fields, replace
 from enum import StrEnum
 from typing import Any, Final, NamedTuple, Self
 
+from swarmd.system.file_access import User
+
 RESTARTED: Final = "restarted through supervisord"
 """The `failure` of a program that an operator has stopped and started."""
 
@@ -303,3 +305,13 @@ def _known_fields(kind: Any, received: Mapping[str, Any]) -> dict[str, Any]:
     """Return the received fields that this version defines."""
     known = _defaults(kind)
     return {name: value for name, value in received.items() if name in known}
+
+
+def link_user(settings: ProgramSettings) -> User | None:
+    """Return the user who may follow untrusted links for a task, if any.
+
+    A sandboxed task has fewer rights than its user, and could direct its output out of the sandbox.
+    """
+    if settings.uid == 0 or settings.sandbox:
+        return None
+    return User(settings.uid, settings.gid, tuple(settings.groups))

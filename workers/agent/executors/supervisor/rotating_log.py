@@ -9,7 +9,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from workers.agent.executors.supervisor import external_rotation, line_times
+from swarmd.system import external_rotation
+from workers.agent.executors.supervisor import line_times
 
 _APPEND: Final = os.O_WRONLY | os.O_APPEND | os.O_CREAT
 _FILE_MODE: Final = 0o666

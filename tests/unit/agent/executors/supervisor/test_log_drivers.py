@@ -16,11 +16,11 @@ from swarmd import api
 from swarmd.api.runtime import host_tasks
 from swarmd.clock import SystemClock
 from swarmd.errors import InvalidArgumentError
-from swarmd.system import trusted_paths
+from swarmd.system import external_rotation, trusted_paths
 from tests.support import builders
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import PathCalls, TaskCalls
-from workers.agent.executors.supervisor import external_rotation, log_targets
+from workers.agent.executors.supervisor import log_targets
 from workers.agent.executors.supervisor.messages import (
     FIRST_PLUGIN,
     LogTarget,

@@ -6,8 +6,8 @@ import time
 from collections.abc import Callable
 from typing import Final
 
+from swarmd.system import external_rotation, log_paths
 from swarmd.system.file_access import User
-from workers.agent.executors.supervisor import external_rotation, log_paths
 
 _RECHECK_SECONDS: Final = 1.0
 
@@ -22,6 +22,7 @@ class LogFile:
         self._warn = warn
         self._file = self._directory = -1
         self._name = ""
+        self._previous: os.stat_result | None = None
         self._next_check = 0.0
         self._has_failed = False
 
@@ -61,6 +62,8 @@ class LogFile:
             self._open()
 
     def _close_file(self) -> None:
+        with contextlib.suppress(OSError):
+            self._previous = os.fstat(self._file)
         for descriptor in (self._file, self._directory):
             if descriptor >= 0:
                 with contextlib.suppress(OSError):
@@ -80,7 +83,7 @@ class LogFile:
         self._directory, self._name, self._is_behind_link = location
         if rotate is not None:
             _rotate(self._directory, self._name, rotate)
-        self._file = log_paths.open_file(self._directory, self._name)
+        self._file = log_paths.open_file(self._directory, self._name, self._previous)
 
 
 def _rotate(directory: int, name: str, backups: int) -> None:

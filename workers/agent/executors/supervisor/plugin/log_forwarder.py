@@ -7,8 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.system.file_access import User
-from workers.agent.executors.supervisor import log_paths
-from workers.agent.executors.supervisor.messages import LogTarget, ProgramSettings
+from workers.agent.executors.supervisor.messages import LogTarget, ProgramSettings, link_user
 from workers.agent.executors.supervisor.plugin.log_file import LogFile
 from workers.agent.executors.supervisor.plugin.log_queue import QueuedLog
 from workers.agent.executors.supervisor.plugin.log_socket import LogSocket, LogStream
@@ -50,7 +49,7 @@ class LogForwarder:
         self, settings: ProgramSettings, target: LogTarget
     ) -> tuple[Forward, QueuedLog | None]:
         """Return the function that writes one stream of a task, and the backlog of its file."""
-        user = log_paths.link_user(settings) if target.protocol == "file" else None
+        user = link_user(settings) if target.protocol == "file" else None
         key = target.protocol, target.address, target.port, user
         self._users[key] += 1
         uses = self._by_task.setdefault(settings.id, [])

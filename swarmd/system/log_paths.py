@@ -9,10 +9,8 @@ import os
 import stat
 from typing import Final, NamedTuple
 
-from swarmd.system import trusted_paths
+from swarmd.system import external_rotation, trusted_paths
 from swarmd.system.file_access import User, as_user
-from workers.agent.executors.supervisor import external_rotation
-from workers.agent.executors.supervisor.messages import ProgramSettings
 
 _FILE_MODE: Final = 0o644
 # O_NONBLOCK keeps a FIFO from blocking the open.
@@ -25,16 +23,6 @@ class Location(NamedTuple):
     directory: int  # an O_PATH descriptor
     name: str
     is_behind_user_link: bool = False
-
-
-def link_user(settings: ProgramSettings) -> User | None:
-    """Return the user who may follow untrusted links for a task, if any.
-
-    A sandboxed task has fewer rights than its user, and could direct its output out of the sandbox.
-    """
-    if settings.uid == 0 or settings.sandbox:
-        return None
-    return User(settings.uid, settings.gid, tuple(settings.groups))
 
 
 def locate(path: str, user: User | None, *, create: bool = True) -> Location:
@@ -66,28 +54,45 @@ def locate(path: str, user: User | None, *, create: bool = True) -> Location:
     return Location(directory, name, is_behind_user_link=True)
 
 
-def open_file(directory: int, name: str) -> int:
-    """Open or create a regular file for appending, or raise OSError."""
+def open_file(directory: int, name: str, previous: os.stat_result | None = None) -> int:
+    """Open or create a regular file for appending, or raise OSError.
+
+    A new file gets the owner and mode of the `previous` one, which was rotated.
+    """
+    if previous is not None:
+        with contextlib.suppress(FileExistsError):
+            return _create_like(previous, directory, name)
     for _ in range(external_rotation.MAX_ATTEMPTS - 1):
         with contextlib.suppress(FileNotFoundError, BlockingIOError):  # It was rotated meanwhile.
             return _open_file(directory, name)
     return _open_file(directory, name)
 
 
+def _create_like(previous: os.stat_result, directory: int, name: str) -> int:
+    descriptor = os.open(name, _APPEND | os.O_EXCL, 0o600, dir_fd=directory)
+    for owner in ((-1, previous.st_gid), (previous.st_uid, -1)):
+        with contextlib.suppress(OSError):  # Only root can give a file away.
+            os.fchown(descriptor, *owner)
+    with contextlib.suppress(OSError):
+        os.fchmod(descriptor, previous.st_mode & 0o777)
+    return descriptor
+
+
 def _open_file(directory: int, name: str) -> int:
     with contextlib.suppress(FileNotFoundError):  # Opening a device can have side effects.
-        _check_file(os.stat(name, dir_fd=directory, follow_symlinks=False))
+        check_file(os.stat(name, dir_fd=directory, follow_symlinks=False))
     with contextlib.ExitStack() as undo:
         descriptor = os.open(name, _APPEND, _FILE_MODE, dir_fd=directory)
         undo.callback(os.close, descriptor)
-        _check_file(info := os.fstat(descriptor))
+        check_file(info := os.fstat(descriptor))
         if not trusted_paths.is_only_name(info, directory, name):
             raise OSError(errno.EAGAIN, "it was replaced while it was being opened")
         undo.pop_all()
     return descriptor
 
 
-def _check_file(info: os.stat_result) -> None:
+def check_file(info: os.stat_result) -> None:
+    """Raise OSError if a log must not be written to this file."""
     if not stat.S_ISREG(info.st_mode):
         raise OSError(errno.EINVAL, "it is not a regular file")
     if info.st_nlink > 1:
