@@ -23,6 +23,12 @@ def python_command(*arguments: str, flags: str = "") -> tuple[str, ...]:
     return (sys.executable, f"-P{flags}", str(_SCRIPT), *arguments)
 
 
+def swarmd_command() -> tuple[str, ...]:
+    """Return the `swarmd` command, if possible by a path that outlasts an upgrade."""
+    script = Path(sys.argv[0]).absolute().with_name("swarmd")
+    return (str(script),) if script.is_file() else python_command("swarmd")
+
+
 def import_packages() -> None:
     """Import both packages from this installation. Other imports keep their search order."""
     sys.path.insert(0, str(_SCRIPT.parents[1]))

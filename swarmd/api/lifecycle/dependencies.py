@@ -45,17 +45,20 @@ def is_met(condition: Condition, one: api.Service | None, found: Iterable[api.Ta
     if condition is not Condition.COMPLETED and stopping.is_stopped(service.spec):
         return True
     runs_at_boot = options.of_service(service.spec).run_at_boot
-    service_tasks = (
+    service_tasks = [
         task
         for task in found
         if not (
             TaskLabel.SUPERSEDED.read(task) or (runs_at_boot and tasks.exited_before_boot(task))
         )
-    )
+    ]
     if condition is Condition.COMPLETED:
         current = [task for task in service_tasks if _is_current(task, service)]
         may_fail = is_restored(service) and not runs_at_boot
         return _has_completed(service, current) or (may_fail and any(map(_has_failed, current)))
+    stopped = sum(map(tasks.is_stopped_replica, service_tasks))
+    if 0 < service.spec.replicated.replicas <= stopped:
+        return True
     states = _STARTED if condition is Condition.STARTED else (_RUNNING, _COMPLETE)
     return any(
         (task.status.state in states or (condition is Condition.STARTED and _cannot_run(task)))

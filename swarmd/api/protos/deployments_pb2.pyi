@@ -121,6 +121,7 @@ class Deployment(_message.Message):
         IS_NAMED_FIELD_NUMBER: _builtins.int
         ALL_AT_ONCE_FIELD_NUMBER: _builtins.int
         REMARK_FIELD_NUMBER: _builtins.int
+        SLOTS_FIELD_NUMBER: _builtins.int
         name: _builtins.str
         service_id: _builtins.str
         change: Global___Deployment.Change.ValueType
@@ -147,6 +148,10 @@ class Deployment(_message.Message):
         def replica(self) -> _objects_pb2.Task:
             """Set if only one replica changes. It has the ID, slot, node and age of the replica's old task."""
 
+        @_builtins.property
+        def slots(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+            """As in StartOperationRequest."""
+
         def __init__(
             self,
             *,
@@ -164,10 +169,11 @@ class Deployment(_message.Message):
             is_named: _builtins.bool = ...,
             all_at_once: _builtins.bool = ...,
             remark: _builtins.str = ...,
+            slots: _abc.Iterable[_builtins.int] | None = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _typing.Literal["declared", b"declared", "replica", b"replica"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["all_at_once", b"all_at_once", "change", b"change", "declared", b"declared", "halted", b"halted", "is_named", b"is_named", "name", b"name", "pending", b"pending", "remark", b"remark", "replica", b"replica", "revision", b"revision", "service_id", b"service_id", "spec_version", b"spec_version", "step", b"step", "stopped", b"stopped"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["all_at_once", b"all_at_once", "change", b"change", "declared", b"declared", "halted", b"halted", "is_named", b"is_named", "name", b"name", "pending", b"pending", "remark", b"remark", "replica", b"replica", "revision", b"revision", "service_id", b"service_id", "slots", b"slots", "spec_version", b"spec_version", "step", b"step", "stopped", b"stopped"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -447,6 +453,7 @@ class StartOperationRequest(_message.Message):
     TASK_IDS_FIELD_NUMBER: _builtins.int
     SPEC_FIELD_NUMBER: _builtins.int
     ALL_AT_ONCE_FIELD_NUMBER: _builtins.int
+    SLOTS_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """As in StartDeploymentRequest."""
     action: Global___Deployment.Action.ValueType
@@ -466,6 +473,10 @@ class StartOperationRequest(_message.Message):
     def spec(self) -> _specs_pb2.ServiceSpec:
         """START: a service to create, instead of the targets above."""
 
+    @_builtins.property
+    def slots(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """START: of the services, start only these replicas. A stopped service has no tasks to name."""
+
     def __init__(
         self,
         *,
@@ -477,10 +488,11 @@ class StartOperationRequest(_message.Message):
         task_ids: _abc.Iterable[_builtins.str] | None = ...,
         spec: _specs_pb2.ServiceSpec | None = ...,
         all_at_once: _builtins.bool = ...,
+        slots: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["spec", b"spec"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "all_at_once", b"all_at_once", "id", b"id", "service_ids", b"service_ids", "spec", b"spec", "stacks", b"stacks", "task_ids", b"task_ids", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "all_at_once", b"all_at_once", "id", b"id", "service_ids", b"service_ids", "slots", b"slots", "spec", b"spec", "stacks", b"stacks", "task_ids", b"task_ids", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

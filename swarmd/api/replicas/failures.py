@@ -8,6 +8,7 @@ from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.replicas.releases import has_release, release_of
+from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 
 Failure: TypeAlias = api.Task.Failure
@@ -82,3 +83,14 @@ def describe(error: str) -> str:
     """Return the text that follows a replica's name, such as " exited with 3"."""
     exited = _NON_ZERO.search(error)
     return f" exited with {exited[1]}{exited[2]}" if exited else f": {error}"
+
+
+def failed_starts(task: api.Task) -> int:
+    """Return how many runs in a row before this one were rejected or ended within `min_uptime`."""
+    short_runs = task.past.short_runs if options.of_task(task).min_uptime else 0
+    return max(TaskLabel.RESTART_FAILURES.read(task), short_runs)
+
+
+def measured_uptime(task: api.Task) -> float | None:
+    """Return how long a task with `min_uptime` ran, if a manager has recorded its exit."""
+    return TaskLabel.UPTIME.read(task) if TaskLabel.UPTIME.is_set(task) else None

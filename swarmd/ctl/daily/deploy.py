@@ -38,6 +38,9 @@ async def deploy(
 
     The default is the compose.yml or docker-compose.yml of this directory. Later files override
     earlier ones. Only the programs that have changed are restarted.
+
+    FILE can also be this server's supervisord.conf. swarmd then replaces that supervisord, and
+    supervisorctl keeps working.
     """
     if name is not None and not name.strip():
         raise click.BadParameter("the name is empty", param_hint="--name")
@@ -72,6 +75,10 @@ def find_file(path: str) -> str:
 
 async def _choose_name(control: Control, paths: list[str], flags: dict[str, Any]) -> str:
     """Return the name in the files, or else the directory's unless another directory has it."""
+    if path := await asyncio.to_thread(files.find_supervisord_file, paths):
+        from swarmd.ctl.supervisord.deploy import choose_name  # noqa: PLC0415 - slow to import
+
+        return await choose_name(control, path)
     directory = files.source_directory(paths)
     try:
         if declared := await asyncio.to_thread(files.declared_name, paths, flags["env_paths"]):

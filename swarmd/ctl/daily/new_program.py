@@ -13,7 +13,7 @@ from swarmd.ctl.daily import words
 from swarmd.ctl.daily.client import Fields
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.errors import InvalidArgumentError
-from swarmd.launcher import python_command
+from swarmd.launcher import swarmd_command
 from swarmd.rpc.local_socket import invoking_user
 from swarmd.text import is_unicode
 
@@ -89,8 +89,7 @@ def _literal(text: str) -> str:
 
 def start_node(arguments: Sequence[str]) -> None:
     """Run `swarmd start`, and exit if it fails."""
-    script = Path(sys.argv[0]).absolute().with_name("swarmd")  # its path outlasts an upgrade
-    program = (str(script),) if script.is_file() else python_command("swarmd")
+    program = swarmd_command()
     result = subprocess.run([*program, "start", *arguments], stdout=subprocess.DEVNULL, check=False)  # noqa: S603
     if result.returncode:
         sys.exit(result.returncode)

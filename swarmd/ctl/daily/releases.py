@@ -21,21 +21,33 @@ from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.rpc import rollbacks
 
 
+def _parse_revision(ctx: click.Context, param: click.Parameter, text: str | None) -> object:
+    return text if text in (None, "supervisord") else click.IntRange(min=1)(text, param, ctx)
+
+
 @click.command(cls=SwarmCommand, examples="swarmctl rollback shop\nswarmctl rollback --to 3 web")
 @click.argument("name", shell_complete=complete_names)
 @click.option(
-    "--to", "revision", type=click.IntRange(min=1), help="Restore the revision with this number"
+    "--to",
+    "revision",
+    metavar="REVISION",
+    callback=_parse_revision,
+    help="Restore the revision with this number, or `supervisord` for the one that swarmd replaced",
 )
 @OPTIONAL_TIMEOUT
 @with_control
 async def rollback(
-    control: Control, name: str, revision: int | None, timeout_seconds: float | None
+    control: Control, name: str, revision: int | str | None, timeout_seconds: float | None
 ) -> int:
     """Return to the previous release
 
     NAME is a stack or a service. Releases that have failed are skipped.
     """
     match = _whole((await read_names(control)).resolve(name), "rolled back")
+    if isinstance(revision, str):
+        from swarmd.ctl.supervisord.move import go_back  # noqa: PLC0415 - slow to import
+
+        return await go_back(control, match.name)
     if match.is_stack:
         options = Options(
             timeout_seconds=timeout_seconds, lock_timeout=timeout_seconds, is_daily=True

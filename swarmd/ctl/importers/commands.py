@@ -29,6 +29,7 @@ from swarmd.ctl.importers import (
 )
 from swarmd.ctl.importers.draft import Draft, pinning_note
 from swarmd.ctl.settings import Settings
+from swarmd.ctl.supervisord import predecessor
 from swarmd.errors import SwarmError
 
 _LOOKUP_SECONDS: Final = 5
@@ -111,8 +112,12 @@ def _timezone(name: str) -> str:
 @_converter
 def from_supervisor(file: Path, run_as: str) -> Draft:
     """Convert a supervisord.conf to a Compose file"""
-    config = supervisor_file.read(file, os.environ)
-    return supervisor.convert(config, owners.resolve(run_as, file))
+    owner = owners.resolve(run_as, file if os.access(file, os.F_OK) else None)
+    old = predecessor.find(file.absolute())
+    seen = predecessor.basic_variables(owner.name, old.environment if old else {})
+    draft = supervisor.convert(supervisor_file.read(file, os.environ, seen), owner)
+    click.echo(supervisor.NO_ENDPOINT_NOTE, err=True)
+    return draft
 
 
 @click.command(

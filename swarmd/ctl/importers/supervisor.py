@@ -5,7 +5,7 @@ import re
 import resource
 import shlex
 import signal
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -32,16 +32,21 @@ from swarmd.ctl.importers.supervisor_file import PROGRAM_SECTIONS, Config, Progr
 
 _DEFAULT_UMASK: Final = 0o022
 _COMMAND_PIECE: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|(?:\\.|[^\s'"\\])+""", re.DOTALL)
-_PROGRAM_HINTS: Final = {
+_KEEP: Final = "to keep it, run `swarmd deploy` on the supervisord.conf itself"
+PROGRAM_HINTS: Final = {
     **supervisor_logging.HINTS,
-    "serverurl": "programs cannot control the node's supervisord; use swarmctl",
+    "serverurl": _KEEP,
     "startretries": "failed starts follow the restart policy, with backoff and no retry limit",
     "killasgroup": "remaining child processes are always stopped with their task",
 }
-_SECTION_HINTS: Final = {
-    "eventlistener": "Supervisor events are not generated; use `swarmctl explain` or metrics",
-    "inet_http_server": "use `swarmctl ui` for a web interface",
-}
+ENDPOINT_SECTIONS: Final = ("eventlistener:", "inet_http_server", "unix_http_server")
+NO_ENDPOINT_NOTE: Final = (
+    "supervisorctl and other Supervisor clients do not apply to a converted stack. To keep them,"
+    " run `swarmd deploy` on the supervisord.conf instead."
+)
+_NODE_COMMAND: Final = re.compile(
+    r"(.*\s(-m|-c|exec|\w+=\S*)\s+|\S*env\s+)?(\S*/)?swarmd(\s+run)?(\s*$|\s+-)", re.DOTALL
+)
 # These configure supervisord and supervisorctl themselves and do not affect any program.
 _CONTROL_SECTIONS: Final = ("supervisorctl", "unix_http_server", "rpcinterface:supervisor")
 _DAEMON_OPTIONS: Final = "logfile logfile_maxbytes logfile_backups loglevel pidfile silent nodaemon"
@@ -52,18 +57,37 @@ def convert(config: Config, owner: Owner) -> Draft:
     draft = Draft(config.files, [], list(config.notices))
     if daemon_user := config.inherited("user"):
         owner = Owner(daemon_user)
+    draft.notices += drop_node(config)
     for program in config.programs:
         name = service_name(program.name, (service.name for service in draft.services))
-        definition = _definition(program, config, owner)
-        draft.services.append(Service(name, definition, program.section.notices(_PROGRAM_HINTS)))
+        definition = define(program, config, owner)
+        draft.services.append(Service(name, definition, program.section.notices(PROGRAM_HINTS)))
     if not all(program.process.user for program in config.programs):
         draft.notices += owner.notices(config.files[0])
-    _order_by_priority(draft.services, config.programs)
-    draft.notices += _other_sections(config)
+    order_services(draft.services, config.programs)
+    draft.notices += other_sections(config)
     return draft
 
 
-def _definition(program: Program, config: Config, owner: Owner) -> dict[str, Any]:
+def drop_node(config: Config) -> list[Notice]:
+    """Remove the programs that run a swarmd node, which cannot be its own service."""
+    nodes = [program for program in config.programs if _runs_node(program.process.command)]
+    config.programs = [program for program in config.programs if program not in nodes]
+    return [
+        Notice(
+            node.section.peek("command")[-1].location,
+            f"{node.name} is not converted: it runs swarmd itself",
+        )
+        for node in nodes
+    ]
+
+
+def _runs_node(command: str) -> bool:
+    return bool(_NODE_COMMAND.match(re.sub("['\"]", "", command)))
+
+
+def define(program: Program, config: Config, owner: Owner) -> dict[str, Any]:
+    """Return a program's Compose definition."""
     program.section.accept("killasgroup", ("1", "true", "yes", "on"))
     program.section.accept("serverurl", ("auto",))
     stop_signal, start_seconds = program.take("stopsignal"), program.take("startsecs")
@@ -84,11 +108,12 @@ def _definition(program: Program, config: Config, owner: Owner) -> dict[str, Any
         },
         "stop_signal": None if stop_signal == signal.SIGTERM else signal.Signals(stop_signal).name,
         "stop_grace_period": f"{program.take('stopwaitsecs')}s" if has_grace_period else None,
-        "ulimits": dict(_ulimits(config)),
+        "ulimits": dict(ulimits(config)),
         "logging": supervisor_logging.logging(program),
         "x-swarmd": {
             "run_at_boot": autostart or None,
             "min_uptime": duration(start_seconds),
+            "wait_for_children": _may_leave_daemon(program) or None,
             **_fastcgi(program),
         },
         "deploy": {
@@ -101,6 +126,15 @@ def _definition(program: Program, config: Config, owner: Owner) -> dict[str, Any
             **restart_together(start_seconds),
         },
     }
+
+
+def _may_leave_daemon(program: Program) -> bool:
+    """Return whether the program is meant to exit, as a start script is."""
+    if program.process.autorestart is RestartWhenExitUnexpected and not program.process.startsecs:
+        # Waiting for its children would delay the restart after a crash.
+        text = "differs: a daemon that the program leaves behind needs autorestart=false"
+        program.section.warn(program.section.peek("startsecs")[-1], text)
+    return not (program.process.autorestart or program.process.startsecs)
 
 
 def _fastcgi(program: Program) -> dict[str, Any]:
@@ -202,14 +236,14 @@ def _exit_codes(program: Program) -> str | None:
     return None if codes in ([], [0]) else ",".join(map(str, codes))
 
 
-def _ulimits(config: Config) -> Iterator[tuple[str, Any]]:
-    """Raise the current limits to `minfds` and `minprocs`. Like supervisord, never lower them."""
+def ulimits(config: Config, pid: int = 0) -> Iterator[tuple[str, Any]]:
+    """Raise a process's limits to `minfds` and `minprocs`. Like supervisord, never lower them."""
     for name, option, default, kind in (
         ("nofile", "minfds", 1024, resource.RLIMIT_NOFILE),
         ("nproc", "minprocs", 200, resource.RLIMIT_NPROC),
     ):
         if (minimum := config.inherited(option)) > default:
-            limits = resource.getrlimit(kind)
+            limits = resource.prlimit(pid, kind) if pid else resource.getrlimit(kind)
             yield name, ulimit(*(-1 if limit < 0 else max(limit, minimum) for limit in limits))
 
 
@@ -225,20 +259,31 @@ def _restart_condition(program: Program) -> str:
     return condition
 
 
-def _order_by_priority(services: Sequence[Service], programs: Sequence[Program]) -> None:
-    """Start each program after those with the next lower priority."""
-    levels: dict[tuple[int, int], list[Service]] = {}
-    for service, program in zip(services, programs, strict=True):
-        if program.process.autostart and program.count:
-            levels.setdefault(program.priority, []).append(service)
+def order_services(services: Sequence[Service], programs: Sequence[Program]) -> None:
+    """Set `depends_on` for the programs that start automatically."""
+    order = start_order(
+        {
+            service.name: program.priority
+            for service, program in zip(services, programs, strict=True)
+            if program.process.autostart and program.count
+        }
+    )
+    for service in services:
+        service.definition["depends_on"] = order.get(service.name)
+
+
+def start_order(priorities: Mapping[str, tuple[int, int]]) -> dict[str, list[str]]:
+    """Map each name to those with the next lower priority, beginning with the lowest."""
+    order: dict[str, list[str]] = {}
     previous: list[str] = []
-    for priority in sorted(levels):
-        for service in levels[priority]:
-            service.definition["depends_on"] = previous
-        previous = [service.name for service in levels[priority]]
+    for priority in sorted(set(priorities.values())):
+        level = [name for name in priorities if priorities[name] == priority]
+        order |= dict.fromkeys(level, previous)
+        previous = level
+    return order
 
 
-def _other_sections(config: Config) -> Iterator[Notice]:
+def other_sections(config: Config, handled: tuple[str, ...] = ()) -> Iterator[Notice]:
     """Report everything outside the [program:x] sections that was not consumed."""
     daemon = config.sections["supervisord"]
     daemon.consume(*_DAEMON_OPTIONS.split())
@@ -252,6 +297,6 @@ def _other_sections(config: Config) -> Iterator[Notice]:
     for name, section in config.sections.items():
         if name in ("supervisord", "include") or name.startswith("group:"):
             yield from section.notices(hints if config.programs else {"*": "there are no programs"})
-        elif not name.startswith(PROGRAM_SECTIONS) and name not in _CONTROL_SECTIONS:
-            hint = _SECTION_HINTS.get(name.partition(":")[0], "unknown or unsupported section")
+        elif not name.startswith(PROGRAM_SECTIONS + handled) and name not in _CONTROL_SECTIONS:
+            hint = _KEEP if name.startswith(ENDPOINT_SECTIONS) else "unknown or unsupported section"
             yield Notice(config.headers[name], f"[{name}] is not converted: {hint}")

@@ -4,10 +4,12 @@ Users and directories are not checked, because the file may come from another ho
 
 `%(ENV_NAME)s` remains a variable in `command`, `directory`, `environment`, `user` and log paths, so
 passwords are not written to the Compose file. Elsewhere it is read from the caller's environment.
+The `fixed` variables are expanded everywhere.
 """
 
 import configparser
 import glob
+import io
 import os
 import re
 import socket
@@ -63,6 +65,9 @@ class Config:
     """A configuration with its includes. `daemon` holds the values that programs inherit."""
 
     directory: str
+    fixed: Collection[str] = ()
+    text: str = field(default="", repr=False)
+    """All files as one, without the [include] section."""
     files: list[str] = field(default_factory=list)
     sections: dict[str, Section] = field(default_factory=lambda: {"supervisord": Section()})
     headers: dict[str, Location] = field(default_factory=dict)
@@ -138,16 +143,19 @@ class _Parser(UnhosedConfigParser):  # type: ignore[misc]
                 self._config.sections.setdefault(section, Section())
 
 
-def read(path: Path, environment: Mapping[str, str]) -> Config:
+def read(path: Path, environment: Mapping[str, str], fixed: Mapping[str, str]) -> Config:
     """Read a main or an included file. Raise ConversionError if supervisord would reject it."""
-    config = Config(_directory_of(path))
+    config = Config(_directory_of(path), set(fixed))
     parser = _Parser(config)
-    parser.expansions = {f"ENV_{name}": value for name, value in environment.items()}
+    parser.expansions = {f"ENV_{name}": value for name, value in {**environment, **fixed}.items()}
     parser.expansions |= {"here": config.directory, "host_node_name": socket.gethostname()}
     parser.load(path)
     try:
         for included in _includes(config, parser):
             parser.load(included)
+        parser.remove_section("include")
+        parser.write(merged := io.StringIO())
+        config.text = merged.getvalue()
         _read_daemon(config, parser)
         _apply_defaults(config)
         config.programs = [_program(config, parser, *member) for member in _members(config, parser)]
@@ -212,6 +220,7 @@ def _read_daemon(config: Config, parser: _Parser) -> None:
     for option, default, parse in (
         ("user", "", str),
         ("directory", "", str),
+        ("childlogdir", "", str),
         ("nodaemon", "false", datatypes.boolean),
         ("umask", "022", datatypes.octal_type),
         ("minfds", "0", datatypes.integer),
@@ -219,8 +228,8 @@ def _read_daemon(config: Config, parser: _Parser) -> None:
         ("environment", "", datatypes.dict_of_key_value_pairs),
     ):
         text = parser.saneget("supervisord", option, default, do_expand=False)
-        if option in ("user", "directory", "environment"):
-            text = _defer(parser.get("supervisord", option, fallback=default), option, ())
+        if option in ("user", "directory", "childlogdir", "environment"):
+            text = _defer(parser.get("supervisord", option, fallback=default), option, config.fixed)
         config.daemon[option] = parse(expand(text, parser.expansions, option))
     for name, value in config.daemon["environment"].items():
         parser.expansions[f"ENV_{name}"] = value
@@ -260,7 +269,7 @@ def _program(
     count = datatypes.integer(parser.saneget(section, "numprocs", 1))
     if count < 1:  # a disabled program: parse one process and start none
         parser.set(section, "numprocs", "1")
-    inherited = set(config.daemon["environment"])
+    inherited = {*config.daemon["environment"], *config.fixed}
     own = re.findall(r"(?:^|,)\s*(\w+)\s*=", parser.get(section, "environment", fallback=""))
     for option in ("command", "directory", "environment"):
         if parser.has_option(section, option):

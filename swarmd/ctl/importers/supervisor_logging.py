@@ -10,13 +10,13 @@ from swarmd.ctl.importers.supervisor_file import Program
 
 DISABLED: Final = ("0", "false", "no", "off")
 HINTS: Final = {
-    "std???_capture_maxbytes std???_events_enabled": "Supervisor events are not generated",
+    "std???_capture_maxbytes std???_events_enabled": "output creates no Supervisor events",
     "std???_syslog": "a service has only one log driver, which writes the log file",
     "std???_logfile": "only one log driver and absolute paths of regular files are supported;"
     " use `swarmctl service logs`",
     "std???_logfile_*": "both streams use the size limit in `logging.options`",
 }
-_DISCARDED: Final = ("none", "off", "/dev/null")
+DISCARDED: Final = ("none", "off", "/dev/null")
 _CONSOLE: Final = re.compile(r"/dev/std(out|err)|/(dev|proc/self|proc/1)/fd/[12]")
 
 
@@ -36,7 +36,7 @@ def logging(program: Program) -> dict[str, Any]:
         for stream, target in targets.items()
         if target.lower() == "syslog" or getattr(process, f"{stream}_syslog")
     ]
-    if not to_syslog and all(target.lower() in _DISCARDED for target in targets.values()):
+    if not to_syslog and all(target.lower() in DISCARDED for target in targets.values()):
         section.consume("std???_logfile*")
         return {"driver": "none"}
     for stream, target in targets.items():
@@ -98,7 +98,7 @@ def _syslog(
     for stream in streams:
         directive = section.peek(f"{stream}_syslog", f"{stream}_logfile")[-1]
         section.consume(f"{stream}_syslog")
-        section.accept(f"{stream}_logfile", ("syslog", *_DISCARDED))
+        section.accept(f"{stream}_logfile", ("syslog", *DISCARDED))
         if len(streams) < len(targets):
             section.warn(directive, "differs: both output streams are sent to syslog")
     options = {"tag": render_templates(program.process.process_name), "syslog-facility": "user"}

@@ -133,9 +133,11 @@ def _update(
     if spec != service.spec:
         check_service_spec(spec)
         service = service_writes.set_spec(tx, service, spec, note)
+        replicas.keep_others_stopped(tx, member, service, times.seconds(note.time), rng)
     is_start = member.change == Deployment.START_SERVICE
     for task in (manual_starts.find_down if is_start else manual_starts.find_failed)(tx, service):
-        manual_starts.start(tx, task, times.seconds(note.time), rng)
+        if task.slot in member.slots or not member.slots:
+            manual_starts.start(tx, task, times.seconds(note.time), rng)
     return service
 
 

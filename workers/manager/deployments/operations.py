@@ -5,7 +5,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services
-from swarmd.api.lifecycle import dependencies, held_releases, stopping
+from swarmd.api.lifecycle import dependencies, held_releases, manual_changes, stopping
 from swarmd.api.program_names import name_of
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.errors import AlreadyExistsError, FailedPreconditionError, NotFoundError
@@ -35,6 +35,11 @@ def plan(tx: ReadTx, request: StartOperationRequest, deployment: Deployment) -> 
         for member in _members(tx, service, deployment):
             member.step, member.all_at_once = step, request.all_at_once
             member.is_named = service.id in request.service_ids
+            if request.action == Deployment.START and services.is_replicated(service):
+                count = stopping.started(service.spec).replicated.replicas
+                if not all(0 < slot <= count for slot in request.slots):
+                    raise FailedPreconditionError(f"{member.name} has only replicas 1 to {count}")
+                member.slots[:] = sorted(set(request.slots))
             deployment.members.append(member)
     parts = {}
     for task_id in request.task_ids:
@@ -59,7 +64,8 @@ def _plan_creation(tx: ReadTx, spec: api.ServiceSpec, deployment: Deployment) ->
             f"{name} already exists: choose another name, or remove it with `swarmd rm {name}`"
         )
     deployment.scope.append(stack_history.stack_of(spec))
-    deployment.members.add(name=name, change=Deployment.CREATE, pending=True)
+    declared = manual_changes.scale_of(spec) if stack_history.stack_of(spec) else None
+    deployment.members.add(name=name, change=Deployment.CREATE, pending=True, declared=declared)
 
 
 def _of_stack(tx: ReadTx, stack: str, deployment: Deployment) -> list[api.Service]:

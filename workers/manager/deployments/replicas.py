@@ -54,6 +54,15 @@ def apply(
         member.change, member.remark = Deployment.NONE, "is not stopped"
 
 
+def keep_others_stopped(
+    tx: WriteTx, member: Deployment.Member, service: api.Service, now: float, rng: Random
+) -> None:
+    """Limit the start of a stopped service to the member's slots, if it has any."""
+    count = service.spec.replicated.replicas if member.slots else 0
+    for number in sorted(set(range(1, count + 1)).difference(member.slots)):
+        exited_slots.create_stopped(tx, service, number, now, rng)
+
+
 def evaluate(tx: ReadTx, member: Deployment.Member, service: api.Service) -> Progress:
     """Return the progress of a start or restart."""
     old, slot = member.replica, slots.of(tx, service, member.replica)

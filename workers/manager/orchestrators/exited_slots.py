@@ -23,6 +23,16 @@ def stop(tx: WriteTx, slot: slots.Slot) -> bool:
     return True
 
 
+def create_stopped(tx: WriteTx, service: api.Service, number: int, now: float, rng: Random) -> None:
+    """Fill a slot with a stopped replica that has never run."""
+    for old in slots.desired(slots.find(tx, service.id, number)):
+        restarts.retire(tx, old)
+    template = new_task.template(service, get_cluster(tx), now)
+    template.desired_state = template.status.state = api.TaskState.SHUTDOWN
+    TaskLabel.STOPPED.write(template, True)
+    new_task.create(tx, template, ids.new_id(rng), number)
+
+
 def refill(tx: WriteTx, task_id: str, now: float, rng: Random) -> bool:
     """Create a successor if the task has exited and still occupies its slot. Return whether so."""
     task = tx.tasks.get(task_id)

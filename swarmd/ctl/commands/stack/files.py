@@ -1,7 +1,9 @@
 """The `swarmctl stack deploy` and `config` commands, which read Compose files."""
 
 import asyncio
+import contextlib
 import os
+import re
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -10,26 +12,20 @@ from typing import Any, Final
 
 import click
 
-from swarmd import api
 from swarmd.api import labels
 from swarmd.api.networks import NODES
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.runtime import env_files, host_tasks, images
-from swarmd.api.settings import cluster_warnings
 from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.domains import check_domains
 from swarmd.ctl.client.image_digests import RESOLVE_IMAGE_ENV
 from swarmd.ctl.client.references import find_registry_auth
 from swarmd.ctl.client.resolve import list_all, list_stack_objects
-from swarmd.ctl.commands.stack import attempts, limited
+from swarmd.ctl.commands.stack import attempts, limited, rollout
 from swarmd.ctl.commands.stack.deploy import (
     DeploySettings,
-    network_warnings,
-    prepare,
 )
-from swarmd.ctl.commands.stack.dry_run import describe_deployment, list_differences
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.network_support import excluded_node_warnings, with_cluster_networks
@@ -37,13 +33,14 @@ from swarmd.ctl.compose.project import LoadContext, Project, load, read_file
 from swarmd.ctl.compose.stack import Stack, build_stack
 from swarmd.ctl.compose.text import MAX_FILE_BYTES
 from swarmd.ctl.compose.yaml_writer import with_absolute_paths, write
+from swarmd.ctl.importers import sources
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options, deployment_options
 from swarmd.ctl.values import Strings, flatten
 from swarmd.errors import InvalidArgumentError, SwarmError
 
 _STDIN: Final = "-"
+_SECTION: Final = re.compile(r"\[[\w-]+(:.+)?\]")
 _files_option: Final = click.option(
     "-c",
     "--compose-file",
@@ -158,6 +155,14 @@ async def deploy(
     """Deploy Compose files as a stack, and return the exit status."""
     if dry_run and options.is_json:
         raise click.UsageError("--dry-run has no JSON output: omit --format")
+    request = StartDeploymentRequest(
+        action=Deployment.DEPLOY, subject=name, prune=prune, rollback_on_failure=rollback_on_failure
+    )
+    if path := await asyncio.to_thread(find_supervisord_file, files):
+        from swarmd.ctl.supervisord.deploy import deploy_file  # noqa: PLC0415 - slow to import
+
+        variables = await asyncio.to_thread(_read_env_files, env_paths)
+        return await deploy_file(control, path, variables, request, options, dry_run=dry_run)
     context = await asyncio.to_thread(_load_context, files, env_paths)
     members = await wait_for_reports(lambda: list_all(control, "node"))
     networks = await list_all(control, "network")
@@ -172,36 +177,24 @@ async def deploy(
     credentials = await _find_credentials(desired) if with_registry_auth else {}
     settings = DeploySettings(prune, credentials, resolve_image)
     settings = await limited.check(control, desired, settings)
+    request.directory = source_directory(files)
     if dry_run:
-        for line in await describe_deployment(control, desired, settings):
-            click.echo(printable(line))
-        await _print_deploy_warnings(control, desired, members)
-        return 0
+        return await rollout.preview(control, desired, settings, members)
+    return await rollout.run(control, desired, settings, request, options=options, members=members)
 
-    request = StartDeploymentRequest(
-        action=Deployment.DEPLOY,
-        subject=name,
-        prune=prune,
-        rollback_on_failure=rollback_on_failure,
-        directory=source_directory(files),
-    )
 
-    async def add_specs(request: StartDeploymentRequest) -> None:
-        attempts.remember(control.settings, name, request.id)
-        specs = await prepare(control, desired, settings, options.report)
-        options.differences.update(await list_differences(control, desired, specs))
-        request.ClearField("specs")
-        request.specs.extend(specs.values())
-        await _print_deploy_warnings(control, desired, members)
-
-    async def deploy_from_client() -> int:
-        from swarmd.ctl.commands.stack import older_managers  # noqa: PLC0415
-
-        if not request.specs:
-            await add_specs(request)
-        return await older_managers.deploy(control, request, options)
-
-    return await run_deployment(control, request, options, deploy_from_client, add_specs)
+def find_supervisord_file(files: Sequence[str]) -> Path | None:
+    """Return the absolute path of the file if it is a supervisord.conf instead of Compose files."""
+    for path in filter(os.path.isfile, files):  # a pipe can be read only once
+        with contextlib.suppress(OSError, SwarmError):  # the Compose reader reports it
+            lines = map(str.strip, sources.read(Path(path), inline_comments=True).text.split("\n"))
+            if _SECTION.match(next((line for line in lines if line[:1] not in ";#"), "")):
+                break
+    else:
+        return None
+    if len(files) > 1:
+        raise InvalidArgumentError(f"{path} cannot be merged with other files: use [include]")
+    return Path(os.path.abspath(path))  # noqa: PTH100 - a link such as `current` is kept
 
 
 def source_directory(files: Sequence[str]) -> str:
@@ -225,18 +218,6 @@ async def _find_credentials(desired: Stack) -> dict[str, str]:
     return credentials
 
 
-async def _print_deploy_warnings(
-    control: Control, desired: Stack, members: Sequence[api.Node]
-) -> None:
-    deployed = await list_stack_objects(control, "network", desired.name)
-    of_domains = await check_domains(control, *desired.services.values())
-    for warning in (*network_warnings(desired, deployed), *of_domains):
-        click.echo(f"warning: {printable(warning)}", err=True)
-    for service_name, spec in desired.services.items():
-        for warning in cluster_warnings.of_service(spec, members):
-            click.echo(f"warning: {service_name}: {warning}", err=True)
-
-
 def _read_stack(name: str, files: list[str], context: LoadContext) -> Stack:
     project = _read_project(files, context)
     desired = build_stack(name, project, context)
@@ -252,10 +233,11 @@ def _load_context(files: list[str], env_paths: Sequence[str]) -> LoadContext:
     if not files:
         raise click.BadParameter("the file name is empty", param_hint="--compose-file")
     directory = Path.cwd() if files[0] == _STDIN else Path(files[0]).absolute().parent
-    variables: dict[str, str] = {}
-    for path in env_paths:
-        variables |= _read_env_file(path)
-    return LoadContext(directory, variables | dict(os.environ), read_file)
+    return LoadContext(directory, _read_env_files(env_paths) | dict(os.environ), read_file)
+
+
+def _read_env_files(paths: Sequence[str]) -> dict[str, str]:
+    return {name: value for path in paths for name, value in _read_env_file(path).items()}
 
 
 def _read_env_file(path: str) -> dict[str, str]:

@@ -1,0 +1,70 @@
+"""Deploy a stack whose files have been read, or show what that would do."""
+
+from collections.abc import Sequence
+
+import click
+
+from swarmd import api
+from swarmd.api.protos.deployments_pb2 import StartDeploymentRequest
+from swarmd.api.settings import cluster_warnings
+from swarmd.ctl.client.connection import Control
+from swarmd.ctl.client.domains import check_domains
+from swarmd.ctl.client.resolve import list_stack_objects
+from swarmd.ctl.commands.stack import attempts
+from swarmd.ctl.commands.stack.deploy import DeploySettings, network_warnings, prepare
+from swarmd.ctl.commands.stack.dry_run import describe_deployment, list_differences
+from swarmd.ctl.compose.stack import Stack
+from swarmd.ctl.output.table import printable
+from swarmd.ctl.rollout.following import run_deployment
+from swarmd.ctl.rollout.options import Options
+
+
+async def preview(
+    control: Control, desired: Stack, settings: DeploySettings, members: Sequence[api.Node]
+) -> int:
+    """Print the plan of a deployment, and return the exit status."""
+    for line in await describe_deployment(control, desired, settings):
+        click.echo(printable(line))
+    await _print_deploy_warnings(control, desired, members)
+    return 0
+
+
+async def run(
+    control: Control,
+    desired: Stack,
+    settings: DeploySettings,
+    request: StartDeploymentRequest,
+    *,
+    options: Options,
+    members: Sequence[api.Node],
+) -> int:
+    """Complete the request with the stack's specs, follow it and return the exit status."""
+
+    async def add_specs(request: StartDeploymentRequest) -> None:
+        attempts.remember(control.settings, desired.name, request.id)
+        specs = await prepare(control, desired, settings, options.report)
+        options.differences.update(await list_differences(control, desired, specs))
+        request.ClearField("specs")
+        request.specs.extend(specs.values())
+        await _print_deploy_warnings(control, desired, members)
+
+    async def deploy_from_client() -> int:
+        from swarmd.ctl.commands.stack import older_managers  # noqa: PLC0415
+
+        if not request.specs:
+            await add_specs(request)
+        return await older_managers.deploy(control, request, options)
+
+    return await run_deployment(control, request, options, deploy_from_client, add_specs)
+
+
+async def _print_deploy_warnings(
+    control: Control, desired: Stack, members: Sequence[api.Node]
+) -> None:
+    deployed = await list_stack_objects(control, "network", desired.name)
+    of_domains = await check_domains(control, *desired.services.values())
+    for warning in (*network_warnings(desired, deployed), *of_domains):
+        click.echo(f"warning: {printable(warning)}", err=True)
+    for service_name, spec in desired.services.items():
+        for warning in cluster_warnings.of_service(spec, members):
+            click.echo(f"warning: {service_name}: {warning}", err=True)

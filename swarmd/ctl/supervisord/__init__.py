@@ -1,0 +1,19 @@
+"""Stacks whose file is a supervisord.conf.
+
+Each program becomes a service. One more service, the endpoint, serves Supervisor's API and runs the
+event listeners. Because it is an ordinary service, the node itself loads nothing from this package.
+
+    deploy.py       `swarmd deploy supervisord.conf`
+    plan.py         decides what to deploy, and checks it
+    settings.py     what the admin's deployment fixes for the endpoint
+    source.py       reads the files, and converts them to services
+    programs.py     the names and processes of a deployed program
+    log_files.py    the paths of its logs
+    checks.py       finds what would fail on this host, or exceed the old daemon's rights
+    operations.py   the calls to the manager
+    local_node.py   finds this host's node
+    predecessor.py  finds, stops and starts the old supervisord
+    move.py         replaces it, and goes back
+    detached.py     lets a move outlast its client
+    endpoint/       the server
+"""

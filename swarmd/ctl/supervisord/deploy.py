@@ -1,0 +1,81 @@
+"""Deploy a supervisord.conf as a stack."""
+
+import asyncio
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+import click
+
+from swarmd.api.labels import STACK
+from swarmd.api.protos.deployments_pb2 import StartDeploymentRequest
+from swarmd.api.settings.node_reports import wait_for_reports
+from swarmd.ctl.client.connection import Control
+from swarmd.ctl.client.resolve import list_all, list_labelled, list_stack_objects
+from swarmd.ctl.commands.stack import rollout
+from swarmd.ctl.commands.stack.dry_run import describe_deployment
+from swarmd.ctl.output.table import printable
+from swarmd.ctl.rollout.options import Options
+from swarmd.ctl.supervisord import detached, local_node, move, operations
+from swarmd.ctl.supervisord.plan import make_plan
+from swarmd.ctl.supervisord.settings import EndpointSettings
+from swarmd.errors import FailedPreconditionError
+
+_DEFAULT_NAME: Final = "supervisor"
+
+
+async def choose_name(control: Control, path: Path) -> str:
+    """Return the stack that has this file, or else the default name if that is free."""
+    if name := await _find_stack(control, path):
+        return name
+    if await list_stack_objects(control, "service", _DEFAULT_NAME):
+        raise FailedPreconditionError(
+            f"stack {_DEFAULT_NAME} comes from another file or server, so nothing was changed:"
+            " choose another name with --name"
+        )
+    return _DEFAULT_NAME
+
+
+async def _find_stack(control: Control, path: Path) -> str:
+    node_id = local_node.read_report(local_node.find_state_dir(control.settings)).get("node_id")
+    services = await list_labelled(control, "service", {STACK: ""})
+    for settings in filter(None, map(EndpointSettings.of_service, services)):
+        if settings.node_id == node_id and settings.has_file(path):
+            return settings.stack
+    return ""
+
+
+async def deploy_file(
+    control: Control,
+    path: Path,
+    variables: Mapping[str, str],
+    request: StartDeploymentRequest,
+    options: Options,
+    *,
+    dry_run: bool,
+) -> int:
+    """Check the host, replace the file's supervisord if it has one, and return the exit status."""
+    name, state_dir = request.subject, local_node.find_state_dir(control.settings)
+    members = await wait_for_reports(lambda: list_all(control, "node"))
+    settings = operations.DEPLOY_SETTINGS._replace(prune=request.prune)
+    request.directory = str(path.parent)
+    async with detached.lock(state_dir) as lock:
+        if (other := await _find_stack(control, path)) not in ("", name):
+            raise FailedPreconditionError(f"{path} is deployed as stack {other}: use that name")
+        existing = await list_stack_objects(control, "service", name)
+        plan = await asyncio.to_thread(make_plan, name, path, state_dir, existing, variables)
+        obsolete = () if request.prune else sorted(existing.keys() - plan.stack.services.keys())
+        stale = (f"{item} is no longer in the files: --prune removes it" for item in obsolete)
+        for notice in (*plan.stack.notices, *stale):
+            click.echo(f"warning: {printable(notice)}", err=True)
+        if dry_run:
+            if plan.old:
+                click.echo(f"Would stop {'and disable ' * plan.old.is_enabled}{plan.old.title}")
+            return await rollout.preview(control, plan.stack, settings, members)
+        if plan.old:
+            await describe_deployment(control, plan.stack, settings)  # the manager's own checks
+            return await detached.run(lock, control, move.take_over, plan, request, options)
+    await asyncio.to_thread(plan.create_logs)
+    return await rollout.run(
+        control, plan.stack, settings, request, options=options, members=members
+    )

@@ -1,0 +1,13 @@
+"""The server of Supervisor's API for one stack.
+
+It is Supervisor's own event loop, HTTP server, XML-RPC interface and listener pools. Only the
+programs are replaced, by views of the stack's replicas.
+
+    main.py       starts the process
+    daemon.py     the groups, and `reread`, `add`, `remove` and `reload`
+    interface.py  the XML-RPC methods that differ from Supervisor's
+    limits.py     the limits on requests and connections
+    process.py    one replica as a Supervisor process, and its events
+    states.py     the Supervisor state of a replica
+    cluster.py    follows the stack and calls the manager, in a second thread
+"""

@@ -1,0 +1,211 @@
+"""Follow a stack's services and tasks, and call the manager for the endpoint.
+
+gRPC needs asyncio, so it runs in a second thread. That thread only posts callbacks, and the state
+changes when Supervisor's loop runs them in `receive`.
+"""
+
+import asyncio
+import contextlib
+import os
+import queue
+import threading
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from concurrent.futures import Future
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import psutil
+from grpc import aio
+
+from swarmd import api
+from swarmd.api import labels, tasks
+from swarmd.concurrency import first_of, time_limit
+from swarmd.ctl.client.connection import Control, connect
+from swarmd.ctl.client.resolve import list_stack_objects, list_tasks
+from swarmd.ctl.settings import Settings
+from swarmd.ctl.supervisord import local_node
+from swarmd.ctl.supervisord.settings import EndpointSettings
+from swarmd.errors import SwarmError, UnavailableError
+from swarmd.rpc.errors import from_rpc_error
+from swarmd.state.state_dir import StateDir
+from swarmd.state.task_file import read_tasks
+
+T = TypeVar("T")
+Call = Callable[[Control], Awaitable[T]]
+_ALL_ACTIONS: Final[Any] = 7
+_CALL_SECONDS: Final = 30.0
+_PROBE_SECONDS: Final = 5.0
+_RETRY_SECONDS: Final = 0.5
+_NO_MANAGER: Final = "swarmd's manager is not available: see `swarmd status`"
+
+
+class Cluster:
+    """The stack as the manager reports it, or without a manager as the node has saved it."""
+
+    def __init__(self, settings: EndpointSettings) -> None:
+        self.state_dir = StateDir(Path(settings.state_dir))
+        self.services: dict[str, api.Service] = {}
+        self.tasks: defaultdict[str, dict[str, api.Task]] = defaultdict(dict)
+        """By service ID and task ID."""
+        self.has_manager = False
+        self.has_had_manager = False
+        self.is_upgraded = False
+        """Whether the node has restarted with another version."""
+        self.on_services: Callable[[], None] = lambda: None
+        self.on_tasks: Callable[[Collection[str]], None] = lambda _: None
+        self.wakeup, self._notifier = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        self._settings = settings
+        self._callbacks = queue.SimpleQueue[Callable[[], object]]()
+        self._control: Control | None = None
+        self._calls = asyncio.Lock()
+        self._listing = asyncio.Lock()
+        self._loop = asyncio.new_event_loop()
+
+    def start(self) -> None:
+        """Start the thread, and wait for the first state."""
+        threading.Thread(target=self._loop.run_forever, name="cluster", daemon=True).start()
+        task = asyncio.run_coroutine_threadsafe(self._run(), self._loop)
+        task.add_done_callback(lambda _: self._post(task.result))  # an error ends the process
+        self._callbacks.get()()
+
+    def receive(self) -> None:
+        """Apply what the other thread has posted."""
+        with contextlib.suppress(BlockingIOError):
+            os.read(self.wakeup, 1 << 16)
+        while not self._callbacks.empty():
+            self._callbacks.get()()
+
+    def submit(self, call: Call[Any], on_done: Callable[[str], object]) -> None:
+        """Make a change after all earlier ones. Report its error or "" once the state shows it."""
+        future = asyncio.run_coroutine_threadsafe(self._call(call, is_change=True), self._loop)
+        future.add_done_callback(lambda _: self._post(partial(on_done, _describe(future))))
+
+    def call(self, call: Call[T], *, is_change: bool = False) -> T:
+        """Wait for a short call, or raise SwarmError."""
+        coroutine = self._call(call, is_change=is_change)
+        try:
+            return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
+        finally:
+            self.receive()
+
+    def _replace(self, services: Iterable[api.Service], found: Iterable[api.Task]) -> None:
+        known, self.services = self.services, {service.id: service for service in services}
+        self.has_manager = self.has_had_manager = True
+        self._replace_tasks(found, has_new_services=known != self.services)
+
+    def _replace_locally(self, found: Sequence[api.Task]) -> None:
+        known, self.has_manager = dict(self.services), False
+        for task in () if self.has_had_manager else found:
+            spec = api.ServiceSpec(annotations=task.service_annotations, task=task.spec)
+            service = self.services.get(task.service_id, api.Service())
+            spec.replicated.replicas = max(service.spec.replicated.replicas, task.slot)
+            if task.desired_state != api.TaskState.REMOVE:
+                self.services[task.service_id] = api.Service(id=task.service_id, spec=spec)
+        self._replace_tasks(found, has_new_services=known != self.services)
+
+    def _replace_tasks(self, found: Iterable[api.Task], *, has_new_services: bool) -> None:
+        known, self.tasks = self.tasks, defaultdict(dict)
+        for task in found:
+            self.tasks[task.service_id][task.id] = task
+        if has_new_services:
+            self.on_services()
+        self.on_tasks([key for key in self.services if known[key] != self.tasks[key]])
+
+    def _apply(self, events: Iterable[api.WatchMessage.Event]) -> None:
+        changed, has_new_services = set(), False
+        for event in events:
+            is_task = event.object.HasField("task")
+            item: Any = event.object.task if is_task else event.object.service
+            table: Any = self.tasks[item.service_id] if is_task else self.services
+            if event.action == api.WatchActionKind.WATCH_ACTION_REMOVE:
+                table.pop(item.id, None)
+            elif item.meta.version.index >= table.get(item.id, item).meta.version.index:
+                table[item.id] = item
+            changed.add(item.service_id if is_task else item.id)
+            has_new_services |= not is_task
+        if has_new_services:
+            self.on_services()
+        self.on_tasks(changed)
+
+    # The remaining methods run in the second thread.
+
+    def _post(self, callback: Callable[[], object]) -> None:
+        self._callbacks.put(callback)
+        with contextlib.suppress(BlockingIOError):
+            os.write(self._notifier, b"\0")
+
+    async def _call(self, call: Call[T], *, is_change: bool) -> T:
+        async with self._calls:
+            if (control := self._control) is None:
+                raise UnavailableError(_NO_MANAGER)
+            try:
+                async with time_limit(_CALL_SECONDS):
+                    result = await call(control)
+                    if is_change:
+                        await self._list(control)
+                    return result
+            except aio.AioRpcError as error:
+                raise from_rpc_error(error) from error
+            except (TimeoutError, aio.UsageError, asyncio.CancelledError) as error:
+                raise UnavailableError(_NO_MANAGER) from error  # closing a channel cancels calls
+
+    async def _run(self) -> None:
+        version = local_node.read_report(self.state_dir).get("version")
+        while True:
+            with contextlib.suppress(SwarmError, aio.AioRpcError, TimeoutError):
+                async with connect(Settings(self._settings.control_socket)) as control:
+                    current = local_node.read_report(self.state_dir).get("version")
+                    self.is_upgraded = current != version
+                    await first_of(self._watch(control), self._probe(control))
+            self._control = None
+            self._post(partial(self._replace_locally, self._read_saved_tasks()))
+            await asyncio.sleep(_RETRY_SECONDS)
+
+    async def _watch(self, control: Control) -> None:
+        request = api.WatchRequest()
+        for kind in ("service", "task"):
+            request.entries.add(kind=kind, action=_ALL_ACTIONS)
+        async for message in control.watch.Watch(request):
+            if self._control is None:
+                await self._list(control)
+                self._control = control
+            if events := [event for event in message.events if self._is_own(event.object)]:
+                async with self._listing:  # an older list must not overwrite these
+                    self._post(partial(self._apply, events))
+
+    async def _probe(self, control: Control) -> None:
+        """Raise an error if the manager hangs or has lost its quorum, which a watch survives."""
+        request = api.GetNodeRequest(node_id=self._settings.node_id)
+        while True:
+            async with time_limit(_PROBE_SECONDS):
+                await control.api.GetNode(request)
+            await asyncio.sleep(_PROBE_SECONDS)
+
+    async def _list(self, control: Control) -> None:
+        async with self._listing:
+            services = (await list_stack_objects(control, "service", self._settings.stack)).values()
+            service_ids = [service.id for service in services]
+            found = await list_tasks(control, service_ids=service_ids) if services else []
+            self._post(partial(self._replace, services, found))
+
+    def _is_own(self, item: api.Object) -> bool:
+        annotations = (item.task.service_annotations, item.service.spec.annotations)
+        return any(entry.labels.get(labels.STACK) == self._settings.stack for entry in annotations)
+
+    def _read_saved_tasks(self) -> list[api.Task]:
+        try:
+            saved = read_tasks(self.state_dir)
+        except SwarmError:
+            return []
+        own = [task for task in saved if self._is_own(api.Object(task=task))]
+        for task in filter(tasks.is_running, own):
+            if not psutil.pid_exists(task.status.container.pid):  # the agent is stopped too
+                task.status.state = api.TaskState.FAILED
+        return sorted(own, key=tasks.created)
+
+
+def _describe(future: Future[Any]) -> str:
+    error = future.exception()
+    return str(error) or repr(error) if error else ""

@@ -1,0 +1,161 @@
+"""The XML-RPC methods that go to the manager. All others are Supervisor's own."""
+
+# ruff: noqa: N802 - the names are Supervisor's
+
+import functools
+from collections import defaultdict
+from collections.abc import Callable, Generator, Iterable, Iterator
+from functools import partial
+from typing import Any
+
+from supervisor.http import NOT_DONE_YET
+from supervisor.options import NotFound, ProcessException
+from supervisor.rpcinterface import SupervisorNamespaceRPCInterface as Original
+from supervisor.states import RUNNING_STATES
+from supervisor.states import ProcessStates as Code
+from supervisor.xmlrpc import Faults, RPCError
+
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.ctl.supervisord import operations
+from swarmd.ctl.supervisord.endpoint import limits
+from swarmd.ctl.supervisord.endpoint.daemon import Change
+from swarmd.ctl.supervisord.endpoint.process import Process
+from swarmd.errors import SwarmError
+
+Method = Callable[..., Any]
+
+
+def _override(fault: int = Faults.FAILED) -> Callable[[Method], Method]:
+    """Report errors as a fault, and keep the documentation that clients can request."""
+
+    def decorate(method: Method) -> Method:
+        @functools.wraps(getattr(Original, method.__name__))
+        def call(self: Any, *arguments: Any, **keywords: Any) -> Any:
+            self._update(method.__name__)
+            try:
+                return method(self, *arguments, **keywords)
+            except SwarmError as error:
+                raise RPCError(fault, str(error)) from error
+
+        return call
+
+    return decorate
+
+
+def _deferred(steps: Generator[None, None, Any]) -> Method:
+    """Return a callback in Supervisor's form, which advances a generator until it returns."""
+
+    def advance() -> Any:
+        try:
+            next(steps)
+        except StopIteration as end:
+            return end.value
+        return NOT_DONE_YET
+
+    advance.delay = limits.RESPONSE_POLL_SECONDS  # type: ignore[attr-defined]
+    return advance
+
+
+def _stored(change: Change, fault: int, name: str) -> Iterator[None]:
+    while change.error is None:
+        yield
+    if change.error:
+        raise RPCError(fault, f"{name}: {change.error}")
+
+
+def _started(
+    change: Change, process: Process, name: str, starts: int
+) -> Generator[None, None, bool]:
+    """Wait until the process has had a number of successful starts."""
+    yield from _stored(change, Faults.SPAWN_ERROR, name)
+    while process.starts < starts:
+        if process.view.state in (Code.BACKOFF, Code.FATAL) or process.view.tries:
+            raise RPCError(Faults.SPAWN_ERROR, name)
+        if not process.is_wanted:
+            raise RPCError(Faults.ABNORMAL_TERMINATION, name)
+        yield
+    return True
+
+
+def _stopped(
+    change: Change, process: Process, name: str, wait: bool
+) -> Generator[None, None, bool]:
+    yield from _stored(change, Faults.FAILED, name)
+    while wait and process.is_alive and not process.is_wanted:
+        yield
+    return True
+
+
+class Interface(Original):  # type: ignore[misc]
+    """The `supervisor` namespace."""
+
+    @_override()
+    def startProcess(self, name: str, wait: bool = True) -> Any:
+        _, process = self._getGroupAndProcess(name)
+        if not isinstance(process, Process) or process.state in RUNNING_STATES:
+            return super().startProcess(name, wait)
+        try:
+            process.get_execv_args()
+        except ProcessException as error:
+            fault = Faults.NO_FILE if isinstance(error, NotFound) else Faults.NOT_EXECUTABLE
+            raise RPCError(fault, str(error)) from error
+        if process.state == Code.STOPPING:
+            raise RPCError(Faults.ABNORMAL_TERMINATION, name)
+        change = self.supervisord.request(operations.start, process)
+        return _deferred(_started(change, process, name, process.starts + bool(wait)))
+
+    @_override()
+    def stopProcess(self, name: str, wait: bool = True) -> Any:
+        _, process = self._getGroupAndProcess(name)
+        if not isinstance(process, Process):
+            return super().stopProcess(name, wait)
+        if process.state not in RUNNING_STATES:
+            self._end_retries([process])
+            raise RPCError(Faults.NOT_RUNNING, name)
+        change = self.supervisord.request(operations.stop, process)
+        return _deferred(_stopped(change, process, name, wait))
+
+    @_override()
+    def stopProcessGroup(self, name: str, wait: bool = True) -> Any:
+        result = super().stopProcessGroup(name, wait)
+        self._end_retries(self.supervisord.process_groups[name].processes.values())
+        return result
+
+    @_override()
+    def stopAllProcesses(self, wait: bool = True) -> Any:
+        self._end_retries(process for _, process in self._getAllProcesses())
+        return super().stopAllProcesses(wait)
+
+    def _end_retries(self, processes: Iterable[Any]) -> None:
+        """Stop the replicas that Supervisor skips as not running, but that would start again."""
+        selection = defaultdict(list)
+        for item in processes:
+            if isinstance(item, Process) and item.is_wanted and item.state not in RUNNING_STATES:
+                selection[item.service.spec.annotations.name].append(item.member.slot)
+        if selection:
+            stop = partial(operations.stop, selection=selection)
+            self.supervisord.cluster.call(stop, is_change=True)
+
+    @_override(Faults.CANT_REREAD)
+    def reloadConfig(self) -> Any:
+        return [self.supervisord.reread()]
+
+    @_override()
+    def addProcessGroup(self, name: str) -> Any:
+        return super().addProcessGroup(name)
+
+    @_override()
+    def removeProcessGroup(self, name: str) -> Any:
+        return super().removeProcessGroup(name)
+
+    @_override(Faults.CANT_REREAD)
+    def restart(self) -> bool:
+        self.supervisord.reload()
+        return True
+
+    @_override()
+    def shutdown(self) -> bool:
+        cluster = self.supervisord.cluster
+        stop = partial(operations.begin, action=Deployment.STOP, service_ids=list(cluster.services))
+        cluster.call(stop)
+        return True

@@ -1,0 +1,123 @@
+"""The hidden command that the endpoint's service runs."""
+
+import contextlib
+import os
+from pathlib import Path
+from typing import Any
+
+import click
+from supervisor import rpcinterface, web
+from supervisor.medusa.asyncore_25 import ExitNow
+
+from swarmd.ctl.supervisord import log_files
+from swarmd.ctl.supervisord.endpoint import limits
+from swarmd.ctl.supervisord.endpoint.cluster import Cluster
+from swarmd.ctl.supervisord.endpoint.daemon import Daemon
+from swarmd.ctl.supervisord.endpoint.interface import Interface
+from swarmd.ctl.supervisord.settings import (
+    PASSWORD_VARIABLE,
+    VARIABLE,
+    EndpointSettings,
+    find_user,
+)
+from swarmd.ctl.supervisord.source import Options
+from swarmd.node.notify import notify
+from swarmd.system import trusted_paths
+
+
+@click.command(hidden=True)
+def main() -> None:
+    """Serve Supervisor's API for a stack."""
+    if VARIABLE not in os.environ:
+        raise click.UsageError("The node runs this command: use `swarmd deploy supervisord.conf`.")
+    own, settings = dict(os.environ), EndpointSettings.decode(os.environ[VARIABLE])
+    passwords = [own.get(PASSWORD_VARIABLE.format(n), "") for n in range(len(settings.servers))]
+    variables = settings.variables | {
+        name: passwords[index] for name, index in settings.password_variables.items()
+    }
+    # The node finds the listeners of a killed endpoint by these variables.
+    marks = {name: value for name, value in own.items() if name.startswith(("SWARMD_", "LANG"))}
+    options = _ListenerOptions(marks | variables)
+    _configure(options, settings, passwords)
+    _make_directories(settings)
+    cluster = Cluster(settings)
+    cluster.start()  # its thread keeps the node's rights
+    try:
+        with settings.as_owner():
+            os.chdir(settings.directory)
+            daemon = _open(options, settings, variables, cluster)
+        notify(own, READY="1")
+        with settings.as_owner(), contextlib.suppress(ExitNow):
+            daemon.runforever()
+    except OSError as error:
+        raise click.ClickException(str(error)) from error
+    finally:
+        with settings.as_owner():
+            options.cleanup()
+    os._exit(0)  # gRPC's threads can delay the interpreter's shutdown
+
+
+class _ListenerOptions(Options):
+    """Gives event listeners the old daemon's environment instead of this process's."""
+
+    def __init__(self, environment: dict[str, str]) -> None:
+        super().__init__()
+        self._environment = environment
+
+    def get_path(self) -> list[str]:
+        return self._environment["PATH"].split(":")
+
+    def fork(self) -> int:
+        if not (pid := os.fork()):
+            os.environ.clear()
+            os.environ.update(self._environment)
+        return pid
+
+
+def _configure(options: Any, settings: EndpointSettings, passwords: list[str]) -> None:
+    vars(options).update(
+        settings.daemon,
+        progname="endpoint",
+        nodaemon=True,
+        test=False,
+        minfds=0,  # all descriptors are closed by exec
+        childlogdir=str(log_files.default_directory(settings) / "listeners"),
+        serverurl=settings.url or None,
+        rpcinterface_factories=[("supervisor", Interface, {})] if settings.has_api else [],
+        server_configs=[
+            server | {"password": password}
+            for server, password in zip(settings.servers, passwords, strict=True)
+        ],
+    )
+
+
+def _make_directories(settings: EndpointSettings) -> None:
+    """Create the directories below /run that the old daemon's unit created at each boot."""
+    with contextlib.suppress(OSError):
+        log_files.make_default_directory(settings)
+    owner = find_user(settings.owner)
+    for file in (settings.daemon["pidfile"], *(item.get("file", "") for item in settings.servers)):
+        with contextlib.suppress(OSError):
+            path, exists = trusted_paths.look_up(str(Path(settings.directory, file).parent))
+            if path.startswith("/run/") and not exists:
+                with trusted_paths.open_directory(path, create=True) as directory:
+                    os.fchown(directory, owner.uid, owner.gid)
+
+
+def _open(
+    options: Any, settings: EndpointSettings, variables: dict[str, str], cluster: Cluster
+) -> Daemon:
+    options.make_logger()
+    Path(options.childlogdir).mkdir(exist_ok=True)
+    options.clear_autochildlogdir()
+    daemon = Daemon(options, settings, variables, cluster)
+    # Supervisor has no other way to replace these.
+    web.SupervisorNamespaceRPCInterface = Interface
+    rpcinterface.readFile = daemon.log_budget.limit(rpcinterface.readFile)
+    rpcinterface.tailFile = daemon.log_budget.limit(rpcinterface.tailFile)
+    options.openhttpservers(daemon)
+    for _, server in options.httpservers:
+        server.channel_class = limits.Channel
+    options.setsignals()
+    options.write_pidfile()
+    return daemon

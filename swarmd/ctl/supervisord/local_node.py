@@ -1,0 +1,37 @@
+"""Find the node behind a control socket, which only an admin of its host can do."""
+
+import json
+import os
+from pathlib import Path
+from typing import Any
+
+import click
+
+from swarmd import locations
+from swarmd.ctl.settings import Settings
+from swarmd.errors import PermissionDeniedError, SwarmError
+from swarmd.state import mirror
+from swarmd.state.state_dir import StateDir
+
+
+def find_state_dir(settings: Settings) -> StateDir:
+    """Return the state directory of the selected node, or raise SwarmError."""
+    if settings.hosts:
+        raise SwarmError("a supervisord.conf belongs to its server: run this command there")
+    given = click.get_current_context().params.get("state_dir")
+    for path in (given, os.environ.get("SWARMD_STATE_DIR"), locations.default().state_dir):
+        own = path and read_report(StateDir(Path(path).absolute())).get("control_api")
+        if path and own and os.path.realpath(own) == os.path.realpath(settings.socket):
+            return StateDir(Path(path).absolute())
+    raise PermissionDeniedError(
+        "a supervisord.conf stack needs access to the node's state directory: run this with sudo"
+        " or set SWARMD_STATE_DIR, or use `supervisorctl update`"
+    )
+
+
+def read_report(state_dir: StateDir) -> dict[str, Any]:
+    """Return the node's last status report, which is empty if it cannot be read."""
+    try:
+        return dict(json.loads(mirror.read(state_dir.node_report)))
+    except (OSError, ValueError):
+        return {}

@@ -1,0 +1,212 @@
+"""Replace a running supervisord with a stack, and go back.
+
+In both directions, the side that gives up the programs is only stopped until the other one works.
+"""
+
+import asyncio
+import contextlib
+import itertools
+import os
+import time
+import xmlrpc.client
+from dataclasses import replace
+from http.client import HTTPException
+from pathlib import Path
+from typing import Any, Final
+
+from grpc import aio
+from supervisor.states import RUNNING_STATES, ProcessStates
+from supervisor.xmlrpc import SupervisorTransport
+
+from swarmd import api
+from swarmd.api.lifecycle import stopping
+from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
+from swarmd.api.settings import options as service_options
+from swarmd.ctl.client.connection import Control
+from swarmd.ctl.client.resolve import list_all, list_stack_objects
+from swarmd.ctl.commands.stack import rollout
+from swarmd.ctl.commands.stack.remove import list_stack, remove_objects
+from swarmd.ctl.output.render import echo_wrapped
+from swarmd.ctl.rollout.following import follow
+from swarmd.ctl.rollout.options import Options
+from swarmd.ctl.supervisord import checks, detached, local_node, operations, predecessor, programs
+from swarmd.ctl.supervisord.plan import Plan
+from swarmd.ctl.supervisord.predecessor import Predecessor
+from swarmd.ctl.supervisord.settings import SERVICE, EndpointSettings, server_url
+from swarmd.ctl.supervisord.source import Source
+from swarmd.errors import FailedPreconditionError, SwarmError
+
+_DEPLOY_SECONDS: Final = 120.0  # in addition to the longest startsecs
+_START_SECONDS: Final = 20.0
+_POLL_SECONDS: Final = 0.1
+
+
+async def take_over(
+    control: Control, plan: Plan, request: StartDeploymentRequest, options: Options
+) -> int:
+    """Stop the old supervisord and deploy. After any failure, start it again."""
+    old, settings, status = plan.old, plan.settings, 1
+    assert old is not None
+    exceptions = await asyncio.to_thread(_find_exceptions, plan) if old.pid else {}
+    await asyncio.to_thread(plan.create_logs)
+    try:
+        options.report(f"Stopping {old.title} and its programs")
+        await asyncio.to_thread(old.stop, Path(settings.file), settings.stack)
+        if not await _deploy(control, plan, exceptions, request, options):
+            await asyncio.to_thread(old.disable, settings.stack)
+            status = 0
+    finally:
+        if status:
+            await _remove(control, settings.stack)
+            await asyncio.to_thread(_start, old, settings)
+            _say(f"The move failed, so {old.title} runs the programs again")
+    if not status:
+        await asyncio.to_thread(_arrange_boot, old)
+        options.remark(f"To go back, run `swarmd rollback --to supervisord {settings.stack}`")
+        options.remark(f"Replaced {old.title}: supervisorctl now controls swarmd's programs")
+    return status
+
+
+def _say(text: str) -> None:
+    echo_wrapped(text, err=True)
+
+
+async def _deploy(
+    control: Control,
+    plan: Plan,
+    exceptions: operations.Selection,
+    request: StartDeploymentRequest,
+    options: Options,
+) -> int:
+    """Deploy the stack. The `exceptions` follow afterwards, with only their slots running."""
+    specs = plan.stack.services
+    late = {name: specs[name] for name in exceptions if not stopping.is_stopped(specs[name])}
+    longest = max(service_options.of_service(spec).min_uptime or 0 for spec in specs.values())
+    seconds = options.timeout_seconds or _DEPLOY_SECONDS + longest
+    request.rollback_on_failure = False
+    status = await rollout.run(
+        control,
+        replace(plan.stack, services={name: specs[name] for name in specs if name not in late}),
+        operations.DEPLOY_SETTINGS,
+        request,
+        options=replace(options, detach=False, timeout_seconds=seconds),
+        members=await list_all(control, "node"),
+    )
+    if not status:
+        for spec in await operations.resolve(control, replace(plan.stack, services=late)):
+            await control.api.CreateService(api.CreateServiceRequest(spec=stopping.stopped(spec)))
+            options.report(f"Creating service {spec.annotations.name}, which was not fully running")
+        await operations.start(control, {name: own for name, own in exceptions.items() if own})
+    return status
+
+
+def _find_exceptions(plan: Plan) -> dict[str, list[int]]:
+    """Return the slots to run of each program that was failing, or stopped or started by hand."""
+    infos, exceptions = _list_old_processes(plan), {}
+    for group, specs in programs.by_group(plan.stack.services.values()).items():
+        for spec in specs:
+            own = {item.slot: infos.get((group, item.name), {}) for item in programs.members(spec)}
+            if stopping.is_stopped(spec):
+                slots = [slot for slot, info in own.items() if info.get("state") in RUNNING_STATES]
+                is_usual = not slots
+            else:
+                stopped = (ProcessStates.STOPPED, ProcessStates.STOPPING)
+                slots = [slot for slot, info in own.items() if info.get("state") not in stopped]
+                is_usual = slots == list(own) and not any(i.get("spawnerr") for i in own.values())
+            if not is_usual:
+                exceptions[spec.annotations.name] = slots
+    return exceptions
+
+
+def _list_old_processes(plan: Plan) -> dict[tuple[str, str], dict[str, Any]]:
+    for server, login in itertools.product(plan.settings.servers, plan.logins):
+        transport = SupervisorTransport(*login, server_url(server))
+        with (
+            contextlib.suppress(OSError, HTTPException, xmlrpc.client.Error),
+            xmlrpc.client.ServerProxy("http://localhost", transport) as proxy,
+        ):
+            infos: Any = proxy.supervisor.getAllProcessInfo()
+            return {(info["group"], info["name"]): info for info in infos}
+    if plan.settings.servers:
+        _say("warning: cannot list the old programs, so exactly those with autostart will run")
+    return {}
+
+
+def _arrange_boot(old: Predecessor) -> None:
+    if not old.unit:
+        _say("warning: if a script or a crontab starts supervisord at boot, remove that entry")
+    if not old.is_enabled:
+        return
+    try:
+        if os.getuid() or predecessor.show_unit("swarmd").get("ActiveState") != "active":
+            raise SwarmError("no systemd unit runs it")  # noqa: TRY301
+        predecessor.systemctl("enable", "swarmd")
+    except SwarmError as error:
+        _say(f"warning: make sure that `swarmd start` runs at boot: {error}")
+
+
+async def _remove(control: Control, stack: str) -> None:
+    with contextlib.suppress(SwarmError, aio.AioRpcError):
+        objects = await list_stack(control, stack)
+        if not await remove_objects(control, objects, lambda _: None, None, detach=False):
+            return
+    _say(f"warning: programs may run twice until you run `swarmd rm {stack}`")
+
+
+def _start(old: Predecessor, settings: EndpointSettings) -> None:
+    """Start the old supervisord and wait for its servers, or raise SwarmError."""
+    path, deadline = Path(settings.file), time.monotonic() + _START_SECONDS
+    addresses = list(map(checks.server_address, settings.servers))
+    try:
+        if old.unit or not predecessor.find_process(path):
+            old.start()
+    except OSError as error:
+        raise SwarmError(f"cannot start {old.title}: {error}") from error
+    while not (all(map(checks.is_listening, addresses)) and predecessor.find_process(path)):
+        if time.monotonic() > deadline:
+            raise SwarmError(f"{old.title} did not start: `supervisorctl reread` checks its files")
+        time.sleep(_POLL_SECONDS)
+
+
+async def go_back(control: Control, stack: str) -> int:
+    """Return a stack's programs to the supervisord that it replaced."""
+    state_dir = local_node.find_state_dir(control.settings)
+    async with detached.lock(state_dir) as lock:
+        services = await list_stack_objects(control, "service", stack)
+        settings = EndpointSettings.of_service(services.get(f"{stack}_{SERVICE}", api.Service()))
+        node_id = local_node.read_report(state_dir).get("node_id")
+        if not (settings and settings.predecessor and settings.node_id == node_id):
+            raise FailedPreconditionError(f"{stack} has not replaced a supervisord on this server")
+        given = {name: os.environ.get(name, "") for name in settings.password_variables}
+        old = replace(settings.predecessor, environment=settings.variables | given)
+        if not (old.unit or all(given.values())):
+            raise FailedPreconditionError(f"supervisord needs its password: set {', '.join(given)}")
+        with settings.as_owner():
+            _ = Source(settings, old.environment).parsed  # it must be able to read its files
+        running = [item.id for item in services.values() if not stopping.is_off(item.spec)]
+        return await detached.run(lock, control, _hand_back, settings, old, running)
+
+
+async def _hand_back(
+    control: Control, settings: EndpointSettings, old: Predecessor, running: list[str]
+) -> int:
+    async def switch(action: Deployment.Action.ValueType) -> None:
+        operation = running and await operations.begin(control, action, service_ids=running)
+        if operation and await follow(control, operation, Options(quiet=True)):
+            raise SwarmError(f"the move back failed: see `swarmd status {settings.stack}`")
+
+    echo_wrapped(f"Stopping the programs of {settings.stack}")
+    try:
+        await switch(Deployment.STOP)
+        await asyncio.to_thread(_start, old, settings)
+    except SwarmError as error:
+        _say(str(error))
+        with contextlib.suppress(SwarmError, OSError):  # its package may have been removed
+            await asyncio.to_thread(old.stop, Path(settings.file), settings.stack)
+            await asyncio.to_thread(old.disable, settings.stack)
+        await switch(Deployment.START)
+        _say("The move back failed, so swarmd runs the programs again")
+        return 1
+    await _remove(control, settings.stack)
+    echo_wrapped(f"Removed {settings.stack}: {old.title} runs the programs again")
+    return 0

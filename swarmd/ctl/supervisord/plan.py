@@ -1,0 +1,240 @@
+"""Decide the settings and services of a supervisord.conf, and check them on this host."""
+
+import hashlib
+import os
+import pwd
+import re
+import secrets
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final
+
+import psutil
+
+from swarmd import api
+from swarmd.api.networking.sockets import Address
+from swarmd.api.settings import options
+from swarmd.ctl.compose.stack import Stack
+from swarmd.ctl.importers import supervisor, supervisor_file
+from swarmd.ctl.importers.directives import Section
+from swarmd.ctl.importers.draft import Service, restart_together, service_name
+from swarmd.ctl.importers.sources import ConversionError
+from swarmd.ctl.supervisord import checks, local_node, log_files, predecessor
+from swarmd.ctl.supervisord.predecessor import Predecessor
+from swarmd.ctl.supervisord.settings import (
+    PASSWORD_VARIABLE,
+    SERVICE,
+    VARIABLE,
+    EndpointSettings,
+    find_user,
+)
+from swarmd.ctl.supervisord.source import Source, build
+from swarmd.errors import FailedPreconditionError, PermissionDeniedError
+from swarmd.launcher import swarmd_command
+from swarmd.state.state_dir import StateDir
+from swarmd.text import is_unicode
+
+_REFERENCE: Final = re.compile(r"%\(ENV_(\w+)\)s")
+_SESSION_VARIABLE: Final = re.compile(
+    r"_|HOME|USER|LOGNAME|MAIL|SHELL|(OLD)?PWD|SHLVL|TERM|LS_COLORS|INVOCATION_ID|JOURNAL_STREAM"
+    r"|NOTIFY_SOCKET|LISTEN_(PID|FD.*)|WATCHDOG_(PID|USEC)|SSH_(CLIENT|CONNECTION|TTY)"
+    r"|(SYSTEMD|MEMORY_PRESSURE|SUDO|XDG_SESSION|SWARMD)_.*|.*\W.*"
+)
+"""These describe the old daemon's own user, login or unit, so programs do not inherit them."""
+_DAEMON_OPTIONS: Final = "identifier loglevel logfile logfile_maxbytes logfile_backups pidfile"
+_STORED: Final = secrets.token_hex(16)  # stands for a password that only its secret has
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """A checked stack, and the supervisord that it replaces."""
+
+    settings: EndpointSettings
+    stack: Stack
+    old: Predecessor | None
+    logins: list[tuple[str | None, str | None]]
+    """The credentials in the files, for reading the states of the old programs."""
+
+    def create_logs(self) -> None:
+        log_files.make_default_directory(self.settings)
+        with self.settings.as_owner():
+            log_files.create(self.stack.services.values())
+
+
+def make_plan(
+    name: str,
+    path: Path,
+    state_dir: StateDir,
+    existing: Mapping[str, api.Service],
+    given: Mapping[str, str],
+) -> Plan:
+    """Return the plan, or raise SwarmError. `given` has the variables of --env-file."""
+    report, old = local_node.read_report(state_dir), predecessor.find(path)
+    previous = EndpointSettings.of_service(existing.get(f"{name}_{SERVICE}", api.Service()))
+    old = None if old and existing and not old.pid else old
+    _check_node(psutil.Process(report["pid"]), old, name if existing else "")
+    known = previous.variables if previous else old.environment if old else {}
+    inherited = previous.inherited if previous else filter(_is_inherited, known)
+    owner = previous.owner if previous else _user_name(old.uid if old else os.getuid())
+    settings = EndpointSettings(
+        stack=name,
+        file=str(path),
+        node_id=report["node_id"],
+        state_dir=str(state_dir.root),
+        control_socket=report["control_api"],
+        owner=owner,
+        variables={**predecessor.basic_variables(owner, {}), **known, **given},
+        inherited=sorted(key for key in {*inherited, *given} if is_unicode(known.get(key, ""))),
+        predecessor=previous.predecessor if previous else old and replace(old, environment={}),
+    )
+    stored = dict.fromkeys(previous.password_variables if previous else (), _STORED)
+    variables = {**os.environ, **stored, **settings.variables}
+    if not find_user(owner).uid:
+        declared = supervisor_file.read(path, {}, variables).daemon["user"]
+        settings.owner = declared or (owner if old or previous else _user_name(path.stat().st_uid))
+    deployed = [service.spec for service in existing.values()]
+    found = checks.Checks(settings)
+    with settings.as_owner():
+        source = Source(settings, variables)
+        stack = source.convert(deployed)
+    for spec in stack.services.values():
+        found.check_program(spec)
+    with settings.as_owner():
+        try:
+            _adopt(settings, source, variables, report["pid"])
+        except ConversionError:
+            found.conclude()  # Supervisor stops at the first of these problems
+            raise
+        stack = source.convert(deployed)
+        found.check_rights(stack.services.values(), source.listeners)
+    for process in (item for pool in source.listeners for item in pool.process_configs):
+        found.check_listener(process)
+    held = checks.held_by(old.pid) if old and old.pid else set()
+    held.update(map(checks.key, _addresses(previous, deployed)))
+    for address, user in _addresses(settings, stack.services.values()).items():
+        found.check_address(user, address, held)
+    found.conclude()
+    return Plan(settings, _with_endpoint(stack, settings, source), old, _logins(source, variables))
+
+
+def _is_inherited(name: str) -> bool:
+    return not _SESSION_VARIABLE.fullmatch(name)
+
+
+def _user_name(uid: int) -> str:
+    return pwd.getpwuid(find_user(str(uid)).uid).pw_name
+
+
+def _check_node(node: psutil.Process, old: Predecessor | None, existing_stack: str) -> None:
+    if node.uids().real != os.getuid():
+        raise PermissionDeniedError(f"the node belongs to {node.username()}: run this as that user")
+    if old is None:
+        return
+    if old.pid == 1:
+        raise FailedPreconditionError("supervisord is PID 1, which swarmd cannot replace")
+    if old.pid in [parent.pid for parent in node.parents()]:
+        raise FailedPreconditionError(
+            "this supervisord runs swarmd itself, so nothing was changed. Separate them first:\n"
+            "  1. Delete swarmd's program section, and run `supervisorctl update`.\n"
+            "  2. Run `swarmd start` with the options of that section.\n"
+            "  3. Run this command again."
+        )
+    if existing_stack:
+        raise FailedPreconditionError(
+            f"both supervisord and the stack {existing_stack} exist: run"
+            f" `swarmd rm {existing_stack}`, and then this command again"
+        )
+    if os.getuid() and old.unit and not old.is_user_unit:
+        raise PermissionDeniedError(f"only root can replace {old.unit}: run swarmd with sudo")
+
+
+def _adopt(
+    settings: EndpointSettings, source: Source, variables: Mapping[str, str], node_pid: int
+) -> None:
+    """Complete the settings from the files."""
+    parsed, config = source.parsed, source.config
+    settings.servers = [server | {"password": None} for server in parsed.server_configs]
+    settings.has_api = "rpcinterface:supervisor" in config.sections
+    settings.daemon = {name: getattr(parsed, name) for name in _DAEMON_OPTIONS.split()}
+    settings.ulimits = dict(supervisor.ulimits(config, node_pid))
+    listeners = _values(source, "eventlistener:", "supervisord")
+    settings.listeners = hashlib.sha256(listeners.encode()).hexdigest()[:8]
+    of_programs = _REFERENCE.findall(_values(source, "program:", "fcgi-", "supervisord"))
+    for index, server in enumerate(settings.servers):
+        for directive in config.sections[server["section"]].peek("password")[-1:]:
+            if (match := _REFERENCE.fullmatch(directive.value)) and match[1] not in of_programs:
+                settings.password_variables[match[1]] = index
+    hidden = settings.password_variables
+    settings.inherited = [name for name in settings.inherited if name not in hidden]
+    basic = predecessor.basic_variables(settings.owner, {})
+    used = {*basic, *settings.inherited, *_REFERENCE.findall(config.text)} - hidden.keys()
+    settings.variables = {name: variables[name] for name in used if name in variables}
+    for name in (name for name, value in settings.variables.items() if value == _STORED):
+        raise FailedPreconditionError(
+            f"{name} is only stored as a password: set it with --env-file"
+        )
+
+
+def _values(source: Source, *prefixes: str) -> str:
+    """Return the text of the sections whose names have one of the prefixes."""
+    return "\n".join(
+        f"{name} {directive.key}={directive.value}"
+        for name, section in source.config.sections.items()
+        if name.startswith(prefixes)
+        for directive in section.peek("*")
+    )
+
+
+def _addresses(
+    settings: EndpointSettings | None, specs: Iterable[api.ServiceSpec]
+) -> dict[Address, str]:
+    """Return the addresses on which a stack listens, with their users."""
+    servers = settings.servers if settings else ()
+    return {checks.server_address(server): f"[{server['section']}]" for server in servers} | {
+        address: spec.annotations.name
+        for spec in specs
+        for address in options.of_service(spec).socket
+    }
+
+
+def _logins(source: Source, variables: Mapping[str, str]) -> list[tuple[str | None, str | None]]:
+    """Include those of [supervisorctl], because a server's password may be hashed."""
+    section = source.config.sections.get("supervisorctl", Section())
+    client = {
+        item.key: _REFERENCE.sub(lambda match: variables.get(match[1], ""), item.value)
+        for item in section.peek("username", "password")
+    }
+    configs = (client, *source.parsed.server_configs)
+    return [(config.get("username"), config.get("password")) for config in configs]
+
+
+def _with_endpoint(stack: Stack, settings: EndpointSettings, source: Source) -> Stack:
+    definition: dict[str, Any] = {
+        "command": [*swarmd_command(), "supervisor-endpoint"],
+        "user": str(os.getuid()),
+        "environment": {VARIABLE: settings.encode(), "GRPC_ENABLE_FORK_SUPPORT": "0"},
+        "x-swarmd": {"run_at_boot": True, "notify": True},
+        "deploy": {"restart_policy": {"condition": "any"}, **restart_together(1)},
+    }
+    passwords = {
+        PASSWORD_VARIABLE.format(index): (service_name(server["section"], ()), server["password"])
+        for index, server in enumerate(source.parsed.server_configs)
+        if server["password"]
+    }
+    definition["x-swarmd"]["secret_env"] = {key: name for key, (name, _) in passwords.items()}
+    values = {name: None if text == _STORED else text for name, text in passwords.values()}
+    endpoint = build(settings, [Service(SERVICE, definition)], values)
+    return replace(
+        endpoint,
+        services=endpoint.services | stack.services,
+        restarted_with=endpoint.restarted_with | stack.restarted_with,
+        notices=stack.notices,
+        placeholders={value: f"%(ENV_{name})s" for name, value in _private(settings, source)},
+    )
+
+
+def _private(settings: EndpointSettings, source: Source) -> list[tuple[str, str]]:
+    """Return the expanded variables, whose values the output must not show."""
+    names = set(_REFERENCE.findall(source.config.text)) - {"HOME", "USER", "LOGNAME", "PATH"}
+    return [(name, value) for name, value in settings.variables.items() if name in names and value]

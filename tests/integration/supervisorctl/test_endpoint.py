@@ -1,0 +1,169 @@
+"""The endpoint during slow stops, outages and boots, and beside swarmd's own commands."""
+
+import os
+import signal
+from pathlib import Path
+
+import psutil
+import pytest
+
+from tests.support.cluster import wait
+from tests.support.supervisor_site import PASSWORD, SLEEP
+
+pytestmark = pytest.mark.timeout(300)
+NEEDS_FILE = "command=sh -c 'echo run >>DIR/runs; [ -e DIR/ok ] && exec sleep 1000'\nstartretries=1"
+
+
+def test_slow_stop_delays_no_other_group(site):
+    slow = "command=sh -c 'trap \"\" TERM; exec sleep 1000'\nstopwaitsecs=3600\npriority=5\n"
+    site.programs(slow=slow, web=SLEEP, db=f"{SLEEP}priority=1")
+    site.deploy()
+    site.programs(slow=f"{slow}environment=V=2", web=f"{SLEEP}environment=V=2")
+    with site.popen("update slow") as update:
+        try:
+            site.wait(slow="STOPPING")
+            assert site.ctl("update web") == (0, "web: stopped\nweb: updated process group\n")
+            assert site.ctl("restart db web")[0] == 0
+        finally:
+            assert site.ctl("signal KILL slow") == (0, "slow: signalled\n")
+        assert update.stdout.read() == "slow: stopped\nslow: updated process group\n"
+    site.wait(slow="RUNNING", web="RUNNING")
+    assert site.environment("slow")["V"] == site.environment("web")["V"] == "2"
+
+
+def test_priorities_can_be_swapped(site):
+    site.programs(a=f"{SLEEP}priority=1", b=f"{SLEEP}priority=2", c=f"{SLEEP}priority=3")
+    site.deploy()
+    pids = site.pid("b"), site.pid("c")
+    site.programs(a=f"{SLEEP}priority=4")
+    assert site.ctl("update") == (0, "a: stopped\na: updated process group\n")
+    site.wait(a="RUNNING")
+    assert (site.pid("b"), site.pid("c")) == pids
+    assert "Would update" not in site.deploy("--dry-run")
+
+
+def test_fatal_program_recovers_unless_it_is_stopped(site):
+    site.record_events()
+    site.deploy()
+    site.programs(app=NEEDS_FILE, held=NEEDS_FILE.replace("runs", "other"))
+    site.ctl("update")
+    wait(lambda: site.read("runs").count("run") > 3, "more starts than startretries")
+    site.wait(app="FATAL", held="FATAL")
+    site.ctl("stop held:*")
+    assert "stopped" in site.shell.run("status held", None).splitlines()[0]
+    (site.directory / "ok").touch()
+    site.wait(app="RUNNING", held="FATAL")
+    events = [line.split()[0].split("_")[2] for line in site.events() if "processname:app" in line]
+    assert events == [*["STARTING", "BACKOFF"] * 2, "FATAL", "STARTING", "RUNNING"]
+    assert site.ctl("start held") == (0, "held: started\n")
+
+
+def test_swarmd_commands_are_seen_as_no_crash(site):
+    site.record_events()
+    site.programs(web=f"{SLEEP}numprocs=2\nprocess_name=w%(process_num)d")
+    site.deploy()
+    site.shell.run("restart web")
+    site.shell.run("restart web.1")
+    site.shell.run("stop web")
+    site.wait(w0="STOPPED", w1="STOPPED")
+    assert site.ctl("reread") == (0, "No config updates to processes\n")
+    assert site.ctl("start web:w1") == (0, "web:w1: started\n")
+    events = [line.split()[0].split("_")[2] for line in site.events() if "name:w0" in line]
+    assert events == ["STARTING", "RUNNING", "STOPPING", "STOPPED"] * 3
+    site.shell.run("rm supervisor")
+    assert not (site.directory / "s.sock").exists()
+    assert site.node.task_processes() == {}
+
+
+def test_programs_are_listed_while_the_manager_hangs(site):
+    site.record_events()
+    site.programs(web=SLEEP, job=f"{SLEEP}autorestart=false", manual=f"{SLEEP}autostart=false")
+    site.deploy()
+    site.settle()
+    old, frozen = site.pid("web"), (site.node.pid, site.node.worker_pid("manager"))
+    for pid in frozen:
+        os.kill(pid, signal.SIGSTOP)
+    for pid in (old, site.pid("job")):
+        os.kill(pid, signal.SIGKILL)
+    wait(lambda: site.pid("web") not in (0, old), "a local restart")
+    site.wait(web="RUNNING", job="EXITED", manual="STOPPED")
+    status, output = site.ctl("stop web")
+    assert status == 1
+    assert "manager is not available" in output
+    for pid in reversed(frozen):
+        os.kill(pid, signal.SIGCONT)
+    wait(lambda: site.ctl("start manual")[0] == 0, "the manager")
+    assert sum("expected:0" in line for line in site.events()) == 2
+
+
+def test_programs_are_listed_while_the_node_is_stopped(site):
+    site.programs(web=SLEEP, job=SLEEP)
+    site.deploy()
+    site.settle()
+    site.shell.run("stop")
+    os.kill(site.pid("job"), signal.SIGKILL)
+    site.wait(web="RUNNING", job="EXITED")
+    assert site.ctl("restart all")[0] != 0
+    site.node.start()
+    site.wait(web="RUNNING", job="RUNNING")
+
+
+@pytest.mark.parametrize("has_manager", [True, False])
+def test_endpoint_returns_after_a_boot(site, has_manager):
+    if not has_manager:  # only a manager has secrets
+        site.edit(f"username=ops\npassword={PASSWORD}\n", "")
+    site.record_events()
+    site.programs(web=SLEEP, paused=SLEEP, manual=f"{SLEEP}autostart=false")
+    site.deploy()
+    site.ctl("stop paused")
+    site.node.kill_all()
+    if not has_manager:
+        for path in (site.node.state_dir / "store").glob("swarm.db*"):
+            path.write_bytes(b"damaged" * 1000)
+    site.node.swarmd("start")
+    site.wait(web="RUNNING", paused="STOPPED", manual="STOPPED", recorder="RUNNING")
+    assert psutil.Process(site.pid("web")).name() == "sleep"
+
+
+def test_killed_endpoint_returns_although_a_file_is_invalid(site):
+    site.record_events()
+    site.programs(web=SLEEP)
+    site.deploy()
+    site.settle()
+    web, listener = site.pid("web"), psutil.Process(site.pid("recorder"))
+    site.write("typo", "[program:x]\nnonsense")
+    for command in ("update", "reload"):
+        status, output = site.ctl(command)
+        assert status != 0
+        assert "typo.conf:2" in output
+    os.kill(site.call("getPID"), signal.SIGKILL)
+    wait(lambda: site.states() == {"web": "RUNNING"}, "the next endpoint")
+    wait(lambda: not listener.is_running(), "the end of the old listener")
+    assert "event listeners are not running" in site.ctl("maintail")[1]
+    site.write("typo", "")
+    assert site.ctl("update") == (0, "recorder: added process group\n")
+    assert site.pid("web") == web
+
+
+def test_daemon_of_a_start_script_keeps_running(site):
+    script = "command=sh -c 'setsid sh -c \"while sleep 0.1; do echo >>DIR/beats; done\" &'"
+    site.programs(legacy=f"{script}\nautorestart=false\nstartsecs=0")
+    site.deploy()
+    wait(lambda: len(site.read("beats")) > 25, "the daemon's work")
+    assert site.ctl("stop legacy") == (0, "legacy: stopped\n")
+
+
+def test_logs_keep_their_mode_and_can_be_followed(site):
+    site.edit("childlogdir=%(here)s\n", "")
+    loop = "command=sh -c 'while sleep 0.05; do seq 50; done'"
+    site.programs(web=f"{loop}\nstdout_logfile_maxbytes=1KB\nstdout_logfile_backups=2")
+    assert "warning" not in site.deploy()
+    path = Path(site.call("getProcessInfo", "web")["stdout_logfile"])
+    wait(Path(f"{path}.2").exists, "two rotations")
+    with site.popen("tail -f web") as tail:
+        assert "50\n" in tail.stdout
+        tail.kill()
+    site.ctl("stop web")
+    assert {file.stat().st_mode & 0o777 for file in path.parent.glob("web*")} == {0o600}
+    site.ctl("remove web")
+    assert list(path.parent.glob("web*")) == []

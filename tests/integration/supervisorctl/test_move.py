@@ -1,0 +1,136 @@
+"""Replace a running supervisord with one command, and go back."""
+
+import socket
+
+import psutil
+import pytest
+
+from tests.support.cluster import RealNode, wait
+from tests.support.paths import ROOT
+from tests.support.ports import free_port
+from tests.support.supervisor_site import SLEEP, Site
+
+pytestmark = pytest.mark.timeout(300)
+PAIR = f"{SLEEP}numprocs=2\nprocess_name=%(program_name)s%(process_num)d\n"
+SLOW = (
+    'command=sh -c \'trap "touch DIR/stopping; until [ -e DIR/go ]; do sleep 0.1; done; exit" TERM;'
+    " while sleep 0.1; do :; done'\nstopwaitsecs=3600"
+)
+ONLY_UNDER_SUPERVISORD = "command=sh -c '[ -z \"$SWARMD_TASK_ID\" ] && exec sleep 1000'"
+BACK = "rollback --to supervisord supervisor"
+
+
+def test_states_and_variables_move_with_the_programs(site):
+    site.edit("[include]", f"[inet_http_server]\nport=127.0.0.1:{free_port()}\n[include]")
+    site.programs(
+        web=f'{SLEEP}environment=DATA="%(ENV_HOME)s/data",KEY="%(ENV_KEY)s"',
+        paused=SLEEP,
+        half=PAIR,
+        manual=f"{PAIR}autostart=false",
+        broken="command=false\nstartretries=0",
+    )
+    site.write("php", f"[fcgi-program:php]\n{SLEEP}socket=tcp://127.0.0.1:{free_port()}")
+    site.start_supervisord(HOME="/old", KEY="{{a}} $b", REGION="eu")
+    site.settle()
+    site.ctl("stop paused half:half0")
+    site.ctl("start manual:manual1")
+    states, old, variables = site.states(), site.pid("web"), site.environment("web")
+    assert "Would stop supervisord" in site.deploy("--dry-run")
+    assert site.pid("web") == old
+
+    assert "Replaced supervisord" in site.deploy(HOME="/new", KEY="other").splitlines()[-1]
+    site.wait(**states)
+    assert site.is_swarmd()
+    assert not psutil.pid_exists(old)
+    names = ("DATA", "KEY", "REGION", "PATH", "SUPERVISOR_")
+    expected = {name: value for name, value in variables.items() if name.startswith(names)}
+    assert expected.items() <= site.environment("web").items()
+    assert site.ctl("reread") == (0, "No config updates to processes\n")
+
+    site.write("broken", "")
+    pids = site.pid("web"), site.call("getPID")
+    site.deploy("--prune", HOME="/third", KEY="third", PATH="/usr/bin")
+    assert (site.pid("web"), site.call("getPID")) == pids
+    assert site.states() | {"broken": "FATAL"} == states
+
+    site.shell.run(BACK)
+    site.wait(web="RUNNING")
+    assert not site.is_swarmd()
+    assert expected.items() <= site.environment("web").items()
+    assert site.node.task_processes() == {}
+    assert site.node.ctl("secret", "ls", "-q").stdout == ""
+
+
+def test_checks_report_every_problem_and_change_nothing(site):
+    site.programs(web=SLEEP)
+    site.start_supervisord()
+    site.settle()
+    old = site.pid("web")
+    site.programs(
+        a=f"{SLEEP}user=no-such-user",
+        b="command=no-such-program",
+        c=f"{SLEEP}directory=DIR/gone",
+        d=f"{SLEEP}stdout_logfile=DIR/absent/d.log",
+        e=f"{SLEEP}stdout_logfile=DIR/conf.d",
+    )
+    for flags in ("--dry-run", ""):
+        output = site.deploy(flags, 1)
+        for text in ("no user no-such-user", "run no-such-program", "/gone:", "d.log:", "regular"):
+            assert text in output
+    site.programs(**dict.fromkeys("abcde", SLEEP))
+    site.write("listener", "[eventlistener:l]\ncommand=no-such-listener\nevents=TICK_5")
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        address = f"127.0.0.1:{other.getsockname()[1]}"
+        site.edit("[include]", f"[inet_http_server]\nport={address}\n[include]")
+        output = site.deploy(status=1)
+    assert f"cannot listen on {address}: Address already in use" in output
+    assert "cannot run no-such-listener" in output
+    assert site.pid("web") == old
+    assert not (site.directory / "absent").exists()
+    assert site.node.tasks() == []
+
+
+@pytest.mark.parametrize(("web", "moves"), [(SLEEP, True), (ONLY_UNDER_SUPERVISORD, False)])
+def test_one_side_runs_after_the_client_is_killed(site, web, moves):
+    site.programs(web=web, slow=SLOW)
+    site.start_supervisord()
+    site.settle()
+    with site.shell.popen("deploy supervisord.conf") as client:
+        wait((site.directory / "stopping").exists, "the stop")
+        for process in (*psutil.Process(client.pid).children(recursive=True), client):
+            process.kill()
+    (site.directory / "go").touch()
+    site.deploy("--dry-run")  # waits for the move
+    site.wait(web="RUNNING", slow="RUNNING")
+    assert site.is_swarmd() == moves == bool(site.node.task_processes())
+
+
+def test_old_supervisord_runs_again_after_a_failure(site):
+    site.programs(web=ONLY_UNDER_SUPERVISORD, worker=SLEEP)
+    site.start_supervisord()
+    site.settle()
+    output = site.deploy(status=1)
+    assert output.endswith("The move failed, so supervisord runs the programs again\n")
+    site.wait(web="RUNNING", worker="RUNNING")
+    assert site.node.task_processes() == {}
+
+
+def test_swarmd_keeps_running_if_supervisord_cannot_return(site):
+    site.programs(web=SLEEP, manual=f"{SLEEP}autostart=false")
+    site.start_supervisord()
+    site.settle()
+    site.deploy()
+    site.edit("[include]", "[rpcinterface:x]\nsupervisor.rpcinterface_factory=gone:x\n[include]")
+    assert "swarmd runs the programs again" in site.shell.run(BACK, 1)
+    site.wait(web="RUNNING", manual="STOPPED")
+    assert site.is_swarmd()
+
+
+def test_supervisord_that_runs_the_node_is_refused():
+    with RealNode() as node:
+        site = Site(node)
+        site.programs(swarmd=f"command={' '.join(node.argv())}", web=SLEEP)
+        site.start_supervisord(PYTHONPATH=str(ROOT))
+        node.wait_ready()
+        assert "1. Delete swarmd's program section" in site.deploy(status=1)
+        site.wait(swarmd="RUNNING", web="RUNNING")
