@@ -187,6 +187,8 @@ def wait_quorum_error(node: RealNode) -> str:
     def reports_no_quorum() -> bool:
         try:
             get_node(node, node_id(node))
+        except FileNotFoundError:  # an unlocked manager binds its socket again
+            return False
         except grpc.RpcError as error:
             errors.append(str(error.details()))  # type: ignore[attr-defined]
         return bool(errors) and "there is no quorum" in errors[-1]
