@@ -94,7 +94,9 @@ def measure(runs: int) -> Iterator[Figure]:
     """Yield each result as it is measured."""
     with tempfile.TemporaryDirectory() as name:
         home = Path(name)
-        with Cloud(create_image(home, "trixie"), build(home).package.parent, home) as cloud:
+        with Cloud(
+            create_image(home, "trixie"), build(home).package.parent, home, layered=False
+        ) as cloud:
             cloud.start_network()
             cloud.client.check("apt-get install -y python3")
             servers = start_cluster(cloud)
