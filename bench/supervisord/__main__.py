@@ -17,6 +17,7 @@ from rich.console import Console
 from rich.table import Table
 
 from bench.supervisord.cases import CASES, PIPE, Cases, Results
+from bench.supervisord.endpoint import compare_endpoint
 from bench.supervisord.health import compare_health
 from bench.supervisord.idle import compare_idle
 from bench.supervisord.managers import Manager, running_supervisord, running_swarmd
@@ -44,8 +45,10 @@ route add default dev lan0
 @click.option("--sandbox", is_flag=True, help="Run swarmd's programs in sandboxes.")
 @click.option("--health", is_flag=True, help="Measure only health checks.")
 @click.option("--status", is_flag=True, help="Measure only the status of 20 and 200 programs.")
+@click.option("--endpoint", is_flag=True, help="Measure only supervisorctl against swarmd.")
 def main(
     *,
+    endpoint: bool,
     status: bool,
     health: bool,
     rounds: int,
@@ -63,8 +66,8 @@ def main(
     # Raising supervisord's minfds instead would slow down each of its forks.
     _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
-    if status:
-        compare_status(rounds)
+    if status or endpoint:
+        (compare_status if status else compare_endpoint)(rounds)
         return
     overlay = _enter_private_network()
     if health:

@@ -180,6 +180,17 @@ def running_swarmd(*, sandbox: bool = False, networks: bool = False) -> Iterator
         yield Swarmd(Path(directory), node, sandbox=sandbox)
 
 
+@contextlib.contextmanager
+def running_endpoint() -> Iterator[Manager]:
+    """Yield the endpoint of a deployed file without programs."""
+    with tempfile.TemporaryDirectory() as directory, daemon(SWARMD_NETWORKS="off") as node:
+        node.start()
+        manager = Supervisord(Path(directory))
+        manager.write()
+        _run("swarmd", "deploy", f"--state-dir={node.state_dir.root}", str(manager.file))
+        yield manager
+
+
 def _script(name: str) -> str:
     return str(Path(sys.executable).with_name(name))
 

@@ -113,9 +113,11 @@ def assert_programs_work(server, version):
 
 
 def test_supervisord_programs_are_converted(server):
-    _example, convert = GUIDE.blocks("Convert and deploy")
-    server.check("systemctl enable --now swarmd")
-    server.check(f"cd /etc/supervisor; {convert} rm conf.d/shop.conf")
+    move, daily = GUIDE.blocks("Replace supervisord")
+    (convert,) = GUIDE.blocks("Convert to Compose")
+    server.check(f"systemctl enable --now swarmd; {move}{daily}")
+    assert_programs_work(server, "one")
+    server.check(f"cd /etc/supervisor; {convert}")
     assert "RUNNING" not in server.run("supervisorctl status")[1]
     assert_programs_work(server, "one")
     assert server.check("hostname -I") == "10.0.0.1"

@@ -13,7 +13,7 @@ from tests.support.paths import ROOT
 SUITES = {
     "getting-started/installation.md": ["installation"],
     "getting-started/tutorial.md": ["tutorial"],
-    "migration/from-supervisord.md": ["programs"],
+    "migration/from-supervisord.md": ["programs", "supervisor_package"],
     "operations/backup.md": ["procedures", "upgrade"],
     "operations/maintenance.md": ["procedures", "upgrade"],
     "operations/upgrading.md": ["procedures", "upgrade"],

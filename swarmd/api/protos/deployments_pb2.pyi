@@ -471,7 +471,7 @@ class StartOperationRequest(_message.Message):
 
     @_builtins.property
     def spec(self) -> _specs_pb2.ServiceSpec:
-        """START: a service to create, instead of the targets above."""
+        """START: a service to create, or for an admin the new spec of the only service above."""
 
     @_builtins.property
     def slots(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:

@@ -17,6 +17,7 @@ from swarmd.ctl.client.resolve import list_labelled
 from swarmd.ctl.commands.stack import attempts, files
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.rollout.options import Options, deployment_options
+from swarmd.ctl.supervisord import detection
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmError
 
 _FILE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
@@ -75,7 +76,7 @@ def find_file(path: str) -> str:
 
 async def _choose_name(control: Control, paths: list[str], flags: dict[str, Any]) -> str:
     """Return the name in the files, or else the directory's unless another directory has it."""
-    if path := await asyncio.to_thread(files.find_supervisord_file, paths):
+    if path := await asyncio.to_thread(detection.find_file, control.settings, paths):
         from swarmd.ctl.supervisord.deploy import choose_name  # noqa: PLC0415 - slow to import
 
         return await choose_name(control, path)

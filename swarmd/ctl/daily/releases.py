@@ -17,6 +17,7 @@ from swarmd.ctl.daily.client import complete_names, names_argument
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.ctl.rollout.converge import converge
 from swarmd.ctl.rollout.options import Options
+from swarmd.ctl.supervisord import detection
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.rpc import rollbacks
 
@@ -45,6 +46,7 @@ async def rollback(
     """
     match = _whole((await read_names(control)).resolve(name), "rolled back")
     if isinstance(revision, str):
+        detection.require_local(control.settings)
         from swarmd.ctl.supervisord.move import go_back  # noqa: PLC0415 - slow to import
 
         return await go_back(control, match.name)

@@ -29,7 +29,6 @@ from swarmd.ctl.importers import (
 )
 from swarmd.ctl.importers.draft import Draft, pinning_note
 from swarmd.ctl.settings import Settings
-from swarmd.ctl.supervisord import predecessor
 from swarmd.errors import SwarmError
 
 _LOOKUP_SECONDS: Final = 5
@@ -113,8 +112,12 @@ def _timezone(name: str) -> str:
 def from_supervisor(file: Path, run_as: str) -> Draft:
     """Convert a supervisord.conf to a Compose file"""
     owner = owners.resolve(run_as, file if os.access(file, os.F_OK) else None)
-    old = predecessor.find(file.absolute())
-    seen = predecessor.basic_variables(owner.name, old.environment if old else {})
+    old = None
+    if sys.platform == "linux":
+        from swarmd.ctl.supervisord.predecessor import find  # noqa: PLC0415
+
+        old = find(file.absolute())
+    seen = owners.basic_variables(owner.name, old.environment if old else {})
     draft = supervisor.convert(supervisor_file.read(file, os.environ, seen), owner)
     click.echo(supervisor.NO_ENDPOINT_NOTE, err=True)
     return draft

@@ -4,14 +4,17 @@ Such a program runs as the owner of its crontab or process manager. A service wi
 run as the node's user instead, which is usually root.
 """
 
+import contextlib
 import os
 import pwd
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from swarmd.ctl.importers.directives import Notice
 from swarmd.ctl.importers.sources import Location
 
+SYSTEM_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 ROOT: Final = ("root", "0")
 
 
@@ -43,6 +46,14 @@ def resolve(run_as: str, path: Path | None) -> Owner:
     if os.getuid() == 0 and (name := os.environ.get("SUDO_USER")):
         return Owner(name, "the user who ran sudo")
     return Owner(_user_name(os.getuid()), "the current user")
+
+
+def basic_variables(user: str, environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that differ between shells, as the old daemon saw them or would have."""
+    defaults = {"PATH": SYSTEM_PATH, "USER": user, "LOGNAME": user}
+    with contextlib.suppress(KeyError):  # the file may come from another host
+        defaults["HOME"] = pwd.getpwnam(user).pw_dir
+    return {name: environment.get(name, value) for name, value in defaults.items()}
 
 
 def _user_name(uid: int) -> str:

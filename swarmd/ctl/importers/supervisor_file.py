@@ -4,7 +4,7 @@ Users and directories are not checked, because the file may come from another ho
 
 `%(ENV_NAME)s` remains a variable in `command`, `directory`, `environment`, `user` and log paths, so
 passwords are not written to the Compose file. Elsewhere it is read from the caller's environment.
-The `fixed` variables are expanded everywhere.
+The `fixed` variables are expanded everywhere, and so is the host's name if the result `is_local`.
 """
 
 import configparser
@@ -143,9 +143,11 @@ class _Parser(UnhosedConfigParser):  # type: ignore[misc]
                 self._config.sections.setdefault(section, Section())
 
 
-def read(path: Path, environment: Mapping[str, str], fixed: Mapping[str, str]) -> Config:
+def read(
+    path: Path, environment: Mapping[str, str], fixed: Mapping[str, str], *, is_local: bool = False
+) -> Config:
     """Read a main or an included file. Raise ConversionError if supervisord would reject it."""
-    config = Config(_directory_of(path), set(fixed))
+    config = Config(_directory_of(path), {*fixed, "host_node_name"} if is_local else set(fixed))
     parser = _Parser(config)
     parser.expansions = {f"ENV_{name}": value for name, value in {**environment, **fixed}.items()}
     parser.expansions |= {"here": config.directory, "host_node_name": socket.gethostname()}
@@ -314,7 +316,7 @@ def _defer(text: str, option: str, defined: Collection[str], first_number: int =
         if name != key and name.isidentifier() and name not in defined and flags + verb == "s":
             # An empty user would mean root, and an empty directory would mean /.
             return placeholders.variable(name, allow_empty=option not in ("user", "directory"))
-        if key == "host_node_name" and option != "user":
+        if key == "host_node_name" and key not in defined and option != "user":
             return placeholders.HOSTNAME
         if key == "process_num" and option != "user":
             return placeholders.template(_process_number(first_number, flags, verb))

@@ -3,6 +3,7 @@
 Each program becomes a service. One more service, the endpoint, serves Supervisor's API and runs the
 event listeners. Because it is an ordinary service, the node itself loads nothing from this package.
 
+    detection.py    recognizes such a file
     deploy.py       `swarmd deploy supervisord.conf`
     plan.py         decides what to deploy, and checks it
     settings.py     what the admin's deployment fixes for the endpoint

@@ -18,8 +18,8 @@ import psutil
 from swarmd import api
 from swarmd.api.networking.sockets import Address, TcpAddress, UnixAddress
 from swarmd.api.settings import options
+from swarmd.ctl.importers.owners import SYSTEM_PATH
 from swarmd.ctl.supervisord import log_files, programs
-from swarmd.ctl.supervisord.predecessor import SYSTEM_PATH
 from swarmd.ctl.supervisord.settings import EndpointSettings, find_user
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.system import log_paths
@@ -117,7 +117,7 @@ class Checks:
         self, name: str, user: str, argv: Sequence[str], directory: str, search_path: str
     ) -> None:
         with as_user(self._owner if self._owner.uid else find_user(user)):
-            with self.about(f"{name}: {user} cannot enter the directory {directory}"):
+            with self.about(f"{name}: {user} cannot enter directory={directory}"):
                 os.stat(f"{directory}/.")  # noqa: PTH116 - Path would drop the dot
             places = [directory] if "/" in argv[0] else search_path.split(":")
             files = filter(os.path.isfile, (Path(place, argv[0]) for place in places))

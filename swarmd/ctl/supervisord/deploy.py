@@ -1,17 +1,20 @@
 """Deploy a supervisord.conf as a stack."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
 import click
 
+from swarmd import api
 from swarmd.api.labels import STACK
 from swarmd.api.protos.deployments_pb2 import StartDeploymentRequest
+from swarmd.api.releases import deployments
+from swarmd.api.settings import kinds
 from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.resolve import list_all, list_labelled, list_stack_objects
+from swarmd.ctl.client.resolve import display_name, list_all, list_labelled, list_stack_objects
 from swarmd.ctl.commands.stack import rollout
 from swarmd.ctl.commands.stack.dry_run import describe_deployment
 from swarmd.ctl.output.table import printable
@@ -57,6 +60,7 @@ async def deploy_file(
     """Check the host, replace the file's supervisord if it has one, and return the exit status."""
     name, state_dir = request.subject, local_node.find_state_dir(control.settings)
     members = await wait_for_reports(lambda: list_all(control, "node"))
+    _check_nodes(members, local_node.read_report(state_dir)["node_id"])
     settings = operations.DEPLOY_SETTINGS._replace(prune=request.prune)
     request.directory = str(path.parent)
     async with detached.lock(state_dir) as lock:
@@ -79,3 +83,15 @@ async def deploy_file(
     return await rollout.run(
         control, plan.stack, settings, request, options=options, members=members
     )
+
+
+def _check_nodes(members: Sequence[api.Node], own_id: str) -> None:
+    managers = [node for node in members if node.role == api.NodeRole.MANAGER]
+    if outdated := kinds.unaware(deployments.OPERATION_KIND, managers):
+        names = ", ".join(map(display_name, outdated))
+        raise FailedPreconditionError(f"this needs swarmd 0.6.0 on every manager: upgrade {names}")
+    for node in members:
+        if node.id == own_id and node.spec.availability != api.NodeSpec.ACTIVE:
+            raise FailedPreconditionError(
+                f"this node accepts no programs: run `swarmctl node activate {display_name(node)}`"
+            )

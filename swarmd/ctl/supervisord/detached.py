@@ -17,7 +17,7 @@ from typing import Final
 
 import click
 
-from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.client.connection import CALL_TIMEOUT_SECONDS, Control, with_control
 from swarmd.errors import SwarmError
 from swarmd.launcher import python_command
 from swarmd.state.state_dir import StateDir
@@ -64,7 +64,7 @@ async def run(
             python_command(__name__, str(writer.fileno()), flags="u"),
             stdin=job,
             stdout=outputs[0],
-            stderr=outputs[0] if os.path.sameopenfile(1, 2) else outputs[1],  # keeps their order
+            stderr=outputs[0] if _has_one_output() else outputs[1],  # this keeps their order
             pass_fds=(lock, writer.fileno()),
             start_new_session=True,
         )
@@ -77,6 +77,10 @@ async def run(
     if not status:
         raise SwarmError("the move was interrupted: see `swarmd status`, and run this again")
     return status[0]
+
+
+def _has_one_output() -> bool:
+    return os.path.sameopenfile(1, 2)
 
 
 async def _follow(result: socket.socket, outputs: list[int]) -> bytes:
@@ -97,6 +101,7 @@ def _main() -> None:
         os._exit(0)
     for number in (signal.SIGTERM, signal.SIGHUP):  # sent to a whole login session at its end
         signal.signal(number, lambda *_: None)
+    socket.setdefaulttimeout(CALL_TIMEOUT_SECONDS)  # Supervisor's client has no timeout
     settings, function, arguments = pickle.load(sys.stdin.buffer)  # noqa: S301 - from `run`
     command = click.Command("move", callback=lambda: with_control(function)(*arguments))
     try:

@@ -9,15 +9,13 @@ import click
 
 from swarmd import locations
 from swarmd.ctl.settings import Settings
-from swarmd.errors import PermissionDeniedError, SwarmError
+from swarmd.errors import PermissionDeniedError
 from swarmd.state import mirror
 from swarmd.state.state_dir import StateDir
 
 
 def find_state_dir(settings: Settings) -> StateDir:
     """Return the state directory of the selected node, or raise SwarmError."""
-    if settings.hosts:
-        raise SwarmError("a supervisord.conf belongs to its server: run this command there")
     given = click.get_current_context().params.get("state_dir")
     for path in (given, os.environ.get("SWARMD_STATE_DIR"), locations.default().state_dir):
         own = path and read_report(StateDir(Path(path).absolute())).get("control_api")

@@ -81,21 +81,22 @@ async def _deploy(
     """Deploy the stack. The `exceptions` follow afterwards, with only their slots running."""
     specs = plan.stack.services
     late = {name: specs[name] for name in exceptions if not stopping.is_stopped(specs[name])}
+    early = {name: spec for name, spec in specs.items() if name not in late}
     longest = max(service_options.of_service(spec).min_uptime or 0 for spec in specs.values())
     seconds = options.timeout_seconds or _DEPLOY_SECONDS + longest
     request.rollback_on_failure = False
     status = await rollout.run(
         control,
-        replace(plan.stack, services={name: specs[name] for name in specs if name not in late}),
+        replace(plan.stack, services=operations.in_order(early)),
         operations.DEPLOY_SETTINGS,
         request,
         options=replace(options, detach=False, timeout_seconds=seconds),
         members=await list_all(control, "node"),
     )
     if not status:
-        for spec in await operations.resolve(control, replace(plan.stack, services=late)):
-            await control.api.CreateService(api.CreateServiceRequest(spec=stopping.stopped(spec)))
-            options.report(f"Creating service {spec.annotations.name}, which was not fully running")
+        for name in late:
+            options.report(f"Creating service {name}, which was stopped or failing")
+        await operations.add(control, replace(plan.stack, services=late), stopped=True)
         await operations.start(control, {name: own for name, own in exceptions.items() if own})
     return status
 

@@ -23,6 +23,7 @@ from swarmd.api.settings import options
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_named, list_stack_objects, list_tasks
 from swarmd.ctl.commands.stack import deploy
+from swarmd.ctl.commands.stack.dry_run import describe_deployment
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.importers.supervisor import start_order
 from swarmd.ctl.supervisord import programs
@@ -102,11 +103,40 @@ async def resolve(control: Control, stack: Stack) -> list[api.ServiceSpec]:
     return list(specs.values())
 
 
-async def add(control: Control, stack: Stack) -> None:
-    """Create more services in a stack, each at its place in the start order."""
+async def preview(control: Control, stack: Stack) -> list[api.ServiceSpec]:
+    """Like `resolve`, but fail if the manager would reject the programs of a whole file."""
+    await describe_deployment(control, stack, DEPLOY_SETTINGS._replace(prune=True))
+    return await resolve(control, stack)
+
+
+async def add(control: Control, stack: Stack, *, stopped: bool = False) -> None:
+    """Create or replace some services of a stack, each at its place in the start order.
+
+    If they are `stopped`, later deployments treat that as an operator's stop.
+    """
     existing = await list_stack_objects(control, "service", stack.name)
     added = {spec.annotations.name: spec for spec in await resolve(control, stack)}
-    specs = {name: service.spec for name, service in existing.items()} | added
+    for name, spec in in_order(
+        {name: item.spec for name, item in existing.items()} | added
+    ).items():
+        if name in added and stopped:
+            await control.api.CreateService(api.CreateServiceRequest(spec=stopping.stopped(spec)))
+        elif name in added:
+            replaced = [existing[name].id] if name in existing else []
+            await begin(control, Deployment.START, spec=spec, service_ids=replaced)
+        elif spec != (service := existing[name]).spec:
+            await control.api.UpdateService(
+                api.UpdateServiceRequest(
+                    service_id=service.id, service_version=service.meta.version, spec=spec
+                )
+            )
+    # Until their tasks exist, the processes would appear to be stopped.
+    counts = {name: spec.replicated.replicas for name, spec in added.items()}
+    await _find(control, {name: range(1, count + 1) for name, count in counts.items()})
+
+
+def in_order(specs: Mapping[str, api.ServiceSpec]) -> dict[str, api.ServiceSpec]:
+    """Return the specs with the dependencies that their priorities imply, dependencies first."""
     order = start_order(
         {
             name: (identity.group_priority, identity.priority)
@@ -116,20 +146,8 @@ async def add(control: Control, stack: Stack) -> None:
             and stopping.started(spec).replicated.replicas
         }
     )
-    # From the lowest priority up, and the new ones last, so that there is never a cycle.
-    for name in (name for name in order if name not in added):
-        if (spec := with_dependencies(specs[name], order[name])) != specs[name]:
-            service = existing[name]
-            await control.api.UpdateService(
-                api.UpdateServiceRequest(
-                    service_id=service.id, service_version=service.meta.version, spec=spec
-                )
-            )
-    for name, spec in added.items():
-        await begin(control, Deployment.START, spec=with_dependencies(spec, order.get(name, ())))
-    # Until their tasks exist, the processes would appear to be stopped.
-    counts = {name: spec.replicated.replicas for name, spec in added.items()}
-    await _find(control, {name: range(1, count + 1) for name, count in counts.items()})
+    others = {name: spec for name, spec in specs.items() if name not in order}
+    return others | {name: with_dependencies(specs[name], order[name]) for name in order}
 
 
 async def remove(control: Control, services: Iterable[api.Service]) -> None:

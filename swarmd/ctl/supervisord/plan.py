@@ -16,7 +16,7 @@ from swarmd import api
 from swarmd.api.networking.sockets import Address
 from swarmd.api.settings import options
 from swarmd.ctl.compose.stack import Stack
-from swarmd.ctl.importers import supervisor, supervisor_file
+from swarmd.ctl.importers import owners, supervisor, supervisor_file
 from swarmd.ctl.importers.directives import Section
 from swarmd.ctl.importers.draft import Service, restart_together, service_name
 from swarmd.ctl.importers.sources import ConversionError
@@ -84,7 +84,7 @@ def make_plan(
         state_dir=str(state_dir.root),
         control_socket=report["control_api"],
         owner=owner,
-        variables={**predecessor.basic_variables(owner, {}), **known, **given},
+        variables={**owners.basic_variables(owner, {}), **known, **given},
         inherited=sorted(key for key in {*inherited, *given} if is_unicode(known.get(key, ""))),
         predecessor=previous.predecessor if previous else old and replace(old, environment={}),
     )
@@ -142,8 +142,8 @@ def _check_node(node: psutil.Process, old: Predecessor | None, existing_stack: s
         )
     if existing_stack:
         raise FailedPreconditionError(
-            f"both supervisord and the stack {existing_stack} exist: run"
-            f" `swarmd rm {existing_stack}`, and then this command again"
+            f"supervisord (pid {old.pid}) runs this file, and the stack {existing_stack} exists:"
+            f" stop that process, or run `swarmd rm {existing_stack}` to move its programs again"
         )
     if os.getuid() and old.unit and not old.is_user_unit:
         raise PermissionDeniedError(f"only root can replace {old.unit}: run swarmd with sudo")
@@ -167,7 +167,7 @@ def _adopt(
                 settings.password_variables[match[1]] = index
     hidden = settings.password_variables
     settings.inherited = [name for name in settings.inherited if name not in hidden]
-    basic = predecessor.basic_variables(settings.owner, {})
+    basic = owners.basic_variables(settings.owner, {})
     used = {*basic, *settings.inherited, *_REFERENCE.findall(config.text)} - hidden.keys()
     settings.variables = {name: variables[name] for name in used if name in variables}
     for name in (name for name, value in settings.variables.items() if value == _STORED):

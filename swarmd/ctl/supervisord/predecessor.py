@@ -14,7 +14,6 @@ import psutil
 
 from swarmd.errors import FailedPreconditionError, SwarmError
 
-SYSTEM_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _UNITS: Final = ("supervisor.service", "supervisord.service")
 _PROGRAM: Final = re.compile(r"(.*/|supervisor\.)?supervisord(\.py)?")
 _FILE_FLAG: Final = re.compile(r"\0(?:-[nskt]*c\0?|--conf\w*[=\0])([^\0]+)")
@@ -140,14 +139,6 @@ def _scope(uid: int, is_user_unit: bool) -> list[str]:
     return ["--user"] + [f"--machine={pwd.getpwuid(uid).pw_name}@"] * (uid != os.getuid())
 
 
-def basic_variables(user: str, environment: Mapping[str, str]) -> dict[str, str]:
-    """Return the variables that differ between shells, as the old daemon saw them or would have."""
-    defaults = {"PATH": SYSTEM_PATH, "USER": user, "LOGNAME": user}
-    with contextlib.suppress(KeyError):  # the file may come from another host
-        defaults["HOME"] = pwd.getpwnam(user).pw_dir
-    return {name: environment.get(name, value) for name, value in defaults.items()}
-
-
 def find(path: Path) -> Predecessor | None:
     """Return the supervisord that runs a file now, or will run it at the next boot."""
     if process := find_process(path):
@@ -169,7 +160,7 @@ def find_process(path: Path) -> psutil.Process | None:
     for process in psutil.process_iter():
         with contextlib.suppress(psutil.Error, OSError):
             if (
-                any(map(_PROGRAM.fullmatch, _program_words(process.cmdline())))
+                _is_supervisord(process)
                 and Path(f"/proc/{process.pid}/ns/pid").samefile("/proc/self/ns/pid")
                 and _start_directory(process, path)
             ):
@@ -181,6 +172,10 @@ def find_process(path: Path) -> psutil.Process | None:
             f"processes {', '.join(map(str, pids))} all run {path}: stop all but one"
         )
     return next(iter(daemons), None)
+
+
+def _is_supervisord(process: psutil.Process) -> bool:
+    return any(map(_PROGRAM.fullmatch, _program_words(process.cmdline())))
 
 
 def _program_words(argv: Sequence[str]) -> Sequence[str]:
@@ -209,8 +204,10 @@ def _describe(process: psutil.Process, path: Path) -> Predecessor:
     uid, is_user_unit = process.uids().real, "/user@" in cgroup
     unit = "".join(re.findall(r"(?m)^\d+:(?:name=systemd)?:.*/([^/\n]+\.service)$", cgroup)[:1])
     properties = show_unit(*_scope(uid, is_user_unit), "--", unit) if unit else {}
-    # Cron or an SSH session may have started it, and a user may imitate it inside any unit.
-    if not properties or (properties["MainPID"] != str(process.pid) and "supervisor" not in unit):
+    main = int(properties.get("MainPID", -1))
+    is_wrapped = main == process.ppid() and not _is_supervisord(psutil.Process(main))
+    # Otherwise, the unit is that of cron, a login or another supervisord.
+    if not (main == process.pid or ("supervisor" in unit and (is_wrapped or not main))):
         unit, properties = "", {}
     return Predecessor(
         uid=uid,

@@ -1,7 +1,7 @@
 """The Supervisor names and the processes of a program's service."""
 
+import functools
 import json
-import socket
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
@@ -50,11 +50,23 @@ class Member(NamedTuple):
 
 def identify(spec: api.ServiceSpec) -> Identity | None:
     """Return None for a service that does not come from a supervisord.conf."""
+    return _parse(spec.annotations.labels.get(LABEL, ""))
+
+
+@functools.lru_cache(maxsize=1024)
+def _parse(label: str) -> Identity | None:
     try:
-        values = json.loads(spec.annotations.labels.get(LABEL, ""))
+        values = json.loads(label)
         identity = Identity(*(kind(values[key]) for key, kind in Identity.__annotations__.items()))
         templates.expand(identity.process, templates.context(api.Task(slot=1), api.Node()))
-    except (ValueError, TypeError, KeyError, templates.TemplateError):
+    except (
+        ValueError,
+        TypeError,
+        KeyError,
+        OverflowError,
+        RecursionError,
+        templates.TemplateError,
+    ):
         return None
     return identity
 
@@ -71,12 +83,11 @@ def members(spec: api.ServiceSpec) -> Iterator[Member]:
     """Yield a program's processes, even while its service is stopped."""
     if (identity := identify(spec)) is None:
         return
-    node = api.Node(description=api.NodeDescription(hostname=socket.gethostname()))
     driver = spec.task.log_driver
     paths = log_drivers.file_paths(driver) if driver.name == log_drivers.FILE else {}
     for slot in range(1, stopping.started(spec).replicated.replicas + 1):
         task = api.Task(slot=slot, spec=spec.task, service_annotations=spec.annotations)
-        values = templates.context(task, node)
+        values = templates.context(task, api.Node())
         yield Member(
             slot,
             templates.expand(identity.process, values),

@@ -46,7 +46,9 @@ class Source:
     def __init__(self, settings: EndpointSettings, variables: Mapping[str, str]) -> None:
         self._settings = settings
         self._variables = variables
-        self.config = config = supervisor_file.read(Path(settings.file), {}, variables)
+        self.config = config = supervisor_file.read(
+            Path(settings.file), {}, variables, is_local=True
+        )
         if "supervisord" not in config.headers:
             reason = "has no [supervisord] section: deploy the file that includes it, or add one"
             raise ConversionError(reason, Location(settings.file))
@@ -121,6 +123,7 @@ class Source:
             **{key: placeholders.render_templates(value) for key, value in environment.items()},
             **definition["environment"],
         }
+        definition["x-swarmd"]["breaker"] = "off"  # each process has its own `startretries`
         definition["ulimits"] = settings.ulimits
         definition["deploy"]["labels"][programs.LABEL] = programs.Identity(
             program.group,

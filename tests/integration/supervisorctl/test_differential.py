@@ -1,6 +1,7 @@
 """Run one script against supervisord and against swarmd, and compare all results and events."""
 
 import re
+import sys
 import xmlrpc.client
 from concurrent.futures import ThreadPoolExecutor
 
@@ -21,7 +22,7 @@ PROGRAMS = {
     "exitcodes=2",
 }
 BROKEN = {
-    "broken": "command=sh -c 'echo no database; exit 3'\nstartretries=1",
+    "broken": "command=sh -c 'echo no database; exit 3'\nstartretries=1\nstartsecs=10",
     "missing": "command=/no/such/program\nstartretries=0",
 }
 VARYING = re.compile(
@@ -37,6 +38,7 @@ class Script:
     def ctl(self, *lines):
         for line in lines:
             status, output = self.site.ctl(line)
+            sys.stdout.write(f"{self.site.directory.name}$ {line}\n{output}")
             rows = self.mask(output).splitlines()
             # These list the processes in the order in which they finish.
             is_unordered = line.startswith(("start", "stop", "restart"))

@@ -3,6 +3,7 @@
 import os
 import signal
 from pathlib import Path
+from pwd import getpwuid
 
 import psutil
 import pytest
@@ -167,3 +168,56 @@ def test_logs_keep_their_mode_and_can_be_followed(site):
     assert {file.stat().st_mode & 0o777 for file in path.parent.glob("web*")} == {0o600}
     site.ctl("remove web")
     assert list(path.parent.glob("web*")) == []
+
+
+def test_update_is_a_release_that_can_be_rolled_back(site):
+    site.programs(web=f"{SLEEP}environment=V=1")
+    site.deploy()
+    site.programs(web=f"{SLEEP}environment=V=2")
+    site.ctl("update")
+    site.wait(web="RUNNING")
+    assert site.environment("web")["V"] == "2"
+    site.shell.run("rollback supervisor")
+    assert site.environment("web")["V"] == "1"
+    assert site.ctl("reread") == (0, "web: changed\n")
+    site.ctl("stop web")
+    assert site.ctl("remove web") == (0, "web: removed process group\n")
+    wait(lambda: "web" not in site.node.ctl("service", "ls").stdout, "the removal")
+
+
+def test_update_applies_every_kind_of_edit(site):
+    def update(text, *, count=1, state="RUNNING"):
+        site.programs(web=f"{text}\nnumprocs={count}\nprocess_name=w%(process_num)d")
+        assert site.ctl("update")[0] == 0
+        expected = {f"w{number}": state for number in range(count)}
+        wait(lambda: site.states() == expected, str(expected))
+        assert site.call("reloadConfig") == [[[], [], []]]
+
+    site.deploy()
+    update(SLEEP)
+    update("command=false", count=3, state="FATAL")
+    update(SLEEP, count=2)
+    update(f"{SLEEP}autostart=false", state="STOPPED")
+    for number in (1, 2):
+        once = f"command=sh -c 'echo {number} >>DIR/runs'\nstartsecs=0\nautorestart=false"
+        update(once, state="EXITED")
+    site.write("group", "[group:all]\nprograms=web")
+    update(SLEEP)
+    assert site.read("runs") == "1\n2\n"
+    assert len(site.node.task_processes()) == 2
+    site.shell.run("status --check")
+
+
+def test_variables_change_only_with_an_env_file(site):
+    site.programs(web=f'{SLEEP}environment=A="%(ENV_KEY)s",B="%(ENV_HOME)s"')
+    site.deploy(KEY="first", HOME="/first")
+    site.deploy(KEY="second", HOME="/second")
+    assert [site.environment("web")[name] for name in "AB"] == [
+        "first",
+        getpwuid(os.getuid()).pw_dir,
+    ]
+    site.programs(new=f'{SLEEP}environment=A="%(ENV_OTHER)s"')
+    assert "new needs the variable OTHER: set it with" in site.ctl("reread")[1]
+    (site.directory / "env").write_text("KEY=third\nOTHER=fourth\n")
+    assert "third" not in site.deploy("--env-file env")
+    assert [site.environment(name)["A"] for name in ("web", "new")] == ["third", "fourth"]

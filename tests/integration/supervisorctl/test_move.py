@@ -24,7 +24,7 @@ def test_states_and_variables_move_with_the_programs(site):
     site.edit("[include]", f"[inet_http_server]\nport=127.0.0.1:{free_port()}\n[include]")
     site.programs(
         web=f'{SLEEP}environment=DATA="%(ENV_HOME)s/data",KEY="%(ENV_KEY)s"',
-        paused=SLEEP,
+        paused=f"{SLEEP}priority=1",
         half=PAIR,
         manual=f"{PAIR}autostart=false",
         broken="command=false\nstartretries=0",

@@ -211,7 +211,8 @@ def start_operation(request: Request) -> None:
     for stack in message.stacks:
         request.require(Grant.OPERATOR, stack)
     if message.HasField("spec"):
-        request.require(Grant.DEPLOYER, stack_of(message.spec.annotations))
+        role = Grant.ADMIN if message.service_ids else Grant.DEPLOYER
+        request.require(role, stack_of(message.spec.annotations))
         _deploy(request, message.spec, None)
         _check_replicas(request, message.spec)
     if message.action != Deployment.STOP:  # a service without replicas may get one

@@ -8,7 +8,12 @@ from swarmd.api import services
 from swarmd.api.lifecycle import dependencies, held_releases, manual_changes, stopping
 from swarmd.api.program_names import name_of
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
-from swarmd.errors import AlreadyExistsError, FailedPreconditionError, NotFoundError
+from swarmd.errors import (
+    AlreadyExistsError,
+    FailedPreconditionError,
+    InvalidArgumentError,
+    NotFoundError,
+)
 from swarmd.store import ReadTx, by
 from workers.manager.control import service_writes
 from workers.manager.deployments import changes, replicas
@@ -24,6 +29,9 @@ _MAX_NAMES: Final = 5
 
 def plan(tx: ReadTx, request: StartOperationRequest, deployment: Deployment) -> None:
     """Set the subject and members of a new deployment. Raise SwarmError if a target is invalid."""
+    if request.HasField("spec") and request.service_ids:
+        _plan_replacement(tx, request.service_ids[0], request.spec, deployment)
+        return
     if request.HasField("spec"):
         _plan_creation(tx, request.spec, deployment)
         return
@@ -66,6 +74,21 @@ def _plan_creation(tx: ReadTx, spec: api.ServiceSpec, deployment: Deployment) ->
     deployment.scope.append(stack_history.stack_of(spec))
     declared = manual_changes.scale_of(spec) if stack_history.stack_of(spec) else None
     deployment.members.add(name=name, change=Deployment.CREATE, pending=True, declared=declared)
+
+
+def _plan_replacement(
+    tx: ReadTx, service_id: str, spec: api.ServiceSpec, deployment: Deployment
+) -> None:
+    """Give a service the spec that its file now declares, and start its replicas with that."""
+    service = service_writes.get_service(tx, service_id)
+    if spec.annotations.name != name_of(service) or not spec.HasField("replicated"):
+        raise InvalidArgumentError(f"the spec must be a replicated one for {name_of(service)}")
+    deployment.subject = name_of(service)
+    deployment.scope.append(stack_history.stack_of(spec))
+    member = _new_member(tx, service, Deployment.START_SERVICE)
+    member.declared.CopyFrom(manual_changes.scale_of(spec))
+    member.slots[:] = range(1, min(spec.replicated.replicas, services.MAX_TASKS) + 1)
+    deployment.members.append(member)
 
 
 def _of_stack(tx: ReadTx, stack: str, deployment: Deployment) -> list[api.Service]:

@@ -56,7 +56,8 @@ class DeploymentsApi(DeploymentsServicer):
     async def StartOperation(
         self, request: messages.StartOperationRequest, context: Context
     ) -> messages.StartDeploymentResponse:
-        has_targets = bool(request.stacks or request.service_ids or request.task_ids)
+        others = request.service_ids[request.HasField("spec") :]
+        has_targets = bool(request.stacks or others or request.task_ids)
         actions = deployments.OPERATIONS if has_targets else (Deployment.START,)
         if request.action not in actions or has_targets == request.HasField("spec"):
             raise InvalidArgumentError("an operation needs an action, and either targets or a spec")

@@ -1,9 +1,7 @@
 """The `swarmctl stack deploy` and `config` commands, which read Compose files."""
 
 import asyncio
-import contextlib
 import os
-import re
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -33,14 +31,13 @@ from swarmd.ctl.compose.project import LoadContext, Project, load, read_file
 from swarmd.ctl.compose.stack import Stack, build_stack
 from swarmd.ctl.compose.text import MAX_FILE_BYTES
 from swarmd.ctl.compose.yaml_writer import with_absolute_paths, write
-from swarmd.ctl.importers import sources
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.options import Options, deployment_options
+from swarmd.ctl.supervisord import detection
 from swarmd.ctl.values import Strings, flatten
 from swarmd.errors import InvalidArgumentError, SwarmError
 
 _STDIN: Final = "-"
-_SECTION: Final = re.compile(r"\[[\w-]+(:.+)?\]")
 _files_option: Final = click.option(
     "-c",
     "--compose-file",
@@ -158,7 +155,7 @@ async def deploy(
     request = StartDeploymentRequest(
         action=Deployment.DEPLOY, subject=name, prune=prune, rollback_on_failure=rollback_on_failure
     )
-    if path := await asyncio.to_thread(find_supervisord_file, files):
+    if path := await asyncio.to_thread(detection.find_file, control.settings, files):
         from swarmd.ctl.supervisord.deploy import deploy_file  # noqa: PLC0415 - slow to import
 
         variables = await asyncio.to_thread(_read_env_files, env_paths)
@@ -181,20 +178,6 @@ async def deploy(
     if dry_run:
         return await rollout.preview(control, desired, settings, members)
     return await rollout.run(control, desired, settings, request, options=options, members=members)
-
-
-def find_supervisord_file(files: Sequence[str]) -> Path | None:
-    """Return the absolute path of the file if it is a supervisord.conf instead of Compose files."""
-    for path in filter(os.path.isfile, files):  # a pipe can be read only once
-        with contextlib.suppress(OSError, SwarmError):  # the Compose reader reports it
-            lines = map(str.strip, sources.read(Path(path), inline_comments=True).text.split("\n"))
-            if _SECTION.match(next((line for line in lines if line[:1] not in ";#"), "")):
-                break
-    else:
-        return None
-    if len(files) > 1:
-        raise InvalidArgumentError(f"{path} cannot be merged with other files: use [include]")
-    return Path(os.path.abspath(path))  # noqa: PTH100 - a link such as `current` is kept
 
 
 def source_directory(files: Sequence[str]) -> str:
@@ -257,6 +240,10 @@ def _read_project(files: list[str], context: LoadContext, *, interpolate: bool =
             data = _read_stdin() if file == _STDIN else read_file(Path(file))
         except OSError as error:
             raise SwarmError(f"cannot read {file}: {error.strerror}") from error
+        if detection.has_sections(data):
+            raise InvalidArgumentError(
+                f"{file} is not a Compose file: deploy a supervisord.conf alone and by its path"
+            )
         contents.append(("standard input" if file == _STDIN else file, data))
     return load(contents, context, interpolate=interpolate)
 

@@ -4,7 +4,8 @@ It is Supervisor's own event loop, HTTP server, XML-RPC interface and listener p
 programs are replaced, by views of the stack's replicas.
 
     main.py       starts the process
-    daemon.py     the groups, and `reread`, `add`, `remove` and `reload`
+    daemon.py     the loop, and `reread`, `add`, `remove` and `reload`
+    groups.py     the groups of the stack's services
     interface.py  the XML-RPC methods that differ from Supervisor's
     limits.py     the limits on requests and connections
     process.py    one replica as a Supervisor process, and its events

@@ -26,6 +26,7 @@ from swarmd.ctl.client.connection import Control, connect
 from swarmd.ctl.client.resolve import list_stack_objects, list_tasks
 from swarmd.ctl.settings import Settings
 from swarmd.ctl.supervisord import local_node
+from swarmd.ctl.supervisord.endpoint.states import changed_at
 from swarmd.ctl.supervisord.settings import EndpointSettings
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.rpc.errors import from_rpc_error
@@ -70,6 +71,11 @@ class Cluster:
         task.add_done_callback(lambda _: self._post(task.result))  # an error ends the process
         self._callbacks.get()()
 
+    def wake(self) -> None:
+        """End the current or next wait of Supervisor's loop."""
+        with contextlib.suppress(BlockingIOError):
+            os.write(self._notifier, b"\0")
+
     def receive(self) -> None:
         """Apply what the other thread has posted."""
         with contextlib.suppress(BlockingIOError):
@@ -90,7 +96,11 @@ class Cluster:
         finally:
             self.receive()
 
-    def _replace(self, services: Iterable[api.Service], found: Iterable[api.Task]) -> None:
+    def _replace(self, services: Iterable[api.Service], found: Sequence[api.Task]) -> None:
+        for task in () if self.has_manager else found:  # the agent may not have reconnected yet
+            saved = self.tasks[task.service_id].get(task.id, task)
+            if (changed_at(saved), saved.status.state) > (changed_at(task), task.status.state):
+                task.status.CopyFrom(saved.status)
         known, self.services = self.services, {service.id: service for service in services}
         self.has_manager = self.has_had_manager = True
         self._replace_tasks(found, has_new_services=known != self.services)
@@ -133,8 +143,7 @@ class Cluster:
 
     def _post(self, callback: Callable[[], object]) -> None:
         self._callbacks.put(callback)
-        with contextlib.suppress(BlockingIOError):
-            os.write(self._notifier, b"\0")
+        self.wake()
 
     async def _call(self, call: Call[T], *, is_change: bool) -> T:
         async with self._calls:

@@ -3,7 +3,6 @@
 # ruff: noqa: N802 - the names are Supervisor's
 
 import functools
-from collections import defaultdict
 from collections.abc import Callable, Generator, Iterable, Iterator
 from functools import partial
 from typing import Any
@@ -128,13 +127,7 @@ class Interface(Original):  # type: ignore[misc]
 
     def _end_retries(self, processes: Iterable[Any]) -> None:
         """Stop the replicas that Supervisor skips as not running, but that would start again."""
-        selection = defaultdict(list)
-        for item in processes:
-            if isinstance(item, Process) and item.is_wanted and item.state not in RUNNING_STATES:
-                selection[item.service.spec.annotations.name].append(item.member.slot)
-        if selection:
-            stop = partial(operations.stop, selection=selection)
-            self.supervisord.cluster.call(stop, is_change=True)
+        self.supervisord.stop_now(item for item in processes if item.state not in RUNNING_STATES)
 
     @_override(Faults.CANT_REREAD)
     def reloadConfig(self) -> Any:
@@ -159,3 +152,9 @@ class Interface(Original):  # type: ignore[misc]
         stop = partial(operations.begin, action=Deployment.STOP, service_ids=list(cluster.services))
         cluster.call(stop)
         return True
+
+
+# `system.listMethods` does not find inherited methods.
+for _name in vars(Original).keys() - vars(Interface).keys():
+    if not _name.startswith("_"):
+        setattr(Interface, _name, getattr(Original, _name))

@@ -69,8 +69,8 @@ class _ListenerOptions(Options):
 
     def fork(self) -> int:
         if not (pid := os.fork()):
-            os.environ.clear()
-            os.environ.update(self._environment)
+            # Supervisor copies this. The C library must not see it before the change of user.
+            os.environ = self._environment  # type: ignore[assignment]  # noqa: B003
         return pid
 
 

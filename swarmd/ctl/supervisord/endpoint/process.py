@@ -1,10 +1,11 @@
 """One replica as a Supervisor process."""
 
 import asyncio
+import contextlib
 import errno
+import os
 import shlex
 import time
-import xmlrpc.client
 from collections.abc import Sequence
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,19 +15,19 @@ from supervisor import events
 from supervisor.options import ProcessException
 from supervisor.process import Subprocess
 from supervisor.states import ProcessStates as Code
-from supervisor.xmlrpc import SupervisorTransport
 
 from swarmd import api
 from swarmd.api import tasks
+from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.signals_pb2 import SignalReply, SignalRequest
 from swarmd.api.replicas import failures
 from swarmd.api.replicas.state import Replica
 from swarmd.api.settings import options
-from swarmd.ctl.supervisord import local_node, log_files, programs
+from swarmd.ctl.importers.owners import SYSTEM_PATH
+from swarmd.ctl.supervisord import log_files, programs
 from swarmd.ctl.supervisord.endpoint import states
 from swarmd.ctl.supervisord.endpoint.cluster import Cluster
 from swarmd.ctl.supervisord.endpoint.states import View
-from swarmd.ctl.supervisord.predecessor import SYSTEM_PATH
 from swarmd.ctl.supervisord.settings import find_user
 from swarmd.errors import SwarmError
 from swarmd.rpc.node_calls import call_node
@@ -54,6 +55,7 @@ class Process(Subprocess):  # type: ignore[misc]
         self.is_wanted = False
         """Whether swarmd runs the replica or tries to, even if Supervisor would have given up."""
         self.is_alive = False
+        """Whether it runs, or the node may still start it."""
         self.starts = 0
         """How often it has become RUNNING."""
         self._cluster = cluster
@@ -78,7 +80,7 @@ class Process(Subprocess):  # type: ignore[misc]
     @property
     def due_at(self) -> float | None:
         """The time at which it becomes RUNNING unless it exits."""
-        if self.view.state in (Code.STARTING, Code.FATAL) and self.is_wanted and self.is_alive:
+        if self.view.state in (Code.STARTING, Code.FATAL) and tasks.is_running(self.view.task):
             return states.changed_at(self.view.task) + self._limits.startsecs
         return None
 
@@ -86,7 +88,7 @@ class Process(Subprocess):  # type: ignore[misc]
         """Update the view, and send the events of every state since the previous one."""
         now, last = time.time(), self.view
         self.is_wanted = bool(replica and replica.slot.active)
-        self.is_alive = any(map(tasks.is_running, history))
+        self.is_alive = any(task.node_id and not tasks.is_terminal(task) for task in history)
         for task in history if last.state in (Code.STARTING, Code.RUNNING) else ():
             if task.id == last.task.id and tasks.is_terminal(task) and self.is_wanted:
                 self._show(states.of_exit(task, self._limits, last))  # it is already replaced
@@ -105,10 +107,10 @@ class Process(Subprocess):  # type: ignore[misc]
         self.view, self.pid = view, pid or self.pid
         self.spawnerr = (has_failed and self._command_error()) or view.error
         self.exitstatus = 0 if has_failed else states.exit_status(task)
-        uptime = failures.measured_uptime(task)
+        uptime, is_on = failures.measured_uptime(task), not stopping.is_off(self.service.spec)
         if tasks.is_running(task):
             self.laststart = states.changed_at(task)
-        elif tasks.is_terminal(task) and task.node_id:
+        elif tasks.is_terminal(task) and task.node_id and (self.laststart or is_on):
             self.laststop = states.changed_at(task)
             self.laststart = self.laststop - uptime if uptime is not None else self.laststart
         for state in states.steps(self.state, view.state):
@@ -162,23 +164,24 @@ class Process(Subprocess):  # type: ignore[misc]
         return SignalReply.FromString(reply).errors.get(task.id)
 
     def write(self, data: bytes) -> None:
-        """Write to standard input, whose pipe the node's supervisord holds."""
-        name = self.view.task.status.container.container_id
+        """Write to standard input. Only the other thread has the rights to open its pipe."""
         try:
-            self._cluster.call(lambda _: asyncio.to_thread(self._send_input, name, data.decode()))
-        except (SwarmError, OSError, xmlrpc.client.Error) as error:
+            self._cluster.call(lambda _: asyncio.to_thread(_send_input, self.pid, data))
+        except (SwarmError, OSError) as error:
             raise OSError(errno.EPIPE, str(error)) from error
-
-    def _send_input(self, name: str, text: str) -> None:
-        state_dir = self._cluster.state_dir
-        url = f"unix://{state_dir.own_supervisord_socket}"
-        if not state_dir.own_supervisord_socket.exists():
-            url = local_node.read_report(state_dir).get("supervisord") or url
-        transport = SupervisorTransport(None, None, url)
-        with xmlrpc.client.ServerProxy("http://localhost", transport) as proxy:
-            proxy.supervisor.sendProcessStdin(name, text)
 
     def removelogs(self) -> None:
         user = find_user(self.member.container.user)
         for path in set(self.member.logs.values()):
             log_files.clear(path, user.uid)
+
+
+def _send_input(pid: int, data: bytes) -> None:
+    with contextlib.ExitStack() as stack:
+        stack.callback(os.close, found := os.open(f"/proc/{pid}/fd/0", os.O_PATH))
+        path = Path(f"/proc/self/fd/{found}")
+        if not str(path.readlink()).startswith("pipe:"):  # the program can put any file there
+            raise BrokenPipeError
+        stack.callback(os.close, pipe := os.open(path, os.O_WRONLY | os.O_NONBLOCK))
+        if os.write(pipe, data) < len(data):
+            raise BlockingIOError

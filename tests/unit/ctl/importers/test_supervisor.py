@@ -14,10 +14,10 @@ from tests.support.conversion import WEB
 EXPECTED_FILE = """\
 # Converted from main.conf
 # Set these variables before deploying: KEY
-# main.conf:15: [eventlistener:mail] is not converted: Supervisor events are not generated; use
-#   `swarmctl explain` or metrics
+# main.conf:15: [eventlistener:mail] is not converted: to keep it, run `swarmd deploy` on the
+#   supervisord.conf itself
 services:
-  # main.conf:14: stdout_events_enabled is not converted: Supervisor events are not generated
+  # main.conf:14: stdout_events_enabled is not converted: output creates no Supervisor events
   queue:
     image: host
     network_mode: host
@@ -240,3 +240,34 @@ def test_encodings_and_spellings(convert, data):
 def test_invalid_file_is_rejected_with_its_line(convert, text, message):
     with pytest.raises(ValueError, match=re.escape(f"main.conf:{message}")):
         convert(text)
+
+
+def test_path_and_home_do_not_depend_on_the_shell(convert):
+    text = WEB + 'environment=PATH="/venv:%(ENV_PATH)s",DATA="%(ENV_HOME)s/data"'
+    variables = convert(text, HOME="/first").container(HOME="/second", PATH="/second").env
+    assert "PATH=/venv:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin" in variables
+    assert not re.search("first|second", str(variables))
+
+
+def test_start_script_keeps_its_daemon_or_gets_a_warning(convert):
+    assert options.of_service(
+        convert(WEB + "startsecs=0\nautorestart=false").spec
+    ).wait_for_children
+    assert "needs autorestart=false" in convert(WEB + "startsecs=0").warnings[0]
+
+
+@pytest.mark.parametrize(
+    ("command", "is_node"),
+    [
+        ("/opt/swarmd/bin/swarmd run", True),
+        ("swarmd --state-dir /srv/node", True),
+        ("python3 -m swarmd run -d /srv/node", True),
+        ("env A=b swarmd", True),
+        ("sh -c 'ulimit -n 9999; exec swarmd run'", True),
+        ("swarmd logs -f web", False),
+        ("backup /var/lib/swarmd", False),
+    ],
+)
+def test_swarmd_itself_is_not_converted(convert, command, is_node):
+    result = convert(f"{WEB}[program:node]\ncommand={command}")
+    assert ("node" not in result.services()) == is_node == bool(result.warnings)

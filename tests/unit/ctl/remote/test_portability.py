@@ -40,13 +40,19 @@ def run_without_linux(script: str, *args: str) -> None:
 
 
 def test_every_module_and_deferred_import_loads():
-    paths = sorted((ROOT / "swarmd/ctl").rglob("*.py"))
+    """A supervisord.conf is deployed on its server, so only its detection has to be portable."""
+    paths = [
+        path
+        for path in sorted((ROOT / "swarmd/ctl").rglob("*.py"))
+        if not path.is_relative_to(ROOT / "swarmd/ctl/supervisord")
+    ]
     modules = {".".join(path.relative_to(ROOT).with_suffix("").parts) for path in paths}
     imports = {
         ast.unparse(node)
         for path in paths
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Import | ast.ImportFrom)
+        and "ctl.supervisord." not in ast.unparse(node)
     }
     run_without_linux("\n".join(sorted({*imports, *(f"import {name}" for name in modules)})))
 

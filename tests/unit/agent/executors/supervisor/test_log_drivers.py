@@ -156,6 +156,22 @@ def test_tasks_share_and_rotate_a_file(plugin: Plugin, tmp_path: Path):
     assert {"a": "6\n", "a.1": "4\n5\n", "a.2": "2\n3\n"} == files
 
 
+@pytest.mark.parametrize("size", [4, -1])
+def test_rotated_file_keeps_its_owner_and_mode(plugin: Plugin, tmp_path: Path, size):
+    (path := tmp_path / "a").touch(0o640)
+    os.chown(path, uid := os.getuid() or 5, -1)
+    write = plugin.open(resolve("file", {"path": path, "max-size": size})[0])
+    write(b"old\n")
+    if size < 0:
+        path.rename(tmp_path / "b")
+    write(b"1\n")
+    assert ("1\n", uid, 0o640) == (
+        path.read_text(),
+        path.stat().st_uid,
+        path.stat().st_mode & 0o777,
+    )
+
+
 def test_file_is_reopened_after_external_rotation(plugin: Plugin, tmp_path: Path):
     write = plugin.open(resolve("file", {"path": tmp_path / "a", "max-size": -1})[0])
     write(b"old\n")
