@@ -34,7 +34,7 @@ async def choose_name(control: Control, path: Path) -> str:
     if await list_stack_objects(control, "service", _DEFAULT_NAME):
         raise FailedPreconditionError(
             f"stack {_DEFAULT_NAME} comes from another file or server, so nothing was changed:"
-            " choose another name with --name"
+            " deploy its main file, or choose another name with --name"
         )
     return _DEFAULT_NAME
 
@@ -72,13 +72,16 @@ async def deploy_file(
         stale = (f"{item} is no longer in the files: --prune removes it" for item in obsolete)
         for notice in (*plan.stack.notices, *stale):
             click.echo(f"warning: {printable(notice)}", err=True)
-        if dry_run:
-            if plan.old:
-                click.echo(f"Would stop {'and disable ' * plan.old.is_enabled}{plan.old.title}")
-            return await rollout.preview(control, plan.stack, settings, members)
         if plan.old:
-            await describe_deployment(control, plan.stack, settings)  # the manager's own checks
-            return await detached.run(lock, control, move.take_over, plan, request, options)
+            lines = await describe_deployment(control, plan.stack, settings)  # the manager's checks
+            if not dry_run:
+                return await detached.run(lock, control, move.take_over, plan, request, options)
+            click.echo(f"Would stop {'and disable ' * plan.old.is_enabled}{plan.old.title}")
+            click.echo("\n".join(line for line in lines if not line.startswith(" ")))
+            click.echo("All checks passed, and nothing was changed")
+            return 0
+    if dry_run:
+        return await rollout.preview(control, plan.stack, settings, members)
     await asyncio.to_thread(plan.create_logs)
     return await rollout.run(
         control, plan.stack, settings, request, options=options, members=members

@@ -9,6 +9,7 @@ import itertools
 import os
 import time
 import xmlrpc.client
+from collections.abc import Iterable
 from dataclasses import replace
 from http.client import HTTPException
 from pathlib import Path
@@ -19,11 +20,12 @@ from supervisor.states import RUNNING_STATES, ProcessStates
 from supervisor.xmlrpc import SupervisorTransport
 
 from swarmd import api
-from swarmd.api.lifecycle import stopping
+from swarmd.api import tasks
+from swarmd.api.lifecycle import restarts, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.settings import options as service_options
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.resolve import list_all, list_stack_objects
+from swarmd.ctl.client.resolve import list_all, list_named, list_stack_objects, list_tasks
 from swarmd.ctl.commands.stack import rollout
 from swarmd.ctl.commands.stack.remove import list_stack, remove_objects
 from swarmd.ctl.output.render import echo_wrapped
@@ -93,12 +95,22 @@ async def _deploy(
         options=replace(options, detach=False, timeout_seconds=seconds),
         members=await list_all(control, "node"),
     )
-    if not status:
+    if not (status := status or await _report_early_exits(control, early)):
         for name in late:
             options.report(f"Creating service {name}, which was stopped or failing")
         await operations.add(control, replace(plan.stack, services=late), stopped=True)
         await operations.start(control, {name: own for name, own in exceptions.items() if own})
     return status
+
+
+async def _report_early_exits(control: Control, names: Iterable[str]) -> int:
+    """Fail for an exit with 0 within `startsecs`, which a deployment accepts but which is FATAL."""
+    service_ids = [item.id for item in (await list_named(control, "service", names)).values()]
+    for task in await list_tasks(control, service_ids=service_ids):
+        if tasks.has_completed(task) and not restarts.exited_after_start(task):
+            _say(f"{task.service_annotations.name} exited with 0 before its startsecs had passed")
+            return 1
+    return 0
 
 
 def _find_exceptions(plan: Plan) -> dict[str, list[int]]:

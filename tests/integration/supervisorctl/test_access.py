@@ -5,11 +5,13 @@ import http.client
 import os
 import socket
 import subprocess
+import sys
 import xmlrpc.client
 
 import psutil
 import pytest
 
+from swarmd.api.labels import STACK
 from swarmd.ctl.supervisord.endpoint import limits
 from tests.support.cluster import wait
 from tests.support.ports import free_port
@@ -84,6 +86,12 @@ def test_deployer_cannot_change_the_endpoint(site):
         result = user.ctl(*command.split(), stdin="mine")
         assert result.returncode == 1, command
         assert "admin" in result.stderr or "sudo" in result.stderr
+    (task,) = site.node.tasks()
+    spec = {"annotations": {"name": "supervisor_endpoint", "labels": {STACK: "supervisor"}}}
+    request = {"id": "a" * 25, "action": "START", "service_ids": [task.service_id], "spec": spec}
+    call = f"Manager('{site.node.socket}').call('Deployments/StartOperation', **{request})"
+    result = user.run(sys.executable, "-c", f"from swarmd.ctl.daily.client import Manager; {call}")
+    assert "admin role" in result.stderr
     assert site.call("getPID") == pid
 
 

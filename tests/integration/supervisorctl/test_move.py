@@ -105,8 +105,9 @@ def test_one_side_runs_after_the_client_is_killed(site, web, moves):
     assert site.is_swarmd() == moves == bool(site.node.task_processes())
 
 
-def test_old_supervisord_runs_again_after_a_failure(site):
-    site.programs(web=ONLY_UNDER_SUPERVISORD, worker=SLEEP)
+@pytest.mark.parametrize("code", [0, 1])
+def test_old_supervisord_runs_again_after_a_failure(site, code):
+    site.programs(web=ONLY_UNDER_SUPERVISORD.replace("1000", f"1000; exit {code}"), worker=SLEEP)
     site.start_supervisord()
     site.settle()
     output = site.deploy(status=1)

@@ -133,7 +133,7 @@ def _update(
     if spec != service.spec:
         check_service_spec(spec)
         service = service_writes.set_spec(tx, service, spec, note)
-        replicas.keep_others_stopped(tx, member, service, times.seconds(note.time), rng)
+        replicas.limit_start(tx, member, service, times.seconds(note.time), rng)
     is_start = member.change == Deployment.START_SERVICE
     for task in (manual_starts.find_down if is_start else manual_starts.find_failed)(tx, service):
         if task.slot in member.slots or not member.slots:

@@ -8,7 +8,7 @@ from swarmd.api.lifecycle import moves, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases.verdicts import Progress, Verdict
 from swarmd.errors import FailedPreconditionError
-from swarmd.store import ReadTx, WriteTx
+from swarmd.store import ReadTx, WriteTx, by
 from workers.manager import slots
 from workers.manager.orchestrators import exited_slots, manual_starts
 from workers.manager.orchestrators import moves as move_changes
@@ -54,11 +54,18 @@ def apply(
         member.change, member.remark = Deployment.NONE, "is not stopped"
 
 
-def keep_others_stopped(
+def limit_start(
     tx: WriteTx, member: Deployment.Member, service: api.Service, now: float, rng: Random
 ) -> None:
-    """Limit the start of a stopped service to the member's slots, if it has any."""
-    count = service.spec.replicated.replicas if member.slots else 0
+    """Let a service whose spec has changed run only the member's slots, if it has any."""
+    if not member.slots:
+        return
+    count = service.spec.replicated.replicas
+    for task in tx.tasks.find(by.service(service.id)):
+        if task.slot > count:  # the orchestrator might remove a started replica instead
+            surplus = tx.tasks.copy(task.id)
+            surplus.desired_state = api.TaskState.REMOVE
+            tx.tasks.update(surplus)
     for number in sorted(set(range(1, count + 1)).difference(member.slots)):
         exited_slots.create_stopped(tx, service, number, now, rng)
 

@@ -11,7 +11,7 @@ from swarmd.api.protos.deployments_pb2 import (
     ListDeploymentsRequest,
     StartOperationRequest,
 )
-from swarmd.errors import NotFoundError
+from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import by
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, release
@@ -124,3 +124,37 @@ async def test_stop_succeeds_if_a_waiting_deployment_follows_at_once(plane):
         Deployment.SUCCEEDED,
         ["another client has started migrate again"],
     )
+
+
+async def test_one_replica_of_a_stopped_service_starts_alone(plane):
+    await plane.run(member("web", 1, replicas=3))
+    web = [plane.service("web").id]
+    await operate(plane, STOP, service_ids=web)
+    with pytest.raises(FailedPreconditionError, match="only replicas 1 to 3"):
+        await begin(plane, START, service_ids=web, slots=[4])
+    await operate(plane, START, service_ids=web, slots=[2])
+    await plane.stop()
+    await plane.start_leader()
+    await plane.connect("a")
+    assert list(running(plane)) == [2]
+    await operate(plane, START, service_ids=web)
+    assert sorted(running(plane)) == [1, 2, 3]
+
+
+async def test_stopped_replicas_start_with_a_new_spec(plane):
+    await plane.run(member("web", 1, replicas=3))
+    await operate(plane, STOP, task_ids=running(plane).values())
+    plane.started.clear()
+    spec = member("web", 2, replicas=2)
+    await operate(plane, START, service_ids=[plane.service("web").id], spec=spec)
+    assert (plane.started, sorted(running(plane))) == ({("web", 2)}, [1, 2])
+    assert plane.service("web").deployed_scale.replicas == 2
+
+
+async def test_dependency_whose_replicas_are_stopped_blocks_nothing(plane):
+    await plane.run(member("db", 1, replicas=1))
+    await operate(plane, STOP, task_ids=running(plane, "db").values())
+    spec = member("web", 1, replicas=1)
+    spec.annotations.labels[labels.DEPENDS_ON] = "db"
+    await operate(plane, START, spec=spec)
+    assert (len(running(plane)), running(plane, "db")) == (1, {})
