@@ -1,5 +1,6 @@
 """Helpers for a task's state, timing and name."""
 
+from collections.abc import Iterable
 from enum import StrEnum
 from typing import Final
 
@@ -88,6 +89,11 @@ def is_assigned(task: api.Task) -> bool:
 def is_stopped_replica(task: api.Task) -> bool:
     """Return whether the task keeps its replica stopped, because a user has requested that."""
     return TaskLabel.STOPPED.is_set(task) and not TaskLabel.SUPERSEDED.is_set(task)
+
+
+def are_all_stopped(service: api.Service, service_tasks: Iterable[api.Task]) -> bool:
+    """Return whether a user has stopped each replica of a replicated service by name."""
+    return 0 < service.spec.replicated.replicas <= sum(map(is_stopped_replica, service_tasks))
 
 
 def never_runs(task: api.Task) -> bool:

@@ -56,8 +56,7 @@ def is_met(condition: Condition, one: api.Service | None, found: Iterable[api.Ta
         current = [task for task in service_tasks if _is_current(task, service)]
         may_fail = is_restored(service) and not runs_at_boot
         return _has_completed(service, current) or (may_fail and any(map(_has_failed, current)))
-    stopped = sum(map(tasks.is_stopped_replica, service_tasks))
-    if 0 < service.spec.replicated.replicas <= stopped:
+    if tasks.are_all_stopped(service, service_tasks):
         return True
     states = _STARTED if condition is Condition.STARTED else (_RUNNING, _COMPLETE)
     return any(

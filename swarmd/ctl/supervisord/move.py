@@ -9,6 +9,7 @@ import itertools
 import os
 import time
 import xmlrpc.client
+from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import replace
 from http.client import HTTPException
@@ -107,7 +108,7 @@ async def _report_early_exits(control: Control, names: Iterable[str]) -> int:
     """Fail for an exit with 0 within `startsecs`, which a deployment accepts but which is FATAL."""
     service_ids = [item.id for item in (await list_named(control, "service", names)).values()]
     for task in await list_tasks(control, service_ids=service_ids):
-        if tasks.has_completed(task) and not restarts.exited_after_start(task):
+        if task.status.state == api.TaskState.COMPLETE and not restarts.exited_after_start(task):
             _say(f"{task.service_annotations.name} exited with 0 before its startsecs had passed")
             return 1
     return 0
@@ -196,28 +197,28 @@ async def go_back(control: Control, stack: str) -> int:
             raise FailedPreconditionError(f"supervisord needs its password: set {', '.join(given)}")
         with settings.as_owner():
             _ = Source(settings, old.environment).parsed  # it must be able to read its files
-        running = [item.id for item in services.values() if not stopping.is_off(item.spec)]
-        return await detached.run(lock, control, _hand_back, settings, old, running)
+        service_ids = [service.id for service in services.values()]
+        return await detached.run(lock, control, _hand_back, settings, old, service_ids)
 
 
 async def _hand_back(
-    control: Control, settings: EndpointSettings, old: Predecessor, running: list[str]
+    control: Control, settings: EndpointSettings, old: Predecessor, service_ids: list[str]
 ) -> int:
-    async def switch(action: Deployment.Action.ValueType) -> None:
-        operation = running and await operations.begin(control, action, service_ids=running)
-        if operation and await follow(control, operation, Options(quiet=True)):
-            raise SwarmError(f"the move back failed: see `swarmd status {settings.stack}`")
-
+    running = defaultdict(set)
+    for task in filter(tasks.is_wanted, await list_tasks(control, service_ids=service_ids)):
+        running[task.service_annotations.name].add(task.slot)
     echo_wrapped(f"Stopping the programs of {settings.stack}")
+    stop = await operations.begin(control, Deployment.STOP, service_ids=service_ids)
+    if await follow(control, stop, Options(quiet=True)):
+        raise SwarmError(f"the move back was interrupted: see `swarmd status {settings.stack}`")
     try:
-        await switch(Deployment.STOP)
         await asyncio.to_thread(_start, old, settings)
     except SwarmError as error:
         _say(str(error))
         with contextlib.suppress(SwarmError, OSError):  # its package may have been removed
             await asyncio.to_thread(old.stop, Path(settings.file), settings.stack)
             await asyncio.to_thread(old.disable, settings.stack)
-        await switch(Deployment.START)
+        await operations.start(control, running)
         _say("The move back failed, so swarmd runs the programs again")
         return 1
     await _remove(control, settings.stack)

@@ -117,13 +117,14 @@ def test_old_supervisord_runs_again_after_a_failure(site, code):
 
 
 def test_swarmd_keeps_running_if_supervisord_cannot_return(site):
-    site.programs(web=SLEEP, manual=f"{SLEEP}autostart=false")
+    site.programs(web=SLEEP, paused=SLEEP, manual=f"{SLEEP}autostart=false")
     site.start_supervisord()
     site.settle()
     site.deploy()
+    site.ctl("stop paused")
     site.edit("[include]", "[rpcinterface:x]\nsupervisor.rpcinterface_factory=gone:x\n[include]")
     assert "swarmd runs the programs again" in site.shell.run(BACK, 1)
-    site.wait(web="RUNNING", manual="STOPPED")
+    site.wait(web="RUNNING", paused="STOPPED", manual="STOPPED")
     assert site.is_swarmd()
 
 

@@ -60,6 +60,8 @@ class Halt:
         service, deployment = self.tx.services.get(member.service_id), self.deployment
         if service is None or canaries.is_active(service) or stopping.is_off(service.spec):
             return
+        if tasks.are_all_stopped(service, self.tx.tasks.find(by.service(service.id))):
+            return  # the next deployment would start a service that is held
         revision = service_history.read(self.tx, service)[-1].number
         if revision != member.revision and service.spec_version.index != member.spec_version:
             return  # it has rolled back, or another client has changed it

@@ -158,3 +158,12 @@ async def test_dependency_whose_replicas_are_stopped_blocks_nothing(plane):
     spec.annotations.labels[labels.DEPENDS_ON] = "db"
     await operate(plane, START, spec=spec)
     assert (len(running(plane)), running(plane, "db")) == (1, {})
+
+
+async def test_stopped_replica_outlasts_a_failed_deployment_of_another_service(plane):
+    await plane.run(member("db", 1, replicas=1), member("web", 1))
+    await operate(plane, STOP, task_ids=running(plane, "db").values())
+    plane.broken.add(("web", 2))
+    await plane.run(member("db", 2, replicas=1), member("web", 2))
+    await plane.run(member("db", 2, replicas=1), member("web", 3))
+    assert running(plane, "db") == {}
