@@ -3,8 +3,6 @@
 The tests share one server and run in order.
 """
 
-import sys
-
 import pytest
 
 from tests.support.doc_page import DocPage
@@ -74,7 +72,6 @@ def servers(server):
 
 def test_failed_move_restores_the_unit(server):
     status, output = server.run(f"touch /srv/refuse; {MOVE}")
-    sys.stdout.write(output)
     assert status == 1
     assert output.endswith("supervisor.service runs the programs again")
     assert server.check(UNITS).split()[:2] == ["active", "enabled"]
@@ -83,7 +80,6 @@ def test_failed_move_restores_the_unit(server):
 
 def test_one_command_moves_the_server(server):
     output = server.check(MOVE)
-    sys.stdout.write(output)
     assert "warning" not in output
     assert server.check(UNITS).split() == ["inactive", "disabled", "enabled"]
     assert server.run("systemctl restart supervisor")[0] == 1
@@ -129,13 +125,13 @@ def test_reboot(cloud, server):
     cloud.power_off(server)
     cloud.power_on(server)
     server.wait(ALL_RUNNING, 60)
-    sys.stdout.write(server.check("swarmd status; supervisorctl maintail"))
+    assert "no suitable node" not in server.check("cat /var/log/supervisor/supervisord.log")
     assert server.check(UNITS).split() == ["inactive", "disabled", "enabled"]
     assert server.check("grep -o Subject: /srv/mail") == "Subject:"
 
 
 def test_one_command_goes_back(server):
-    sys.stdout.write(server.check(*GUIDE.blocks("Go back")))
+    server.check(*GUIDE.blocks("Go back"))
     server.wait(ALL_RUNNING, 60)
     assert server.check(UNITS).split()[:2] == ["active", "enabled"]
     assert server.check("pgrep -cx sleep; swarmctl service ls -q") == "2"

@@ -82,8 +82,13 @@ class Checks:
     def _logs(self, spec: api.ServiceSpec) -> list[str]:
         """Return the log paths, except in the directory that the deployment creates."""
         default = log_files.default_directory(self._settings)
+        is_created = default == Path(self._settings.log_directory)
         paths = (path for member in programs.members(spec) for path in member.logs.values())
-        return [path for path in dict.fromkeys(paths) if Path(path).parent != default]
+        return [
+            path
+            for path in dict.fromkeys(paths)
+            if not (is_created and Path(path).parent == default)
+        ]
 
     def check_program(self, spec: api.ServiceSpec) -> None:
         """Check a program's user, directory, executable and logs."""

@@ -53,8 +53,8 @@ def with_paths(
     is_rotated = getattr(process, f"{model}_logfile_maxbytes")
     has_syslog = process.stdout_syslog or process.stderr_syslog or "syslog" in targets.values()
     for stream in targets.keys() - files if is_rotated and not has_syslog else ():
-        option, name = f"{stream}_logfile", f"{process.process_name}-{stream}{_AUTO_MARK}{service}"
-        setattr(process, option, f"{_auto_directory(config, settings)}/{name}.log")
+        option = f"{stream}_logfile"
+        setattr(process, option, auto_path(settings, process.process_name, stream, service))
         if not section.peek(option):
             section.add(Directive(option, "AUTO", section.peek("command")[-1].location))
         for limit in () if section.peek(f"{option}_*") else ("maxbytes", "backups"):
@@ -64,7 +64,11 @@ def with_paths(
     return replace(program, process=process)
 
 
-def _auto_directory(config: Config, settings: EndpointSettings) -> Path:
+def auto_path(settings: EndpointSettings, process: str, stream: str, service: str) -> str:
+    return f"{settings.log_directory}/{process}-{stream}{_AUTO_MARK}{service}.log"
+
+
+def choose_directory(config: Config, settings: EndpointSettings) -> Path:
     if not config.daemon["childlogdir"]:
         return default_directory(settings)
     path = Path(os.path.normpath(Path(settings.directory, config.daemon["childlogdir"])))
@@ -75,7 +79,9 @@ def _auto_directory(config: Config, settings: EndpointSettings) -> Path:
 
 
 def make_default_directory(settings: EndpointSettings) -> None:
-    """Create the directory for the owner. This needs the node's rights."""
+    """Create the directory for the owner, if it is used. This needs the node's rights."""
+    if Path(settings.log_directory) != default_directory(settings):
+        return
     owner = find_user(settings.owner)
     path = trusted_paths.resolve(str(default_directory(settings)))
     with trusted_paths.open_directory(path, create=True) as directory:
@@ -86,10 +92,16 @@ def make_default_directory(settings: EndpointSettings) -> None:
 def create(specs: Iterable[api.ServiceSpec]) -> None:
     """Create missing logs with the owner and mode that supervisord would give them."""
     for path, user in _paths(specs).items():
-        mode = 0o600 if _AUTO_MARK in path else 0o644
-        # The node reports a log that it cannot open.
-        with contextlib.suppress(OSError), _locate(path, find_user(user).uid) as (directory, name):
-            os.close(os.open(name, os.O_CREAT | os.O_EXCL, mode, dir_fd=directory))
+        create_file(path, find_user(user).uid)
+
+
+def create_file(path: str, uid: int = 0) -> None:
+    mode = 0o600 if _AUTO_MARK in path else 0o644
+    with (
+        contextlib.suppress(OSError),
+        _locate(path, uid) as (directory, name),
+    ):  # a start reports it
+        os.close(os.open(name, os.O_CREAT | os.O_EXCL, mode, dir_fd=directory))
 
 
 def clear(path: str, uid: int) -> None:

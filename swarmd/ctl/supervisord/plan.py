@@ -97,6 +97,7 @@ def make_plan(
     found = checks.Checks(settings)
     with settings.as_owner():
         source = Source(settings, variables)
+        settings.log_directory = str(log_files.choose_directory(source.config, settings))
         stack = source.convert(deployed)
     for spec in stack.services.values():
         found.check_program(spec)

@@ -47,6 +47,8 @@ class EndpointSettings:
     """Whether the file enables the `supervisor` namespace."""
     daemon: dict[str, Any] = field(default_factory=dict)
     """The options of Supervisor's own log, PID file and identifier."""
+    log_directory: str = ""
+    """The directory of the AUTO logs."""
     ulimits: dict[str, Any] = field(default_factory=dict)
     listeners: str = ""
     """A digest of the event listeners, so that deploying a change restarts them."""

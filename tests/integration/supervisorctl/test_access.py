@@ -127,8 +127,6 @@ def test_unprivileged_supervisord_gains_no_rights(site):
         (site.directory / name).symlink_to(private / "key.conf")
     assert "Permission denied" in site.ctl("reread")[1]
     assert site.ctl("tail web") == (1, "web: ERROR (no log file)\n")
-    for name in ("web.log", "conf.d/x.conf"):
-        (site.directory / name).unlink()
 
 
 def test_requests_are_limited(site):

@@ -68,7 +68,7 @@ def _started(
     """Wait until the process has had a number of successful starts."""
     yield from _stored(change, Faults.SPAWN_ERROR, name)
     while process.starts < starts:
-        if process.view.state in (Code.BACKOFF, Code.FATAL) or process.view.tries:
+        if process.view.error:
             raise RPCError(Faults.SPAWN_ERROR, name)
         if not process.is_wanted:
             raise RPCError(Faults.ABNORMAL_TERMINATION, name)

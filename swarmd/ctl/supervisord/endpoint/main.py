@@ -16,6 +16,7 @@ from swarmd.ctl.supervisord.endpoint.daemon import Daemon
 from swarmd.ctl.supervisord.endpoint.interface import Interface
 from swarmd.ctl.supervisord.settings import (
     PASSWORD_VARIABLE,
+    SERVICE,
     VARIABLE,
     EndpointSettings,
     find_user,
@@ -37,7 +38,7 @@ def main() -> None:
     }
     # The node finds the listeners of a killed endpoint by these variables.
     marks = {name: value for name, value in own.items() if name.startswith(("SWARMD_", "LANG"))}
-    options = _ListenerOptions(marks | variables)
+    options = _ListenerOptions(settings, marks | variables)
     _configure(options, settings, passwords)
     _make_directories(settings)
     cluster = Cluster(settings)
@@ -60,9 +61,15 @@ def main() -> None:
 class _ListenerOptions(Options):
     """Gives event listeners the old daemon's environment instead of this process's."""
 
-    def __init__(self, environment: dict[str, str]) -> None:
+    def __init__(self, settings: EndpointSettings, environment: dict[str, str]) -> None:
         super().__init__()
+        self._settings = settings
         self._environment = environment
+
+    def get_autochildlog_name(self, name: str, _identifier: str, stream: str) -> str:
+        """Return a fixed name, so that no files accumulate."""
+        log_files.create_file(path := log_files.auto_path(self._settings, name, stream, SERVICE))
+        return path
 
     def get_path(self) -> list[str]:
         return self._environment["PATH"].split(":")
@@ -81,7 +88,6 @@ def _configure(options: Any, settings: EndpointSettings, passwords: list[str]) -
         nodaemon=True,
         test=False,
         minfds=0,  # all descriptors are closed by exec
-        childlogdir=str(log_files.default_directory(settings) / "listeners"),
         serverurl=settings.url or None,
         rpcinterface_factories=[("supervisor", Interface, {})] if settings.has_api else [],
         server_configs=[
@@ -108,8 +114,6 @@ def _open(
     options: Any, settings: EndpointSettings, variables: dict[str, str], cluster: Cluster
 ) -> Daemon:
     options.make_logger()
-    Path(options.childlogdir).mkdir(exist_ok=True)
-    options.clear_autochildlogdir()
     daemon = Daemon(options, settings, variables, cluster)
     # Supervisor has no other way to replace these.
     web.SupervisorNamespaceRPCInterface = Interface

@@ -54,8 +54,8 @@ def of_replica(
         return View(Code.STOPPING, leaving[0]) if leaving else View(Code.STOPPED, task)
     if leaving and not (tasks.is_running(replica.task) or failures.is_restart(replica.task)):
         return View(Code.STOPPING, leaving[0])
-    if replica.state is State.PENDING:
-        return View(Code.BACKOFF, replica.task, error=replica.reason)
+    if replica.state is State.PENDING:  # the node is drained, or the host shuts down
+        return View(Code.STOPPED, replica.task, error=replica.reason)
     if tasks.is_terminal(replica.task):
         return of_exit(replica.task, limits, last)
     return _of_run(replica.task, limits, last, now)
