@@ -71,6 +71,8 @@ class Checks:
                         raise SwarmError("only root can use this port")
 
     def _check_socket_file(self, path: Path) -> None:
+        if str(path).startswith(("/proc/", "/dev/fd/", "/dev/std")):
+            raise SwarmError("this path means something else to each process")
         tempfile.TemporaryFile(dir=path.parent).close()
 
     def _require_owner(self, user: str) -> None:
@@ -83,7 +85,8 @@ class Checks:
         """Return the log paths, except in the directory that the deployment creates."""
         default = log_files.default_directory(self._settings)
         is_created = default == Path(self._settings.log_directory)
-        paths = (path for member in programs.members(spec) for path in member.logs.values())
+        members = programs.members(spec, minimum=1)  # an operator can scale it up
+        paths = (path for member in members for path in member.logs.values())
         return [
             path
             for path in dict.fromkeys(paths)

@@ -47,7 +47,7 @@ def with_paths(
     files = [name for name, path in targets.items() if path.lower() not in ("auto", "syslog")]
     for stream in files:
         path = Path(config.daemon["directory"], os.path.expanduser(targets[stream]))  # noqa: PTH111
-        setattr(process, f"{stream}_logfile", os.path.normpath(path))
+        setattr(process, f"{stream}_logfile", "/" + os.path.normpath(path).lstrip("/"))
     # A service has one log driver and one size limit. Only the node stores what does not fit them.
     model = next(iter(files or targets), "stdout")
     is_rotated = getattr(process, f"{model}_logfile_maxbytes")

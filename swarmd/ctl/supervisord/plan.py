@@ -42,7 +42,6 @@ _SESSION_VARIABLE: Final = re.compile(
     r"|(SYSTEMD|MEMORY_PRESSURE|SUDO|XDG_SESSION|SWARMD)_.*|.*\W.*"
 )
 """These describe the old daemon's own user, login or unit, so programs do not inherit them."""
-_DAEMON_OPTIONS: Final = "identifier loglevel logfile logfile_maxbytes logfile_backups pidfile"
 _STORED: Final = secrets.token_hex(16)  # stands for a password that only its secret has
 
 
@@ -157,7 +156,7 @@ def _adopt(
     parsed, config = source.parsed, source.config
     settings.servers = [server | {"password": None} for server in parsed.server_configs]
     settings.has_api = "rpcinterface:supervisor" in config.sections
-    settings.daemon = {name: getattr(parsed, name) for name in _DAEMON_OPTIONS.split()}
+    settings.daemon = source.daemon_options
     settings.ulimits = dict(supervisor.ulimits(config, node_pid))
     listeners = _values(source, "eventlistener:", "supervisord")
     settings.listeners = hashlib.sha256(listeners.encode()).hexdigest()[:8]

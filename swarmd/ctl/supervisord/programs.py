@@ -79,13 +79,13 @@ def by_group(specs: Iterable[api.ServiceSpec]) -> dict[str, list[api.ServiceSpec
     return groups
 
 
-def members(spec: api.ServiceSpec) -> Iterator[Member]:
+def members(spec: api.ServiceSpec, minimum: int = 0) -> Iterator[Member]:
     """Yield a program's processes, even while its service is stopped."""
     if (identity := identify(spec)) is None:
         return
     driver = spec.task.log_driver
     paths = log_drivers.file_paths(driver) if driver.name == log_drivers.FILE else {}
-    for slot in range(1, stopping.started(spec).replicated.replicas + 1):
+    for slot in range(1, max(minimum, stopping.started(spec).replicated.replicas) + 1):
         task = api.Task(slot=slot, spec=spec.task, service_annotations=spec.annotations)
         values = templates.context(task, api.Node())
         yield Member(

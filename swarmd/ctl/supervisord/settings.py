@@ -46,7 +46,7 @@ class EndpointSettings:
     has_api: bool = True
     """Whether the file enables the `supervisor` namespace."""
     daemon: dict[str, Any] = field(default_factory=dict)
-    """The options of Supervisor's own log, PID file and identifier."""
+    """The options of [supervisord], such as its log and PID file."""
     log_directory: str = ""
     """The directory of the AUTO logs."""
     ulimits: dict[str, Any] = field(default_factory=dict)

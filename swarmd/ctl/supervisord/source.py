@@ -25,6 +25,9 @@ from swarmd.ctl.importers.supervisor_file import Program
 from swarmd.ctl.supervisord import log_files, programs
 from swarmd.ctl.supervisord.settings import SERVICE, EndpointSettings
 
+_DAEMON_OPTIONS: Final = (
+    "identifier loglevel logfile logfile_maxbytes logfile_backups pidfile user minfds minprocs"
+)
 _DEFAULT_HANDLER: Final = "supervisor.dispatchers:default_handler"
 
 
@@ -83,6 +86,12 @@ class Source:
             reason = re.sub(r" \(file: .*?\)$|\. Available names: .*", "", str(error))
             section = "".join(re.findall(r"in section '(.*)'$", reason))
             raise ConversionError(reason, self.config.locate(section, "")) from error
+
+    @property
+    def daemon_options(self) -> dict[str, Any]:
+        """The options of [supervisord] that only a deployment applies."""
+        values = {name: getattr(self.parsed, name) for name in _DAEMON_OPTIONS.split()}
+        return values | {"childlogdir": self.config.daemon["childlogdir"]}
 
     @property
     def listeners(self) -> list[Any]:

@@ -115,6 +115,7 @@ def test_unprivileged_supervisord_gains_no_rights(site):
         "[eventlistener:x]\ncommand=id\nevents=TICK\nuser=root": "cannot switch",
         f"[program:x]\n{SLEEP}stdout_logfile={site.node.root}/x": "games cannot write to",
         f"[fcgi-program:x]\n{SLEEP}socket=unix://{site.node.root}/x": "games cannot listen",
+        f"[fcgi-program:x]\n{SLEEP}socket=unix:///proc/self/cwd/x": "games cannot listen",
     }.items():
         site.write("x", text)
         assert error in site.ctl("update")[1]

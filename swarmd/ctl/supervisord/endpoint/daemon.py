@@ -140,11 +140,12 @@ class Daemon(Supervisor):  # type: ignore[misc]
         return stack
 
     def _describe_fixed(self, source: Source) -> str:
-        """Return a message if the files change a server, which only an admin may do."""
+        """Return a message if the files have a change that only an admin may apply."""
         new = [item | {"password": item["password"] or ""} for item in source.parsed.server_configs]
-        if json.loads(json.dumps(new)) == self.options.server_configs:
+        has_servers = json.loads(json.dumps(new)) == self.options.server_configs
+        if has_servers and source.daemon_options == self._settings.daemon:
             return ""
-        return f"to change a socket, port or password, run `swarmd deploy {self._settings.file}`"
+        return f"[supervisord] or a server has changed: run `swarmd deploy {self._settings.file}`"
 
     def _deployed(self) -> list[api.ServiceSpec]:
         return [service.spec for service in self.cluster.services.values()]
