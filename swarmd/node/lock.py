@@ -11,7 +11,6 @@ its process manager can safely restart it.
 import asyncio
 import contextlib
 import errno
-import fcntl
 import os
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -22,6 +21,7 @@ from swarmd.clock import Clock
 from swarmd.concurrency import wait_event
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.state.state_dir import StateDir
+from swarmd.system.file_locks import try_lock
 from swarmd.system.path_events import watch_path
 from swarmd.system.process_exits import has_exited
 
@@ -108,7 +108,7 @@ def _is_same_file(descriptor: int, path: Path) -> bool:
 async def _acquire(descriptor: int, path: Path, clock: Clock, cancelled: asyncio.Event) -> bool:
     """Poll for the lock, because waiting in flock would block a thread."""
     started_at, logged = clock.monotonic(), False
-    while not _try_lock(descriptor):
+    while not try_lock(descriptor):
         if cancelled.is_set():
             return False
         waited = clock.monotonic() - started_at
@@ -133,14 +133,6 @@ def _write_pid(descriptor: int) -> None:
     """Record the owner's PID for error messages, if the disk allows it."""
     with contextlib.suppress(OSError):
         os.truncate(descriptor, os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0))
-
-
-def _try_lock(descriptor: int) -> bool:
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True
 
 
 def _check_timeout(waited: float, descriptor: int, path: Path) -> None:

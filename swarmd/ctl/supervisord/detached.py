@@ -5,7 +5,6 @@ The manager cannot run it, because the leader may be another host.
 
 import asyncio
 import contextlib
-import fcntl
 import os
 import pickle
 import signal
@@ -22,6 +21,7 @@ from swarmd.errors import SwarmError
 from swarmd.launcher import python_command
 from swarmd.state.state_dir import StateDir
 from swarmd.system import libc
+from swarmd.system.file_locks import try_lock
 
 _POLL_SECONDS: Final = 0.05
 
@@ -30,19 +30,11 @@ _POLL_SECONDS: Final = 0.05
 async def lock(state_dir: StateDir) -> AsyncIterator[int]:
     """Wait for the node's other moves, and yield the descriptor that excludes further ones."""
     with (state_dir.root / "move.lock").open("ab") as file:
-        if not _try_lock(file.fileno()):
+        if not try_lock(file.fileno()):
             click.echo("Waiting for an earlier move to finish", err=True)
-        while not _try_lock(file.fileno()):  # noqa: ASYNC110 - a thread could not be cancelled
+        while not try_lock(file.fileno()):  # noqa: ASYNC110 - a thread could not be cancelled
             await asyncio.sleep(_POLL_SECONDS)
         yield file.fileno()
-
-
-def _try_lock(descriptor: int) -> bool:
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True
 
 
 async def run(

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import fcntl
 import os
 from collections.abc import Callable
 from functools import partial
@@ -15,6 +14,7 @@ from swarmd.api.lifecycle import node_loss
 from swarmd.launcher import python_command
 from swarmd.state.state_dir import PRIVATE_DIR, PRIVATE_FILE, StateDir
 from swarmd.state.task_dirs import on_disk
+from swarmd.system.file_locks import try_lock
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor.private_supervisord import environment
 from workers.agent.leases import lease_file
@@ -86,7 +86,7 @@ class GuardClient:
         async with self._starting:
             lock = os.open(self._directory / lease_file.LOCK_NAME, os.O_CREAT, PRIVATE_FILE)
             try:
-                if _try_lock(lock):
+                if try_lock(lock):
                     await self._start(lock)
             finally:
                 os.close(lock)
@@ -113,11 +113,3 @@ def _link(link: Path, target: Path) -> None:
         link.parent.mkdir(PRIVATE_DIR, exist_ok=True)
         link.unlink(missing_ok=True)
         link.symlink_to(target)
-
-
-def _try_lock(descriptor: int) -> bool:
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True
