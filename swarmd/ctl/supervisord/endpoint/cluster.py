@@ -12,6 +12,7 @@ import threading
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from concurrent.futures import Future
+from copy import deepcopy
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -197,7 +198,8 @@ class Cluster:
             services = (await list_stack_objects(control, "service", self._settings.stack)).values()
             service_ids = [service.id for service in services]
             found = await list_tasks(control, service_ids=service_ids) if services else []
-            self._post(partial(self._replace, services, found))
+            # An object that is kept would otherwise keep the memory of its whole response.
+            self._post(partial(self._replace, deepcopy(list(services)), deepcopy(found)))
 
     def _is_own(self, item: api.Object) -> bool:
         annotations = (item.task.service_annotations, item.service.spec.annotations)
