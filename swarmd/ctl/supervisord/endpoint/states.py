@@ -17,14 +17,14 @@ TOO_QUICKLY: Final = "Exited too quickly (process log may have details)"
 _SIGNAL_CODES: Final = range(129, 128 + signal.NSIG)
 _NEXT: Final = {
     Code.STOPPED: (Code.STARTING,),
-    Code.STARTING: (Code.RUNNING, Code.BACKOFF, Code.STOPPING),
+    Code.STARTING: (Code.RUNNING, Code.STOPPING, Code.BACKOFF),
     Code.RUNNING: (Code.EXITED, Code.STOPPING),
     Code.BACKOFF: (Code.STARTING, Code.FATAL, Code.STOPPED),
     Code.STOPPING: (Code.STOPPED,),
     Code.EXITED: (Code.STARTING,),
     Code.FATAL: (Code.STARTING,),
 }
-"""The transitions that event listeners expect."""
+"""The transitions that event listeners expect, with the preferred ones first."""
 
 
 class Limits(NamedTuple):
