@@ -128,6 +128,9 @@ class Rollout:
         self.completed_slots: set[Key] = set() if previous is None else previous.completed_slots
         self._failing: dict[str, float] = {}  # the start times of tasks stopped as unhealthy
         self._failed: dict[str, None] = {}  # in the order in which they failed
+        if previous is not None and previous.service == service:
+            # The verdict could not be stored, and the failed tasks may have been deleted since.
+            self._failed = previous._failed  # noqa: SLF001
 
     def observe(
         self, key: Key, slot: Sequence[api.Task], get_node: NodeLookup, *, is_absent: bool = False
