@@ -221,3 +221,16 @@ def test_variables_change_only_with_an_env_file(site):
     (site.directory / "env").write_text("KEY=third\nOTHER=fourth\n")
     assert "third" not in site.deploy("--env-file env")
     assert [site.environment(name)["A"] for name in ("web", "new")] == ["third", "fourth"]
+
+
+def test_endpoint_works_without_its_main_log(site):
+    site.edit("%(here)s/supervisord.log", "%(here)s/logs/main.log")
+    (site.directory / "logs").mkdir()
+    (log := site.directory / "logs/main.log").symlink_to("/dev/full")
+    site.programs(web=SLEEP)
+    site.deploy()
+    assert site.ctl("restart web") == (0, "web: stopped\nweb: started\n")
+    log.unlink()
+    log.mkdir()  # it cannot be opened, as on a read-only disk
+    os.kill(site.call("getPID"), signal.SIGKILL)
+    site.wait(web="RUNNING")

@@ -113,7 +113,10 @@ def _make_directories(settings: EndpointSettings) -> None:
 def _open(
     options: Any, settings: EndpointSettings, variables: dict[str, str], cluster: Cluster
 ) -> Daemon:
-    options.make_logger()
+    try:
+        options.make_logger()
+    except OSError as error:  # the logger still writes to standard output
+        options.logger.critical("cannot open the main log: %(error)s", error=error)
     daemon = Daemon(options, settings, variables, cluster)
     # Supervisor has no other way to replace these.
     web.SupervisorNamespaceRPCInterface = Interface
