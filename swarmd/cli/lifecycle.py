@@ -22,13 +22,14 @@ from swarmd.cli.containers import clean_up_containers, remove_networks
 from swarmd.cli.node_log import read_log
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.preflight import warn
-from swarmd.cli.systemd import find_unit, start_unit, systemctl
+from swarmd.cli.systemd import UNIT, find_unit, start_unit
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.ipc.shutdown import request_shutdown
 from swarmd.state.state_dir import StateDir, supervisord_socket
 from swarmd.state.supervisord_files import relocated_conf
 from swarmd.supervision.exits import last_error
 from swarmd.system.process_exits import has_exited
+from swarmd.system.units import systemctl
 
 _POLL_SECONDS: Final = 0.05
 _EXIT_SECONDS: Final = 10.0
@@ -287,7 +288,7 @@ def stop_supervisords(state_dir: StateDir, deadline: float) -> None:
         if in_unit:
             _wait(lambda: not _unit_is_active(state_dir), deadline, "the unit has not stopped")
     if unit and not _unit_is_active(state_dir):
-        systemctl("stop")  # waits for the unit, and cancels a pending start or retry
+        systemctl("stop", UNIT)  # waits for the unit, and cancels a pending start or retry
 
 
 def _is_own_conf(conf: Path, state_dir: StateDir) -> bool:

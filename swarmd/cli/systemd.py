@@ -13,6 +13,7 @@ from swarmd.cli.last_options import PROGRAM, STATE_DIR
 from swarmd.errors import UnavailableError
 from swarmd.state.state_dir import StateDir, supervisord_socket
 from swarmd.state.supervisord_files import relocated_conf
+from swarmd.system.units import show_unit, systemctl
 
 UNIT: Final = "swarmd.service"
 _PROPERTIES: Final = "ActiveState,UnitFileState,MainPID,NotifyAccess,StatusText,ExecStart"
@@ -65,8 +66,7 @@ class Unit:
 def installed_unit() -> Unit | None:
     """Return the unit, or None if systemd is not running or has no usable swarmd unit."""
     try:
-        output = systemctl("show", f"--property={_PROPERTIES}")
-        properties = dict(line.partition("=")[::2] for line in output.splitlines())
+        properties = show_unit(f"--property={_PROPERTIES}", UNIT)
         conf = re.search(r" (?:--configuration|-c)[= ](\S+)", properties.get("ExecStart", ""))
         if conf is None:
             return None
@@ -94,7 +94,7 @@ def find_unit(state_dir: StateDir) -> Unit | None:
 def start_unit(timeout: float) -> None:
     """Start the unit. If that fails, raise UnavailableError with the node's error."""
     try:
-        systemctl("start", timeout=timeout)
+        systemctl("start", UNIT, timeout=timeout)
     except subprocess.TimeoutExpired:
         return  # the job continues, and the caller reports what the node is waiting for
     except UnavailableError as error:
@@ -103,17 +103,3 @@ def start_unit(timeout: float) -> None:
             raise
         retry = " (systemd will retry)" if unit.active_state == "activating" else ""
         raise UnavailableError(unit.status_text + retry) from error
-
-
-def systemctl(*arguments: str, timeout: float | None = None) -> str:
-    """Run systemctl on the unit and return its output. Raise UnavailableError if it fails."""
-    command = ["systemctl", *arguments, UNIT]
-    try:
-        result = subprocess.run(  # noqa: S603
-            command, capture_output=True, errors="replace", timeout=timeout, check=False
-        )
-    except OSError as error:
-        raise UnavailableError(f"cannot run systemctl: {error.strerror}") from error
-    if result.returncode:
-        raise UnavailableError(f"`{' '.join(command)}` failed: {result.stderr.strip()}")
-    return result.stdout

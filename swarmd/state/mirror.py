@@ -6,7 +6,9 @@ caught up. A mirror survives a restart of swarmd, but not of the host.
 """
 
 import contextlib
+import json
 from pathlib import Path
+from typing import Any
 
 from swarmd.state.state_dir import StateDir
 
@@ -29,3 +31,12 @@ def read_mirror(path: Path) -> bytes | None:
     with contextlib.suppress(OSError):
         return mirror_path(path).read_bytes()
     return None
+
+
+def read_report(state_dir: StateDir) -> dict[str, Any]:
+    """Return the node's last status report, which is empty if it cannot be read."""
+    try:
+        report = json.loads(read(state_dir.node_report))
+    except (OSError, ValueError):
+        return {}
+    return report if isinstance(report, dict) else {}

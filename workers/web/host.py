@@ -1,7 +1,6 @@
 """Access to the local node: its status report, its manager and its Docker Engine."""
 
 import asyncio
-import json
 from collections import deque
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, Final, Self
@@ -41,7 +40,6 @@ class Host:
 
     def __init__(self, config: NodeConfig) -> None:
         self.config = config
-        self._report_path = StateDir(config.state_dir).node_report
         self._channel: aio.Channel | None = None
         self._connections: deque[AbstractAsyncContextManager[aio.Channel]] = deque()
         self._dial_lock = asyncio.Lock()
@@ -57,11 +55,7 @@ class Host:
 
     def report(self) -> dict[str, Any]:
         """Return the parent's latest status report, with fields such as node_id and role."""
-        try:
-            report = json.loads(mirror.read(self._report_path))
-        except (OSError, ValueError):
-            return {}
-        return report if isinstance(report, dict) else {}
+        return mirror.read_report(StateDir(self.config.state_dir))
 
     def is_manager(self) -> bool:
         return bool(self.report().get("role") == MANAGER)

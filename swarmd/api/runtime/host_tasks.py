@@ -19,6 +19,7 @@ from swarmd.api.runtime import capabilities, confinement, host_mounts, images, l
 from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
 
+DEFAULT_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _HOST: Final = api.PortConfig.PublishMode.HOST
 _LOG_BYTES: Final = 10 << 20
 _LOG_FILES: Final = 4

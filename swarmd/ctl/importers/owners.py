@@ -11,10 +11,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.ctl.importers.directives import Notice
 from swarmd.ctl.importers.sources import Location
 
-SYSTEM_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 ROOT: Final = ("root", "0")
 
 
@@ -42,21 +42,21 @@ def resolve(run_as: str, path: Path | None) -> Owner:
         # Units in /etc/systemd/user belong to root but run as each user.
         is_system_file = path.resolve().is_relative_to("/etc") and not path.match("systemd/user/*")
         if uid or is_system_file:
-            return Owner(_user_name(uid), "the owner of the file")
+            return Owner(user_name(uid), "the owner of the file")
     if os.getuid() == 0 and (name := os.environ.get("SUDO_USER")):
         return Owner(name, "the user who ran sudo")
-    return Owner(_user_name(os.getuid()), "the current user")
+    return Owner(user_name(os.getuid()), "the current user")
 
 
 def basic_variables(user: str, environment: Mapping[str, str]) -> dict[str, str]:
     """Return the variables that differ between shells, as the old daemon saw them or would have."""
-    defaults = {"PATH": SYSTEM_PATH, "USER": user, "LOGNAME": user}
+    defaults = {"PATH": DEFAULT_PATH, "USER": user, "LOGNAME": user}
     with contextlib.suppress(KeyError):  # the file may come from another host
         defaults["HOME"] = pwd.getpwnam(user).pw_dir
     return {name: environment.get(name, value) for name, value in defaults.items()}
 
 
-def _user_name(uid: int) -> str:
+def user_name(uid: int) -> str:
     try:
         return pwd.getpwuid(uid).pw_name
     except KeyError:

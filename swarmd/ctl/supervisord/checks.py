@@ -17,8 +17,8 @@ import psutil
 
 from swarmd import api
 from swarmd.api.networking.sockets import Address, TcpAddress, UnixAddress
+from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.api.settings import options
-from swarmd.ctl.importers.owners import SYSTEM_PATH
 from swarmd.ctl.supervisord import log_files, programs
 from swarmd.ctl.supervisord.settings import EndpointSettings, find_user
 from swarmd.errors import FailedPreconditionError, SwarmError
@@ -99,7 +99,7 @@ class Checks:
         with self.about(name):
             account = find_user(user)
             for member in programs.members(spec):
-                path = member.environment.get("PATH", SYSTEM_PATH)
+                path = member.environment.get("PATH", DEFAULT_PATH)
                 self._check_command(name, user, member.argv, member.container.dir, path)
             for path in self._logs(spec):
                 with self.about(f"{name}: cannot write to {path}"):

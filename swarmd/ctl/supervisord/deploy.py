@@ -23,6 +23,7 @@ from swarmd.ctl.supervisord import detached, local_node, move, operations
 from swarmd.ctl.supervisord.plan import make_plan
 from swarmd.ctl.supervisord.settings import EndpointSettings
 from swarmd.errors import FailedPreconditionError
+from swarmd.state.mirror import read_report
 
 _DEFAULT_NAME: Final = "supervisor"
 
@@ -40,7 +41,7 @@ async def choose_name(control: Control, path: Path) -> str:
 
 
 async def _find_stack(control: Control, path: Path) -> str:
-    node_id = local_node.read_report(local_node.find_state_dir(control.settings)).get("node_id")
+    node_id = read_report(local_node.find_state_dir(control.settings)).get("node_id")
     services = await list_labelled(control, "service", {STACK: ""})
     for settings in filter(None, map(EndpointSettings.of_service, services)):
         if settings.node_id == node_id and settings.has_file(path):
@@ -60,7 +61,7 @@ async def deploy_file(
     """Check the host, replace the file's supervisord if it has one, and return the exit status."""
     name, state_dir = request.subject, local_node.find_state_dir(control.settings)
     members = await wait_for_reports(lambda: list_all(control, "node"))
-    _check_nodes(members, local_node.read_report(state_dir)["node_id"])
+    _check_nodes(members, read_report(state_dir)["node_id"])
     settings = operations.DEPLOY_SETTINGS._replace(prune=request.prune)
     request.directory = str(path.parent)
     async with detached.lock(state_dir) as lock:

@@ -1,16 +1,14 @@
 """Find the node behind a control socket, which only an admin of its host can do."""
 
-import json
 import os
 from pathlib import Path
-from typing import Any
 
 import click
 
 from swarmd import locations
 from swarmd.ctl.settings import Settings
 from swarmd.errors import PermissionDeniedError
-from swarmd.state import mirror
+from swarmd.state.mirror import read_report
 from swarmd.state.state_dir import StateDir
 
 
@@ -25,11 +23,3 @@ def find_state_dir(settings: Settings) -> StateDir:
         "a supervisord.conf stack needs access to the node's state directory: run this with sudo"
         " or set SWARMD_STATE_DIR, or use `supervisorctl update`"
     )
-
-
-def read_report(state_dir: StateDir) -> dict[str, Any]:
-    """Return the node's last status report, which is empty if it cannot be read."""
-    try:
-        return dict(json.loads(mirror.read(state_dir.node_report)))
-    except (OSError, ValueError):
-        return {}

@@ -38,6 +38,8 @@ from swarmd.ctl.supervisord.predecessor import Predecessor
 from swarmd.ctl.supervisord.settings import SERVICE, EndpointSettings, server_url
 from swarmd.ctl.supervisord.source import Source
 from swarmd.errors import FailedPreconditionError, SwarmError
+from swarmd.state.mirror import read_report
+from swarmd.system.units import show_unit, systemctl
 
 _DEPLOY_SECONDS: Final = 120.0  # in addition to the longest startsecs
 _START_SECONDS: Final = 20.0
@@ -152,9 +154,9 @@ def _arrange_boot(old: Predecessor) -> None:
     if not old.is_enabled:
         return
     try:
-        if os.getuid() or predecessor.show_unit("swarmd").get("ActiveState") != "active":
+        if os.getuid() or show_unit("swarmd").get("ActiveState") != "active":
             raise SwarmError("no systemd unit runs it")  # noqa: TRY301
-        predecessor.systemctl("enable", "swarmd")
+        systemctl("enable", "swarmd")
     except SwarmError as error:
         _say(f"warning: make sure that `swarmd start` runs at boot: {error}")
 
@@ -188,7 +190,7 @@ async def go_back(control: Control, stack: str) -> int:
     async with detached.lock(state_dir) as lock:
         services = await list_stack_objects(control, "service", stack)
         settings = EndpointSettings.of_service(services.get(f"{stack}_{SERVICE}", api.Service()))
-        node_id = local_node.read_report(state_dir).get("node_id")
+        node_id = read_report(state_dir).get("node_id")
         if not (settings and settings.predecessor and settings.node_id == node_id):
             raise FailedPreconditionError(f"{stack} has not replaced a supervisord on this server")
         given = {name: os.environ.get(name, "") for name in settings.password_variables}

@@ -2,7 +2,6 @@
 
 import hashlib
 import os
-import pwd
 import re
 import secrets
 from collections.abc import Iterable, Mapping
@@ -20,7 +19,7 @@ from swarmd.ctl.importers import owners, supervisor, supervisor_file
 from swarmd.ctl.importers.directives import Section
 from swarmd.ctl.importers.draft import Service, restart_together, service_name
 from swarmd.ctl.importers.sources import ConversionError
-from swarmd.ctl.supervisord import checks, local_node, log_files, predecessor
+from swarmd.ctl.supervisord import checks, log_files, predecessor
 from swarmd.ctl.supervisord.predecessor import Predecessor
 from swarmd.ctl.supervisord.settings import (
     PASSWORD_VARIABLE,
@@ -32,6 +31,7 @@ from swarmd.ctl.supervisord.settings import (
 from swarmd.ctl.supervisord.source import Source, build
 from swarmd.errors import FailedPreconditionError, PermissionDeniedError
 from swarmd.launcher import swarmd_command
+from swarmd.state.mirror import read_report
 from swarmd.state.state_dir import StateDir
 from swarmd.text import is_unicode
 
@@ -69,13 +69,13 @@ def make_plan(
     given: Mapping[str, str],
 ) -> Plan:
     """Return the plan, or raise SwarmError. `given` has the variables of --env-file."""
-    report, old = local_node.read_report(state_dir), predecessor.find(path)
+    report, old = read_report(state_dir), predecessor.find(path)
     previous = EndpointSettings.of_service(existing.get(f"{name}_{SERVICE}", api.Service()))
     old = None if old and existing and not old.pid else old
     _check_node(psutil.Process(report["pid"]), old, name if existing else "")
     known = previous.variables if previous else old.environment if old else {}
     inherited = previous.inherited if previous else filter(_is_inherited, known)
-    owner = previous.owner if previous else _user_name(old.uid if old else os.getuid())
+    owner = previous.owner if previous else owners.user_name(old.uid if old else os.getuid())
     settings = EndpointSettings(
         stack=name,
         file=str(path),
@@ -91,7 +91,9 @@ def make_plan(
     variables = {**os.environ, **stored, **settings.variables}
     if not find_user(owner).uid:
         declared = supervisor_file.read(path, {}, variables).daemon["user"]
-        settings.owner = declared or (owner if old or previous else _user_name(path.stat().st_uid))
+        settings.owner = declared or (
+            owner if old or previous else owners.user_name(path.stat().st_uid)
+        )
     deployed = [service.spec for service in existing.values()]
     found = checks.Checks(settings)
     with settings.as_owner():
@@ -120,10 +122,6 @@ def make_plan(
 
 def _is_inherited(name: str) -> bool:
     return not _SESSION_VARIABLE.fullmatch(name)
-
-
-def _user_name(uid: int) -> str:
-    return pwd.getpwuid(find_user(str(uid)).uid).pw_name
 
 
 def _check_node(node: psutil.Process, old: Predecessor | None, existing_stack: str) -> None:

@@ -12,7 +12,8 @@ from typing import Any, Final
 
 import psutil
 
-from swarmd.errors import FailedPreconditionError, SwarmError
+from swarmd.errors import FailedPreconditionError
+from swarmd.system.units import show_unit, systemctl
 
 _UNITS: Final = ("supervisor.service", "supervisord.service")
 _PROGRAM: Final = re.compile(r"(.*/|supervisor\.)?supervisord(\.py)?")
@@ -116,23 +117,6 @@ class Predecessor:
         systemctl(*_scope(self.uid, self.is_user_unit), *arguments)
 
 
-def systemctl(*arguments: str) -> str:
-    """Return the output of systemctl, or raise SwarmError. A stop may take any time."""
-    command = ["systemctl", "--no-ask-password", *arguments]
-    result = subprocess.run(command, capture_output=True, errors="replace", check=False)  # noqa: S603
-    if result.returncode:
-        raise SwarmError(f"`systemctl {' '.join(arguments)}` failed: {result.stderr.strip()}")
-    return result.stdout
-
-
-def show_unit(*arguments: str) -> dict[str, str]:
-    """Return the properties of a unit, or none without systemd."""
-    try:
-        return dict(line.partition("=")[::2] for line in systemctl("show", *arguments).splitlines())
-    except (OSError, SwarmError):
-        return {}
-
-
 def _scope(uid: int, is_user_unit: bool) -> list[str]:
     if not is_user_unit:
         return []
@@ -186,7 +170,7 @@ def _program_words(argv: Sequence[str]) -> Sequence[str]:
 
 
 def _start_directory(process: psutil.Process, path: Path) -> str:
-    """Return the directory from which its command line leads to the file, or ""."""
+    """Return the directory in which its -c option resolves to the file, or ""."""
     directories = (process.cwd(), process.environ().get("PWD", "/"))
     return next((item for item in directories if _reads(process.cmdline(), item, path)), "")
 

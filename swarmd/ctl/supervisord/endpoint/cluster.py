@@ -26,11 +26,11 @@ from swarmd.concurrency import first_of, time_limit
 from swarmd.ctl.client.connection import Control, connect
 from swarmd.ctl.client.resolve import list_stack_objects, list_tasks
 from swarmd.ctl.settings import Settings
-from swarmd.ctl.supervisord import local_node
 from swarmd.ctl.supervisord.endpoint.states import changed_at
 from swarmd.ctl.supervisord.settings import EndpointSettings
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.rpc.errors import from_rpc_error
+from swarmd.state.mirror import read_report
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_file import read_tasks
 
@@ -162,11 +162,11 @@ class Cluster:
                 raise UnavailableError(_NO_MANAGER) from error  # closing a channel cancels calls
 
     async def _run(self) -> None:
-        version = local_node.read_report(self.state_dir).get("version")
+        version = read_report(self.state_dir).get("version")
         while True:
             with contextlib.suppress(SwarmError, aio.AioRpcError, TimeoutError):
                 async with connect(Settings(self._settings.control_socket)) as control:
-                    current = local_node.read_report(self.state_dir).get("version")
+                    current = read_report(self.state_dir).get("version")
                     self.is_upgraded = current != version
                     await first_of(self._watch(control), self._probe(control))
             self._control = None

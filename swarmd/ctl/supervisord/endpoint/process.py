@@ -22,8 +22,8 @@ from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.signals_pb2 import SignalReply, SignalRequest
 from swarmd.api.replicas import failures
 from swarmd.api.replicas.state import Replica
+from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.api.settings import options
-from swarmd.ctl.importers.owners import SYSTEM_PATH
 from swarmd.ctl.supervisord import log_files, programs
 from swarmd.ctl.supervisord.endpoint import states
 from swarmd.ctl.supervisord.endpoint.cluster import Cluster
@@ -74,7 +74,7 @@ class Process(Subprocess):  # type: ignore[misc]
             name=member.name,
             priority=identity.priority,
             command=shlex.quote(executable),
-            get_path=lambda: member.environment.get("PATH", SYSTEM_PATH).split(":"),
+            get_path=lambda: member.environment.get("PATH", DEFAULT_PATH).split(":"),
         )
 
     @property
@@ -103,7 +103,7 @@ class Process(Subprocess):  # type: ignore[misc]
         task, has_failed = view.task, view.state in (Code.BACKOFF, Code.FATAL)
         pid = task.status.container.pid
         if self.state == Code.RUNNING and view.state in _ALIVE and pid != self.pid:
-            self._enter(Code.EXITED, is_expected=False)  # the node has restarted it by itself
+            self._enter(Code.EXITED, is_expected=False)  # a restart without a manager
         self.view, self.pid = view, pid or self.pid
         self.spawnerr = (has_failed and self._command_error()) or view.error
         self.exitstatus = 0 if has_failed else states.exit_status(task)

@@ -6,6 +6,7 @@ import json
 from dataclasses import replace
 from typing import Any
 
+from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.concurrency import OwnedTasks
 from swarmd.launcher import python_command
 from swarmd.system.shortages import is_shortage
@@ -20,7 +21,6 @@ from workers.agent.executors.supervisor.leftovers import (
 from workers.agent.executors.supervisor.messages import ProgramSettings, ProgramStatus
 from workers.agent.executors.supervisor.plugin.child import Child
 from workers.agent.executors.supervisor.plugin.mount_plan import enclosing
-from workers.agent.executors.supervisor.program import DEFAULT_PATH
 
 
 def in_task(

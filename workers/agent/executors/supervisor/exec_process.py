@@ -16,12 +16,13 @@ from typing import Final
 
 from swarmd.api.protos.exec_pb2 import ExecOutput, ExecRequest
 from swarmd.api.runtime import exec_requests
+from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.concurrency import OwnedTasks
 from swarmd.errors import FailedPreconditionError, UnavailableError
 from swarmd.launcher import python_command
 from swarmd.system import libc, namespaces
 from workers.agent.executors.exec import HANGUP_GRACE_SECONDS
-from workers.agent.executors.supervisor import account, exec_runner, private_supervisord, program
+from workers.agent.executors.supervisor import account, exec_runner, private_supervisord
 from workers.agent.executors.supervisor.messages import ProgramSettings, RuleKind
 from workers.agent.executors.supervisor.plugin.child import Child
 
@@ -96,7 +97,7 @@ def _environment_for(user: account.Account, task: ProgramSettings) -> dict[str, 
         for name, value in task.environment.items()
         if _INHERITED.fullmatch(f"{name}={value}")
     }
-    return inherited | identity | {"PATH": program.DEFAULT_PATH}
+    return inherited | identity | {"PATH": DEFAULT_PATH}
 
 
 class HostCommand:

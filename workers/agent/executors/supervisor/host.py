@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable
 from random import Random
 
 from swarmd import api
+from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.api.settings.options import ServiceOptions
 from swarmd.clock import Clock
 from swarmd.config import NodeConfig
@@ -18,7 +19,6 @@ from workers.agent.executors.supervisor import (
     directories,
     isolation,
     lookup,
-    program,
     replaced_paths,
     task_files,
     task_network,
@@ -98,7 +98,7 @@ class ProcessHost:
     def find_command(self, settings: ProgramSettings, context: TaskContext) -> str:
         return command.find(
             settings.argv,
-            settings.environment.get("PATH", program.DEFAULT_PATH),
+            settings.environment.get("PATH", DEFAULT_PATH),
             settings.directory,
             must_exist=not context.creates(settings.directory),
             rules=settings.path_rules,

@@ -10,6 +10,7 @@ from typing import Final, ParamSpec, TypeVar
 from swarmd import api
 from swarmd.api import defaults, networks
 from swarmd.api.runtime import host_tasks
+from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.api.scheduling import resources
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.api.settings import options
@@ -21,7 +22,6 @@ from workers.agent.executors.supervisor.lookup import TaskContext
 from workers.agent.executors.supervisor.messages import Limits, ProgramSettings
 
 CREDENTIALS: Final = "CREDENTIALS_DIRECTORY"  # The same variable as in systemd.
-DEFAULT_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 STARTED_MARKER: Final = "started"
 _HOST: Final = api.PortConfig.PublishMode.HOST
 _HOST_NETWORK: Final = "host"

@@ -23,13 +23,13 @@ import psutil
 
 from swarmd.api.networking.proxy_settings import PORTS
 from swarmd.api.protos.proxy_pb2 import SiteTable
+from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import StateDir, make_directory, swap_file
 from swarmd.system import commands
 from swarmd.system.trees import remove_tree
-from workers.agent.executors.supervisor.program import DEFAULT_PATH
 from workers.agent.networks.ingress.listeners import Owner, find_owners, list_listeners
 from workers.agent.networks.proxy import config
 from workers.agent.networks.proxy.config import Config, Host
